@@ -16,6 +16,8 @@ use prost_types::{
 
 const CORE: &str = "minipod/v1/core.proto";
 const API: &str = "minipod/v1/api.proto";
+/// The objects that are stored as JSON. Only their schema is generated.
+const DOCUMENTS: &str = "minipod/v1/documents.proto";
 const PACKAGE: &str = ".minipod.v1";
 
 /// Messages that are a scalar in JSON; their serde implementations are in `src/scalar.rs`.
@@ -160,6 +162,7 @@ fn main() {
     println!("cargo::rerun-if-env-changed=PROTOC");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
     let mut set = descriptors(&out);
+    let documents = set.file.iter().position(|file| file.name() == DOCUMENTS).map(|at| set.file.remove(at));
 
     let mut bare = set.clone();
     bare.file.iter_mut().for_each(|file| file.source_code_info = None);
@@ -167,7 +170,9 @@ fn main() {
 
     let core = set.file.iter().find(|file| file.name() == CORE).expect("core.proto is compiled").clone();
     check_tables(&core.message_type);
-    fs::write(out.join("schema.rs"), schema(&core.message_type)).expect("write schema.rs");
+    let mut messages = core.message_type.clone();
+    messages.extend(documents.expect("documents.proto is compiled").message_type);
+    fs::write(out.join("schema.rs"), schema(&messages)).expect("write schema.rs");
 
     set.file.iter_mut().flat_map(|file| &mut file.message_type).for_each(rename_fields);
     let mut builder = tonic_prost_build::configure().btree_map(".").bytes(".");
@@ -195,7 +200,7 @@ fn descriptors(out: &Path) -> FileDescriptorSet {
     let mut command = Command::new(&protoc);
     command.arg("--include_imports").arg("--include_source_info");
     command.arg(format!("--descriptor_set_out={}", file.display())).arg(format!("-I{}", root.display()));
-    command.args([CORE, API].iter().filter(|name| root.join(name).exists()));
+    command.args([CORE, API, DOCUMENTS].iter().filter(|name| root.join(name).exists()));
     let output = match command.output() {
         Ok(output) => output,
         Err(error) => fail(&format!(
@@ -318,7 +323,7 @@ fn schema(messages: &[DescriptorProto]) -> String {
         }
         text += "] };\n";
     }
-    text += "/// All messages of core.proto that are JSON objects.\npub static MESSAGES: &[&Message] = &[\n";
+    text += "/// All messages of core.proto and documents.proto that are JSON objects.\npub static MESSAGES: &[&Message] = &[\n";
     for message in messages.iter().filter(|message| !SCALARS.contains(&message.name())) {
         text += &format!("    &{},\n", ident(message));
     }

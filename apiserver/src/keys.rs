@@ -9,6 +9,11 @@ const NAME_LIMIT: usize = 253;
 /// Longest name of a namespace (Kubernetes: a DNS label).
 const LABEL_LIMIT: usize = 63;
 
+/// The first part of the keys of objects that are stored as JSON.
+const DOCUMENTS: &str = "documents";
+/// Stands for the empty API group in a key.
+const CORE: &str = "core";
+
 /// The meaning of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parsed<'a> {
@@ -32,19 +37,24 @@ pub enum Parsed<'a> {
     Unknown,
 }
 
-/// Prefix of all objects of a kind.
+/// Prefix of all objects of a kind. Objects that are stored as JSON have a prefix of their own with the API group,
+/// because kinds of different groups may have the same plural name.
 pub fn kind_prefix(kind: Kind) -> String {
-    format!("{PREFIX}{}/", kind.plural())
+    if !kind.is_document() {
+        return format!("{PREFIX}{}/", kind.plural());
+    }
+    let group = if kind.group().is_empty() { CORE } else { kind.group() };
+    format!("{PREFIX}{DOCUMENTS}/{group}/{}/", kind.plural())
 }
 
 /// Prefix of a kind's objects in a namespace; empty: in all namespaces.
 pub fn range_prefix(kind: Kind, namespace: &str) -> String {
-    if namespace.is_empty() { kind_prefix(kind) } else { format!("{PREFIX}{}/{namespace}/", kind.plural()) }
+    if namespace.is_empty() { kind_prefix(kind) } else { format!("{}{namespace}/", kind_prefix(kind)) }
 }
 
 /// Key of an object. `key` is `namespace/name` or `name`, and the names must have been checked.
 pub fn object(kind: Kind, key: &str) -> Vec<u8> {
-    format!("{PREFIX}{}/{key}", kind.plural()).into_bytes()
+    (kind_prefix(kind) + key).into_bytes()
 }
 
 /// Key of the certificate of the cluster's CA, PEM.
@@ -114,8 +124,18 @@ pub fn parse(key: &[u8]) -> Parsed<'_> {
         "podcidrs" => Parsed::PodCidr(rest),
         "rules" if rest == "announced" => Parsed::RegisteredRules,
         "turns" => Parsed::ConflictKey(rest),
+        DOCUMENTS => {
+            let Some((group, (plural, key))) =
+                rest.split_once('/').and_then(|(group, rest)| Some((group, rest.split_once('/')?)))
+            else {
+                return Parsed::Unknown;
+            };
+            let group = if group == CORE { "" } else { group };
+            let is_it = |kind: &Kind| kind.is_document() && (kind.group(), kind.plural()) == (group, plural);
+            Kind::ALL.into_iter().find(is_it).map_or(Parsed::Unknown, |kind| Parsed::Object(kind, key))
+        }
         _ => {
-            let kind = Kind::ALL.into_iter().find(|kind| kind.plural() == group);
+            let kind = Kind::ALL.into_iter().find(|kind| !kind.is_document() && kind.plural() == group);
             kind.map_or(Parsed::Unknown, |kind| Parsed::Object(kind, rest))
         }
     }
@@ -137,7 +157,7 @@ pub fn kind(name: &str) -> Result<Kind, ApiError> {
 /// # Errors
 /// When a name is missing, superfluous or invalid.
 pub fn object_key(kind: Kind, namespace: &str, name: &str) -> Result<String, ApiError> {
-    check_name("name", name)?;
+    check_object_name(kind, name)?;
     match (kind.namespaced(), namespace) {
         (true, "") => {
             Err(ApiError::Invalid(format!("namespace: empty, but a {kind} lives in one, such as \"default\"")))
@@ -150,6 +170,15 @@ pub fn object_key(kind: Kind, namespace: &str, name: &str) -> Result<String, Api
         (false, _) => {
             Err(ApiError::Invalid(format!("namespace: {namespace:?}, but a {kind} lives in none; leave it empty")))
         }
+    }
+}
+
+/// Checks the name of an object of this kind.
+fn check_object_name(kind: Kind, name: &str) -> Result<(), ApiError> {
+    if kind.is_document() {
+        kind.check_name(name).map_err(|wanted| ApiError::Invalid(format!("name: found {name:?}: {wanted}")))
+    } else {
+        check_name("name", name)
     }
 }
 
@@ -206,6 +235,12 @@ mod tests {
         let key = object(Kind::Pod, "default/a");
         assert_eq!(parse(&key), Parsed::Object(Kind::Pod, "default/a"));
         assert_eq!(parse(&object(Kind::Node, "n")), Parsed::Object(Kind::Node, "n"));
+        assert_eq!(object(Kind::Lease, "a/b"), b"/minipod/documents/coordination.k8s.io/leases/a/b");
+        for (kind, key) in [(Kind::ServiceAccount, "default/a"), (Kind::ClusterRole, "system:node")] {
+            assert_eq!(parse(&object(kind, key)), Parsed::Object(kind, key));
+        }
+        assert_eq!(parse(b"/minipod/roles/a/b"), Parsed::Unknown);
+        assert_eq!(parse(b"/minipod/documents/core/roles/a/b"), Parsed::Unknown);
         assert_eq!(parse(&ledger("n")), Parsed::Ledger("n"));
         assert_eq!(parse(&session("n")), Parsed::Session("n"));
         assert_eq!(parse(&node_identity("n")), Parsed::NodeIdentity("n"));

@@ -100,8 +100,11 @@ struct Args {
     #[arg(long, env = "MINIPOD_CA_KEY", requires = "secrets_key")]
     ca_key: Option<PathBuf>,
     /// File with the keys that encrypt Secrets in the store.
-    #[arg(long, env = "MINIPOD_SECRETS_KEY", requires = "ca_cert")]
+    #[arg(long, env = "MINIPOD_SECRETS_KEY", requires = "token_key")]
     secrets_key: Option<PathBuf>,
+    /// PEM file with the key that signs the tokens of service accounts.
+    #[arg(long, env = "MINIPOD_TOKEN_KEY", requires = "ca_cert")]
+    token_key: Option<PathBuf>,
     /// More host names and IP addresses for the certificate of the secure port, separated by commas. It has all
     /// addresses of this machine, its name, and that of --advertise already.
     #[arg(long, env = "MINIPOD_TLS_SAN", value_delimiter = ',')]
@@ -159,11 +162,12 @@ impl Args {
     }
 
     fn pki(&self) -> pki::Settings {
-        let given = match (&self.ca_cert, &self.ca_key, &self.secrets_key) {
-            (Some(certificate), Some(key), Some(secrets)) => Some(pki::Given {
+        let given = match (&self.ca_cert, &self.ca_key, &self.secrets_key, &self.token_key) {
+            (Some(certificate), Some(key), Some(secrets), Some(tokens)) => Some(pki::Given {
                 authority_certificate: certificate.clone(),
                 authority_key: key.clone(),
                 secrets_keys: secrets.clone(),
+                token_key: tokens.clone(),
             }),
             _ => None,
         };

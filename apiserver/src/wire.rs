@@ -95,6 +95,8 @@ fn object_field(kind: Kind) -> u8 {
         Kind::PriorityClass => 7,
         Kind::PodDisruptionBudget => 8,
         Kind::PersistentVolumeClaim => 9,
+        // The field `document`, for all kinds that are stored as JSON.
+        _ => 10,
     }
 }
 

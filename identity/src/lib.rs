@@ -6,6 +6,7 @@
 //! - [`tls`]: the configuration of TLS for servers and clients of the API.
 //! - [`credentials`]: what a client needs to log in. [`connect`] makes gRPC channels with them.
 //! - [`join`]: tokens with which new machines join a cluster.
+//! - [`token`]: the tokens with which service accounts log in.
 //! - [`kubeconfig`]: files with the addresses of a cluster and the credentials of a user.
 //!
 //! The API server authenticates callers, and the clients and daemons log in.
@@ -19,6 +20,7 @@ pub mod join;
 pub mod kubeconfig;
 pub mod rbac;
 pub mod tls;
+pub mod token;
 pub mod user;
 
 /// The API server adds this metadata to its refusal when a node's certificate is revoked because the Node object was

@@ -22,6 +22,11 @@ pub const ANONYMOUS: &str = "system:anonymous";
 /// The name of the schedulers.
 pub const SCHEDULER: &str = "system:kube-scheduler";
 
+/// The name of a service account as a user is this text, its namespace, `:` and its name.
+pub const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
+/// The group of all service accounts. Those of a namespace are also in the group with this name, `:` and the namespace.
+pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
+
 /// The names of nodes begin with this text.
 const NODE_PREFIX: &str = "system:node:";
 
@@ -46,6 +51,13 @@ impl User {
     #[must_use]
     pub fn node(name: &str) -> User {
         User::new(format!("{NODE_PREFIX}{name}"), [NODES.to_owned()])
+    }
+
+    /// A service account.
+    #[must_use]
+    pub fn service_account(namespace: &str, name: &str) -> User {
+        let groups = [SERVICE_ACCOUNTS.to_owned(), format!("{SERVICE_ACCOUNTS}:{namespace}")];
+        User::new(format!("{SERVICE_ACCOUNT}{namespace}:{name}"), groups)
     }
 
     /// Whether the user is in this group.

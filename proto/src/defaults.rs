@@ -53,7 +53,7 @@ pub fn apply(object: &mut Object) {
                 meta.finalizers.retain(|finalizer| finalizer != claims::PROTECTION);
             }
         }
-        Some(object::Kind::ConfigMap(_) | object::Kind::PodDisruptionBudget(_)) | None => {}
+        Some(object::Kind::ConfigMap(_) | object::Kind::PodDisruptionBudget(_) | object::Kind::Document(_)) | None => {}
     }
 }
 

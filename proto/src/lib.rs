@@ -24,7 +24,9 @@ pub mod claims;
 pub mod conditions;
 pub mod defaults;
 pub mod disruption;
+mod documents;
 mod json;
+mod kinds;
 pub mod manifest;
 pub mod names;
 mod objects;
@@ -45,7 +47,8 @@ pub mod validate;
 #[cfg(test)]
 mod examples_tests;
 
-pub use objects::{DEFAULT_GRACE_SECONDS, Kind, Phase, Resource, RestartPolicy};
+pub use kinds::Kind;
+pub use objects::{DEFAULT_GRACE_SECONDS, Phase, Resource, RestartPolicy};
 
 /// The generated types: messages of core.proto and api.proto, and the services' clients and servers.
 #[allow(missing_docs, clippy::all, clippy::pedantic, rustdoc::all)]

@@ -15,6 +15,8 @@ const PORT_NAME: &str =
 const ENV_NAME: &str = "want printable ASCII without '='";
 const CONFIG_KEY: &str = "want 1 to 253 of A-Z, a-z, 0-9, '-', '_' and '.', not \".\" and not beginning with \"..\"";
 
+const PATH_SEGMENT: &str = "want 1 to 253 characters without '/' and '%', not \".\" or \"..\"";
+
 fn all(ok: bool, else_wanted: &'static str) -> Check {
     if ok { Ok(()) } else { Err(else_wanted) }
 }
@@ -54,6 +56,12 @@ pub fn dns_subdomain(text: &str) -> Check {
             && bytes.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-')
     };
     all(text.len() <= 253 && text.split('.').all(part), DNS_SUBDOMAIN)
+}
+
+/// A part of a path. Names of roles and of their bindings have this form.
+pub fn path_segment(text: &str) -> Check {
+    let ok = (1..=253).contains(&text.len()) && !matches!(text, "." | "..") && !text.contains(['/', '%']);
+    all(ok && !text.contains(char::is_control), PATH_SEGMENT)
 }
 
 /// A value of a label.
@@ -111,6 +119,7 @@ mod tests {
                 &["a", "a.b", "a-b.0", &long],
                 &["", ".", "..", "a..b", "a.", ".a", "../a", "a/b", "A", "-a", "a.-b", "a\n"],
             ),
+            (path_segment, &["a", "system:node", "A b", "..."], &["", ".", "..", "a/b", "a%", "a\n"]),
             (label_value, &["", "A", "a_b.c-d", "1"], &["-", "a-", ".a", "a b", "a/b", &long]),
             (qualified_name, &["a", "A.b_c", "example.com/a"], &["", "/", "a/", "/a", "a/b/c", "Ex.com/a", "a b"]),
             (port_name, &["http", "a1", "1a-b"], &["", "1", "-a", "a-", "a--b", "A", "aaaaaaaaaaaaaaaa"]),

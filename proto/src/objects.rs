@@ -2,10 +2,13 @@
 
 use std::{fmt, sync::LazyLock};
 
-use crate::v1::{
-    ConfigMap, Container, ContainerPort, EphemeralContainer, Event, Namespace, Node, NodeCondition, NodeSpec,
-    NodeStatus, Object, ObjectMeta, PersistentVolumeClaim, Pod, PodCondition, PodDisruptionBudget,
-    PodDisruptionBudgetSpec, PodSpec, PodStatus, PriorityClass, Secret, Time, object,
+use crate::{
+    Kind,
+    v1::{
+        ConfigMap, Container, ContainerPort, Document, EphemeralContainer, Event, Namespace, Node, NodeCondition,
+        NodeSpec, NodeStatus, Object, ObjectMeta, PersistentVolumeClaim, Pod, PodCondition, PodDisruptionBudget,
+        PodDisruptionBudgetSpec, PodSpec, PodStatus, PriorityClass, Secret, Time, object,
+    },
 };
 
 static NO_META: LazyLock<ObjectMeta> = LazyLock::new(ObjectMeta::default);
@@ -13,126 +16,6 @@ static NO_POD_SPEC: LazyLock<PodSpec> = LazyLock::new(PodSpec::default);
 static NO_POD_STATUS: LazyLock<PodStatus> = LazyLock::new(PodStatus::default);
 static NO_NODE_SPEC: LazyLock<NodeSpec> = LazyLock::new(NodeSpec::default);
 static NO_NODE_STATUS: LazyLock<NodeStatus> = LazyLock::new(NodeStatus::default);
-
-/// The kinds of objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(missing_docs)]
-pub enum Kind {
-    Pod,
-    Node,
-    Namespace,
-    Event,
-    ConfigMap,
-    Secret,
-    PriorityClass,
-    PodDisruptionBudget,
-    PersistentVolumeClaim,
-}
-
-impl Kind {
-    /// All kinds of objects.
-    pub const ALL: [Kind; 9] = [
-        Kind::Pod,
-        Kind::Node,
-        Kind::Namespace,
-        Kind::Event,
-        Kind::ConfigMap,
-        Kind::Secret,
-        Kind::PriorityClass,
-        Kind::PodDisruptionBudget,
-        Kind::PersistentVolumeClaim,
-    ];
-
-    /// The name, as in the field `kind`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::Pod => "Pod",
-            Kind::Node => "Node",
-            Kind::Namespace => "Namespace",
-            Kind::Event => "Event",
-            Kind::ConfigMap => "ConfigMap",
-            Kind::Secret => "Secret",
-            Kind::PriorityClass => "PriorityClass",
-            Kind::PodDisruptionBudget => "PodDisruptionBudget",
-            Kind::PersistentVolumeClaim => "PersistentVolumeClaim",
-        }
-    }
-
-    /// The plural name, as in store keys and REST paths.
-    pub fn plural(self) -> &'static str {
-        match self {
-            Kind::Pod => "pods",
-            Kind::Node => "nodes",
-            Kind::Namespace => "namespaces",
-            Kind::Event => "events",
-            Kind::ConfigMap => "configmaps",
-            Kind::Secret => "secrets",
-            Kind::PriorityClass => "priorityclasses",
-            Kind::PodDisruptionBudget => "poddisruptionbudgets",
-            Kind::PersistentVolumeClaim => "persistentvolumeclaims",
-        }
-    }
-
-    /// kubectl's short name; empty if it has none.
-    pub fn short(self) -> &'static str {
-        match self {
-            Kind::Pod => "po",
-            Kind::Node => "no",
-            Kind::Namespace => "ns",
-            Kind::Event => "ev",
-            Kind::ConfigMap => "cm",
-            Kind::Secret => "",
-            Kind::PriorityClass => "pc",
-            Kind::PodDisruptionBudget => "pdb",
-            Kind::PersistentVolumeClaim => "pvc",
-        }
-    }
-
-    /// The value of the field `apiVersion`.
-    pub fn api_version(self) -> &'static str {
-        match self {
-            Kind::PriorityClass => "scheduling.k8s.io/v1",
-            Kind::PodDisruptionBudget => "policy/v1",
-            _ => "v1",
-        }
-    }
-
-    /// The API group: `apiVersion` without the version. Empty for Kubernetes' core.
-    pub fn group(self) -> &'static str {
-        self.api_version().split_once('/').map_or("", |(group, _)| group)
-    }
-
-    /// Whether objects of this kind belong to a namespace.
-    pub fn namespaced(self) -> bool {
-        !matches!(self, Kind::Node | Kind::Namespace | Kind::PriorityClass)
-    }
-
-    /// The kind with exactly this name.
-    pub fn from_name(name: &str) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| kind.name() == name)
-    }
-
-    /// The kind with this singular, plural or short name, in upper or lower case.
-    pub fn parse(text: &str) -> Option<Kind> {
-        let text = text.to_ascii_lowercase();
-        Kind::ALL.into_iter().find(|kind| {
-            kind.plural() == text
-                || kind.name().to_ascii_lowercase() == text
-                || (!text.is_empty() && kind.short() == text)
-        })
-    }
-
-    /// The reason why minipod lacks a kind of Kubernetes; `None` if Kubernetes has no kind of this name.
-    pub fn missing(text: &str) -> Option<&'static str> {
-        crate::unsupported::foreign_word(text)
-    }
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
 
 /// Functions that every kind of object has.
 pub trait Resource: prost::Message + Default + Clone + Into<Object> + TryFrom<Object, Error = Object> {
@@ -217,13 +100,17 @@ macro_rules! resources {
         impl Object {
             /// The object's kind; `None` if this build does not know the kind.
             pub fn kind_of(&self) -> Option<Kind> {
-                self.kind.as_ref().map(|kind| match kind { $(object::Kind::$kind(_) => Kind::$kind,)* })
+                match self.kind.as_ref()? {
+                    $(object::Kind::$kind(_) => Some(Kind::$kind),)*
+                    object::Kind::Document(document) => document.kind_of(),
+                }
             }
 
             /// The metadata, empty if there is none.
             pub fn meta(&self) -> &ObjectMeta {
                 match &self.kind {
                     $(Some(object::Kind::$kind(inner)) => inner.meta(),)*
+                    Some(object::Kind::Document(document)) => document.meta(),
                     None => &NO_META,
                 }
             }
@@ -232,6 +119,7 @@ macro_rules! resources {
             pub fn meta_mut(&mut self) -> Option<&mut ObjectMeta> {
                 match &mut self.kind {
                     $(Some(object::Kind::$kind(inner)) => Some(inner.meta_mut()),)*
+                    Some(object::Kind::Document(document)) => Some(document.meta_mut()),
                     None => None,
                 }
             }
@@ -240,13 +128,17 @@ macro_rules! resources {
             pub fn set_type(&mut self) {
                 match &mut self.kind {
                     $(Some(object::Kind::$kind(inner)) => inner.set_type(),)*
+                    Some(object::Kind::Document(document)) => document.set_type(),
                     None => {}
                 }
             }
 
             /// An empty object of a kind.
             pub fn empty(kind: Kind) -> Object {
-                match kind { $(Kind::$kind => $kind::default().into(),)* }
+                match kind {
+                    $(Kind::$kind => $kind::default().into(),)*
+                    document => Document::empty(document).into(),
+                }
             }
 
             /// Encodes the object in the form of the store: only the inner message, such as a Pod. The enclosing
@@ -254,13 +146,28 @@ macro_rules! resources {
             pub fn encode_inner(&self) -> Vec<u8> {
                 match &self.kind {
                     $(Some(object::Kind::$kind(inner)) => prost::Message::encode_to_vec(inner),)*
+                    Some(object::Kind::Document(document)) => prost::Message::encode_to_vec(document),
                     None => Vec::new(),
                 }
             }
 
             /// Decodes the form that [`Object::encode_inner`] writes.
             pub fn decode_inner(kind: Kind, bytes: &[u8]) -> Result<Object, prost::DecodeError> {
-                match kind { $(Kind::$kind => <$kind as prost::Message>::decode(bytes).map(Object::from),)* }
+                match kind {
+                    $(Kind::$kind => <$kind as prost::Message>::decode(bytes).map(Object::from),)*
+                    _ => <Document as prost::Message>::decode(bytes).map(Object::from),
+                }
+            }
+
+            /// Makes an object of this kind from its JSON form.
+            ///
+            /// # Errors
+            /// The value has unknown fields or wrong types. The manifest parser gives better messages.
+            pub fn from_json(kind: Kind, json: serde_json::Value) -> Result<Object, serde_json::Error> {
+                match kind {
+                    $(Kind::$kind => serde_json::from_value::<$kind>(json).map(Object::from),)*
+                    _ => Document::from_json(json).map(Object::from),
+                }
             }
         }
 
@@ -268,6 +175,7 @@ macro_rules! resources {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 match &self.kind {
                     $(Some(object::Kind::$kind(inner)) => inner.serialize(serializer),)*
+                    Some(object::Kind::Document(document)) => document.serialize(serializer),
                     None => serializer.serialize_none(),
                 }
             }
@@ -649,20 +557,6 @@ impl NodeStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn kinds_by_every_name() {
-        for kind in Kind::ALL {
-            for text in [kind.name(), kind.plural(), &kind.name().to_uppercase()] {
-                assert_eq!(Kind::parse(text), Some(kind), "{text}");
-            }
-            assert_eq!(Kind::from_name(kind.name()), Some(kind));
-            assert_eq!(Object::empty(kind).kind_of(), Some(kind));
-        }
-        assert_eq!(Kind::parse("po"), Some(Kind::Pod));
-        assert_eq!(Kind::parse(""), None);
-        assert_eq!(Kind::from_name("pod"), None);
-    }
 
     #[test]
     fn a_port_of_the_node_is_for_a_container_that_stays() {

@@ -1,9 +1,9 @@
-//! The fields of every object and their types. `build.rs` generates these tables from core.proto.
+//! The fields of every object and their types. `build.rs` generates these tables from core.proto and documents.proto.
 
 /// A JSON object with known fields.
 #[derive(Debug)]
 pub struct Message {
-    /// Name in core.proto, for example `PodSpec`.
+    /// Name in the .proto file, for example `PodSpec`.
     pub name: &'static str,
     /// In the order of declaration.
     pub fields: &'static [Field],

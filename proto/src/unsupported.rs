@@ -342,7 +342,6 @@ const FOREIGN_KINDS: &[(&[&str], &str)] = &[
         &["PersistentVolume", "StorageClass"],
         "a PersistentVolumeClaim alone is enough: it gets a directory of the node of its pods",
     ),
-    (&["ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding"], NO_ACCOUNTS),
     (&["CustomResourceDefinition"], "the kinds are fixed"),
     (&["LimitRange", "ResourceQuota", "HorizontalPodAutoscaler", "RuntimeClass"], "there is no such object yet"),
 ];
@@ -353,7 +352,7 @@ pub(crate) fn foreign_kind(kind: &str) -> Option<&'static str> {
 }
 
 /// kubectl's short names of some of these kinds.
-const SHORT_NAMES: [(&str, &str); 9] = [
+const SHORT_NAMES: [(&str, &str); 8] = [
     ("deploy", "Deployment"),
     ("rs", "ReplicaSet"),
     ("sts", "StatefulSet"),
@@ -362,7 +361,6 @@ const SHORT_NAMES: [(&str, &str); 9] = [
     ("svc", "Service"),
     ("ing", "Ingress"),
     ("pv", "PersistentVolume"),
-    ("sa", "ServiceAccount"),
 ];
 
 /// Like [`foreign_kind`], for a word that a user has typed: the singular, plural or short name, in upper or lower case.

@@ -84,7 +84,13 @@ where
         let access = Arc::clone(&self.access);
         Box::pin(async move {
             match admit(&access, peer, request).await {
-                Ok(request) => inner.call(request).await,
+                Ok(request) => {
+                    let pki = if is_grpc { None } else { access.pki.get() };
+                    match plain_http::with_login(request.uri().path(), pki.as_ref().map(|pki| &pki.tokens)) {
+                        Some(answer) => Ok(answer),
+                        None => inner.call(request).await,
+                    }
+                }
                 Err(status) if is_grpc => Ok(status.into_http()),
                 Err(status) => Ok(plain_http::error(&status)),
             }

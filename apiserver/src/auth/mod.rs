@@ -2,40 +2,43 @@
 //!
 //! Every connection comes through a [`door`], which finds the login of the connection. Every request then passes the
 //! [`guard`], which finds the user and asks the roles ([`minipod_identity::rbac`]) for the rights that [`table`] lists.
-//! Services find the [`Caller`] in the request.
+//! Services find the [`Caller`] in the request. `grants.rs` has the rule that nobody grants more rights than they have.
 
 mod body;
 pub mod caller;
 pub mod door;
+mod grants;
 pub mod guard;
 pub mod join_tokens;
 mod plain_http;
 pub mod table;
+pub mod tokens;
 
 use std::sync::{Arc, PoisonError, RwLock};
 
 use minipod_identity::{
-    Certificate, NODE_REMOVED, User,
+    Certificate, NODE_REMOVED,
     rbac::{Objects, Policy, defaults},
 };
 use tonic::{Status, metadata::MetadataValue};
 
 pub use caller::{Caller, Login, Peer};
 
-use crate::cache::Cache;
+use crate::{cache::Cache, pki::PkiSlot};
 
 /// Decides who may do what.
 pub struct Access {
     cache: Arc<Cache>,
+    pki: PkiSlot,
     policy: RwLock<Arc<Policy>>,
 }
 
 impl Access {
     /// Decides by the default roles, until [`Access::set_policy`] brings those of the cluster.
     #[must_use]
-    pub fn new(cache: Arc<Cache>) -> Arc<Access> {
+    pub fn new(cache: Arc<Cache>, pki: PkiSlot) -> Arc<Access> {
         let policy = Policy::new(&Objects { cluster: defaults(), ..Objects::default() });
-        Arc::new(Access { cache, policy: RwLock::new(Arc::new(policy)) })
+        Arc::new(Access { cache, pki, policy: RwLock::new(Arc::new(policy)) })
     }
 
     /// The present roles and bindings.
@@ -67,14 +70,5 @@ impl Access {
         ));
         refusal.metadata_mut().insert(NODE_REMOVED, MetadataValue::from_static("true"));
         Err(refusal)
-    }
-
-    /// The user of a bearer token. `header`: the value of the header `authorization`.
-    async fn user_of_token(&self, header: &[u8]) -> Result<User, Status> {
-        let token = std::str::from_utf8(header).ok().and_then(|text| text.strip_prefix("Bearer "));
-        match token {
-            Some(_) => Err(Status::unauthenticated("this server does not know the bearer token")),
-            None => Err(Status::unauthenticated("authorization: want \"Bearer TOKEN\"")),
-        }
     }
 }

@@ -1,7 +1,33 @@
 //! Answers to requests that are not gRPC: the version, the health of the server, and errors in Kubernetes' form.
 
+use minipod_identity::token::{API, TokenKey};
 use serde_json::json;
 use tonic::{Code, Status, body::Body, codegen::http};
+
+/// The description of the issuer of service accounts' tokens (OpenID Connect Discovery).
+pub const ISSUER: &str = "/.well-known/openid-configuration";
+/// The keys with which other services check these tokens.
+pub const KEYS: &str = "/openid/v1/jwks";
+
+/// The answer to a request with a login; `None` for other paths.
+#[must_use]
+pub fn with_login(path: &str, tokens: Option<&TokenKey>) -> Option<http::Response<Body>> {
+    let tokens = tokens?;
+    match path {
+        ISSUER => Some(json_answer(
+            200,
+            &json!({
+                "issuer": API,
+                "jwks_uri": format!("{API}{KEYS}"),
+                "response_types_supported": ["id_token"],
+                "subject_types_supported": ["public"],
+                "id_token_signing_alg_values_supported": ["ES256"],
+            }),
+        )),
+        KEYS => Some(json_answer(200, &tokens.public_keys())),
+        _ => None,
+    }
+}
 
 /// The answer to a request for a path that needs no login, as in Kubernetes; `None` for other paths. `trouble`: the
 /// reason why the server cannot work now.

@@ -5,13 +5,16 @@
 use minipod_proto::{
     Kind,
     v1::{
-        AcceptNodeRequest, AgentMessage, BindBatchRequest, CopyFrame, CreateManyRequest, CreateRequest, DeleteRequest,
-        EvictRequest, ExecFrame, ExplainRequest, GetRequest, ListRequest, LogsRequest, Object, PatchRequest, PortFrame,
-        PreemptRequest, RegisterRequest, ReportUnschedulableRequest, ResizeRequest, UpdateRequest, WatchRequest,
-        agent_message, copy_frame, exec_frame, port_frame,
+        AcceptNodeRequest, AgentMessage, BindBatchRequest, CopyFrame, CreateManyRequest, CreateRequest,
+        CreateTokenRequest, DeleteRequest, EvictRequest, ExecFrame, ExplainRequest, GetRequest, ListRequest,
+        LogsRequest, Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest, RegisterRequest,
+        ReportUnschedulableRequest, ResizeRequest, UpdateRequest, WatchRequest, agent_message, copy_frame, exec_frame,
+        port_frame,
     },
 };
 use prost::{DecodeError, Message};
+
+use super::plain_http;
 
 /// A right: a verb for a resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -169,6 +172,15 @@ pub fn needs(path: &str) -> Option<Needs> {
             "Identities/WhoAmI" | "Identities/CanI" | "Identities/Renew" => Login,
             // The token in the message is the login.
             "Identities/Join" => Needs::Nothing,
+            "Identities/CreateToken" => Rights(|bytes| {
+                let CreateTokenRequest { namespace, name, .. } = CreateTokenRequest::decode(bytes)?;
+                Ok(vec![of_kind("create", Kind::ServiceAccount.name(), "token", namespace, name)])
+            }),
+            "Identities/PodToken" => Node(|bytes| Ok(PodTokenRequest::decode(bytes)?.node)),
+            "Identities/ReviewToken" => Rights(|_| {
+                let (group, resource) = ("authentication.k8s.io".to_owned(), "tokenreviews".to_owned());
+                Ok(vec![Right { group, resource, ..own("create", "") }])
+            }),
             "Identities/CreateJoinToken" => Rights(|_| Ok(vec![own("create", "jointokens")])),
             "Identities/ListJoinTokens" => Rights(|_| Ok(vec![own("list", "jointokens")])),
             "Identities/DeleteJoinToken" => Rights(|_| Ok(vec![own("delete", "jointokens")])),
@@ -188,7 +200,10 @@ pub fn needs(path: &str) -> Option<Needs> {
             _ => return None,
         });
     }
-    // The health of this server, and the definition of its API.
+    // The health of this server, the definition of its API, and the key that checks the tokens of service accounts.
+    if [plain_http::ISSUER, plain_http::KEYS].contains(&path) {
+        return Some(Login);
+    }
     ["/grpc.health.v1.Health/", "/grpc.reflection."].iter().any(|prefix| path.starts_with(prefix)).then_some(Login)
 }
 

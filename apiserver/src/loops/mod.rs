@@ -11,12 +11,15 @@
 //! | [`space`] | checks how full the store is |
 //! | [`compaction`] | makes the store drop old history |
 //! | [`health`] | tells the gRPC health service whether this server can serve |
+//! | [`roles`] | writes the default roles, and follows the changes of all roles |
+//! | [`accounts`] | gives each namespace its service account `default` |
 //! | [`pki`] | gets the CA of the cluster, and renews this server's certificate |
 //! | [`memory`] | gives unused memory back to the operating system |
 //!
 //! Every API server runs all of them. So each step must be harmless if another server takes it too. The task that fills
 //! the cache is in [`crate::cache::feed`], because nothing else may write to the cache.
 
+pub mod accounts;
 pub mod budgets;
 pub mod claims;
 pub mod compaction;
@@ -26,6 +29,7 @@ pub mod health;
 pub mod memory;
 pub mod namespaces;
 pub mod pki;
+pub mod roles;
 pub mod routes;
 pub mod space;
 

@@ -8,7 +8,7 @@ use std::{
     time::SystemTime,
 };
 
-use minipod_identity::authority::Authority;
+use minipod_identity::{authority::Authority, token::TokenKey};
 use minipod_proto::{base64, v1::SharedFilesResponse as SharedFiles};
 
 use super::PkiError;
@@ -16,6 +16,7 @@ use super::PkiError;
 const AUTHORITY_CERTIFICATE: &str = "ca.pem";
 const AUTHORITY_KEY: &str = "ca-key.pem";
 const SECRETS_KEYS: &str = "secrets.key";
+const TOKEN_KEY: &str = "tokens.key";
 const ADMIN: &str = "admin.conf";
 
 /// Files that the operator has named with flags.
@@ -27,6 +28,8 @@ pub struct Given {
     pub authority_key: PathBuf,
     /// `--secrets-key`
     pub secrets_keys: PathBuf,
+    /// `--token-key`
+    pub token_key: PathBuf,
 }
 
 /// A file that cannot be read or written.
@@ -52,6 +55,7 @@ impl Given {
             authority_certificate: read(&self.authority_certificate)?,
             authority_key: read(&self.authority_key)?,
             secrets_keys: read(&self.secrets_keys)?,
+            token_key: read(&self.token_key)?,
         })
     }
 }
@@ -71,6 +75,7 @@ impl Directory {
             authority_certificate: file(AUTHORITY_CERTIFICATE),
             authority_key: file(AUTHORITY_KEY),
             secrets_keys: file(SECRETS_KEYS),
+            token_key: file(TOKEN_KEY),
         };
         given.read().map(Some)
     }
@@ -81,6 +86,7 @@ impl Directory {
     /// When a file cannot be written.
     pub fn write(&self, files: &SharedFiles) -> Result<(), FilesError> {
         self.write_file(SECRETS_KEYS, &files.secrets_keys)?;
+        self.write_file(TOKEN_KEY, &files.token_key)?;
         self.write_file(AUTHORITY_KEY, &files.authority_key)?;
         self.write_file(AUTHORITY_CERTIFICATE, &files.authority_certificate)
     }
@@ -90,7 +96,7 @@ impl Directory {
     /// # Errors
     /// When a file cannot be renamed.
     pub fn set_aside(&self) -> Result<(), FilesError> {
-        for name in [AUTHORITY_CERTIFICATE, AUTHORITY_KEY, SECRETS_KEYS] {
+        for name in [AUTHORITY_CERTIFICATE, AUTHORITY_KEY, SECRETS_KEYS, TOKEN_KEY] {
             let path = self.0.join(name);
             match fs::rename(&path, self.0.join(format!("{name}.old"))) {
                 Err(source) if source.kind() != ErrorKind::NotFound => {
@@ -146,6 +152,7 @@ pub fn create(now: SystemTime) -> Result<SharedFiles, PkiError> {
         authority_certificate: authority.certificate().to_owned(),
         authority_key: authority.key(),
         secrets_keys: format!("1 {}\n", base64::encode(&key)),
+        token_key: TokenKey::generate()?,
     })
 }
 

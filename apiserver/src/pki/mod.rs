@@ -1,7 +1,7 @@
 //! The cluster's certificate authority (CA) on this API server, and this server's own certificate.
 //!
-//! All API servers of a cluster share three files: the CA's certificate, its key, and the keys that encrypt Secrets. The
-//! first server makes them. The store has only the CA's certificate. A server that finds one there and lacks the files
+//! All API servers of a cluster share four files: the CA's certificate, its key, the keys that encrypt Secrets, and the
+//! key that signs the tokens of service accounts. The first server makes them. The store has only the CA's certificate. A server that finds one there and lacks the files
 //! gets them from another API server, see [`crate::loops::pki`].
 
 mod files;
@@ -18,6 +18,7 @@ use minipod_identity::{
     authority::{Authority, AuthorityError, Subject},
     kubeconfig::Kubeconfig,
     tls::{ClientCertificates, OwnCertificate, TlsError, Trust},
+    token::{TokenKey, TokenKeyError},
     user::MASTERS,
 };
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
@@ -39,6 +40,8 @@ pub struct Pki {
     pub own: Arc<OwnCertificate>,
     /// Checks the certificates of clients.
     pub clients: Arc<ClientCertificates>,
+    /// Signs and checks the tokens of service accounts.
+    pub tokens: TokenKey,
 }
 
 /// Why the shared files cannot be used.
@@ -50,6 +53,9 @@ pub enum PkiError {
     /// The certificates cannot be used for TLS.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The key for tokens cannot be made or used.
+    #[error(transparent)]
+    Tokens(#[from] TokenKeyError),
 }
 
 impl Pki {
@@ -61,7 +67,8 @@ impl Pki {
         let authority = Authority::from_pem(&shared.authority_certificate, &shared.authority_key)?;
         let own = OwnCertificate::new(&serving::issue(&authority, hosts, SystemTime::now())?)?;
         let clients = ClientCertificates::of(authority.certificate())?;
-        Ok(Pki { authority, shared, own, clients })
+        let tokens = TokenKey::from_pem(&shared.token_key)?;
+        Ok(Pki { authority, shared, own, clients, tokens })
     }
 
     /// Replaces this server's certificate by a new one for `hosts`.

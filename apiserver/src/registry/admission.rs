@@ -6,6 +6,7 @@ use minipod_proto::{
     validate,
 };
 
+use super::documents;
 use crate::{
     cache::{Cache, Filter},
     error::ApiError,
@@ -41,6 +42,7 @@ pub fn prepare(object: &mut Object, now: Time) -> Result<Kind, ApiError> {
         )));
     }
     defaults::apply(object);
+    documents::prepare(object);
     object.set_type();
     let uid = uuid::Uuid::new_v4();
     if let Some(meta) = object.meta_mut() {
@@ -88,7 +90,11 @@ fn generated_name(stem: &str, random: &[u8; 16]) -> String {
 /// # Errors
 /// When there are problems.
 pub fn validate(object: &Object) -> Result<(), ApiError> {
-    problems(&validate::create(object))
+    let mut found = validate::create(object);
+    if found.is_empty() {
+        found = documents::check(None, object);
+    }
+    problems(&found)
 }
 
 /// Validates a change of an object. The error has all problems.
@@ -96,7 +102,11 @@ pub fn validate(object: &Object) -> Result<(), ApiError> {
 /// # Errors
 /// When there are problems.
 pub fn validate_update(old: &Object, new: &Object) -> Result<(), ApiError> {
-    problems(&validate::update(old, new))
+    let mut found = validate::update(old, new);
+    if found.is_empty() {
+        found = documents::check(Some(old), new);
+    }
+    problems(&found)
 }
 
 /// Validates a change of a pod's debug containers. The error has all problems.

@@ -9,6 +9,7 @@
 pub mod admission;
 mod commit;
 pub mod delete;
+mod documents;
 mod evict;
 pub mod namespace;
 mod pod_security;
@@ -43,6 +44,12 @@ const ATTEMPTS: u32 = 32;
 
 /// Maximum number of names that are tried for one generateName.
 pub(crate) const NAME_ATTEMPTS: u32 = 8;
+
+/// Decides whether the caller may make this change. Gets the stored object, if there is one, and the new one.
+pub type MayWrite<'a> = &'a (dyn Fn(Option<&Object>, &Object) -> Result<(), ApiError> + Send + Sync);
+
+/// Allows every change.
+pub const ANY_WRITE: MayWrite<'static> = &|_, _| Ok(());
 
 /// The decision on an object.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use minipod_proto::{
     v1::{Object, PatchRequest, UpdateRequest, object},
 };
 
-use super::{Registry, Verdict, Written, admission};
+use super::{ANY_WRITE, MayWrite, Registry, Verdict, Written, admission, documents};
 use crate::{error::ApiError, keys};
 
 impl Registry {
@@ -13,9 +13,9 @@ impl Registry {
     ///
     /// # Errors
     /// When the given object is invalid, or the object does not exist or has changed.
-    pub async fn update(&self, request: UpdateRequest) -> Result<Object, ApiError> {
+    pub async fn update(&self, request: UpdateRequest, may_write: MayWrite<'_>) -> Result<Object, ApiError> {
         let (kind, key, given) = target(request.object)?;
-        self.change(kind, &key, request.dry_run, |old| with_new_spec(old, given.clone())).await
+        self.change(kind, &key, (request.dry_run, may_write), |old| with_new_spec(old, given.clone())).await
     }
 
     /// Replaces only the status.
@@ -24,7 +24,7 @@ impl Registry {
     /// When the kind has no status, or the object does not exist or has changed.
     pub async fn update_status(&self, request: UpdateRequest) -> Result<Object, ApiError> {
         let (kind, key, given) = target(request.object)?;
-        self.change(kind, &key, request.dry_run, |old| with_new_status(old, given.clone())).await
+        self.change(kind, &key, (request.dry_run, ANY_WRITE), |old| with_new_status(old, given.clone())).await
     }
 
     /// Replaces only the debug containers of a pod (`ephemeralContainers`). New ones may be added; present ones cannot
@@ -34,17 +34,17 @@ impl Registry {
     /// When the object is not a pod, the pod has ended, or the new list is invalid.
     pub async fn update_ephemeral(&self, request: UpdateRequest) -> Result<Object, ApiError> {
         let (kind, key, given) = target(request.object)?;
-        self.change(kind, &key, request.dry_run, |old| with_new_debug_containers(old, given.clone())).await
+        self.change(kind, &key, (request.dry_run, ANY_WRITE), |old| with_new_debug_containers(old, given.clone())).await
     }
 
     /// Applies a JSON merge patch. If the patch has a resourceVersion, that must be the newest.
     ///
     /// # Errors
     /// When the patch or its result is invalid, or the object does not exist or has changed.
-    pub async fn patch(&self, request: PatchRequest) -> Result<Object, ApiError> {
+    pub async fn patch(&self, request: PatchRequest, may_write: MayWrite<'_>) -> Result<Object, ApiError> {
         let kind = keys::kind(&request.kind)?;
         let key = keys::object_key(kind, &request.namespace, &request.name)?;
-        self.change(kind, &key, false, |old| {
+        self.change(kind, &key, (false, may_write), |old| {
             let patched = manifest::merge_patch(old, &request.merge_patch);
             let new = patched.map_err(|problems| ApiError::Invalid(problems.to_string()))?;
             if new.kind_of() != Some(kind) || new.key() != key {
@@ -62,12 +62,13 @@ impl Registry {
         &self,
         kind: Kind,
         key: &str,
-        dry_run: bool,
+        (dry_run, may_write): (bool, MayWrite<'_>),
         decide: impl Fn(&Object) -> Result<Verdict, ApiError>,
     ) -> Result<Object, ApiError> {
         let decide = |old: &Object| {
             let verdict = decide(old)?;
             if let Verdict::Put(new) = &verdict {
+                may_write(Some(old), new)?;
                 self.check_pod_security_change(old, new)?;
             }
             Ok(verdict)
@@ -128,6 +129,7 @@ pub(super) fn check_preconditions(object: &Object, uid: &str, revision: &str) ->
 fn with_new_spec(old: &Object, mut new: Object) -> Result<Verdict, ApiError> {
     check_stated(old, &new)?;
     defaults::apply(&mut new);
+    documents::prepare(&mut new);
     new.set_type();
     keep_metadata(old, &mut new);
     match (&old.kind, &mut new.kind) {

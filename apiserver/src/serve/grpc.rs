@@ -79,7 +79,7 @@ pub fn services(
     let tunnels = || Arc::clone(&parts.tunnels);
     let recorder = || parts.recorder.clone();
     let binder = Arc::new(Binder::new(registry(), recorder(), Arc::clone(&parts.metrics)));
-    let objects = ObjectsApi::new(registry(), Arc::clone(&binder), recorder());
+    let objects = ObjectsApi::new(registry(), Arc::clone(&binder), recorder(), Arc::clone(&parts.access));
     let scheduling = SchedulingApi::new(registry(), binder, recorder());
     let explaining = ExplainingApi::new(registry());
     let pod_access = PodAccessApi::new(registry(), tunnels());

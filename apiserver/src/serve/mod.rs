@@ -34,7 +34,10 @@ use crate::{
     auth::{Access, door::Connection, guard::GuardLayer},
     cache::{Cache, feed},
     events::{Queue, Recorder},
-    loops::{self, budgets, claims, compaction, contact, events, health, memory, namespaces, pki, routes, space},
+    loops::{
+        self, accounts, budgets, claims, compaction, contact, events, health, memory, namespaces, pki, roles, routes,
+        space,
+    },
     members::Members,
     nodes::{Identity, RouteTable, Sessions},
     pki::PkiSlot,
@@ -91,7 +94,7 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let store = store::open(&config, dialer.clone(), (&tunnels, &slot), &metrics).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
-    let access = Access::new(Arc::clone(&cache));
+    let access = Access::new(Arc::clone(&cache), slot.clone());
     let registry = Arc::new(Registry::new(store.storage, cache, &metrics).with_pod_security(config.pod_security));
     let (recorder, queue) = Recorder::new(&metrics);
     let members = store.members;
@@ -158,6 +161,7 @@ impl Parts {
         };
         let hosts = move || crate::pki::hosts(listen, &advertise, &names);
         loops::spawn(pki::run(parts, config.pki.clone(), hosts, url), shutdown);
+        loops::spawn(accounts::run(Arc::clone(&self.registry), self.pki.clone()), shutdown);
     }
 
     /// The server is healthy while the cache follows the store. It is ready if the store also has space for new
@@ -188,6 +192,7 @@ impl Parts {
         tokio::spawn(contact::run(registry(), sessions, recorder, config.node_grace, shutdown.clone()));
         loops::spawn(space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
         loops::spawn(namespaces::run(registry()), shutdown);
+        loops::spawn(roles::run(registry(), Arc::clone(&self.access)), shutdown);
         loops::spawn(budgets::run(registry()), shutdown);
         loops::spawn(claims::run(registry(), Arc::clone(&self.tunnels)), shutdown);
         loops::spawn(routes::run(cache(), storage(), table), shutdown);

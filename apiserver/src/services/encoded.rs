@@ -30,6 +30,7 @@ use super::{
     objects::{EventStream, ObjectsApi},
 };
 use crate::{
+    auth::Caller,
     nodes::session::MessageStream,
     wire::{Encoded, EncodedEvent, EncodedList, EncodedMessage, EncodedObject},
 };
@@ -136,7 +137,8 @@ impl UnaryService<CreateRequest> for Create {
 
     fn call(&mut self, request: Request<CreateRequest>) -> Self::Future {
         let api = Arc::clone(&self.0);
-        Box::pin(async move { Ok(Response::new(api.create_encoded(request.into_inner()).await?)) })
+        let user = Caller::of(&request).user;
+        Box::pin(async move { Ok(Response::new(api.create_encoded(request.into_inner(), &user).await?)) })
     }
 }
 

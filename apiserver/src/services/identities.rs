@@ -11,14 +11,16 @@ use minipod_identity::{
     join::{BootstrapToken, JoinToken},
     rbac::{Decision, Request as Question},
     tls::fingerprint,
+    token::{Bound, ObjectId},
     user::{MASTERS, NODES, SCHEDULER},
 };
 use minipod_proto::{
     Kind,
     v1::{
-        CanIRequest, CanIResponse, CreateJoinTokenRequest, CreateJoinTokenResponse, DeleteJoinTokenRequest,
-        DeleteJoinTokenResponse, JoinRequest, JoinResponse, JoinTokenInfo, ListJoinTokensRequest,
-        ListJoinTokensResponse, RenewRequest, Time, WhoAmIRequest, WhoAmIResponse, identities_server,
+        CanIRequest, CanIResponse, CreateJoinTokenRequest, CreateJoinTokenResponse, CreateTokenRequest,
+        DeleteJoinTokenRequest, DeleteJoinTokenResponse, JoinRequest, JoinResponse, JoinTokenInfo,
+        ListJoinTokensRequest, ListJoinTokensResponse, PodTokenRequest, RenewRequest, ReviewTokenRequest,
+        ReviewTokenResponse, Time, TokenResponse, WhoAmIRequest, WhoAmIResponse, identities_server,
     },
 };
 use prost::Message;
@@ -29,13 +31,15 @@ use crate::{
         Access, Caller,
         join_tokens::{Daemon, TokenRecord},
         table::Right,
+        tokens::{self, WantedToken},
     },
     cache::NodeIdentity,
+    entry::Entry,
     error::ApiError,
     keys,
     nodes::Identity,
     pki::{Pki, PkiSlot},
-    registry::Registry,
+    registry::{Registry, namespace::DEFAULT_ACCOUNT},
     storage::{Guard, Item, Outcome, Write},
 };
 
@@ -150,6 +154,20 @@ impl IdentitiesApi {
         Ok(NodeClaim { guard, write: Some(Write::Put(key, record.encode_to_vec())), revoked_before })
     }
 
+    /// The name and uid of an object that exists. `uid`: the uid that it must have; empty: any.
+    async fn object_id(&self, kind: Kind, namespace: &str, name: &str, uid: &str) -> Result<ObjectId, ApiError> {
+        let key = keys::object_key(kind, namespace, name)?;
+        let known = match self.registry.cache.get(kind, &key) {
+            Some(entry) => Some(entry.object.meta().uid.clone()),
+            None => self.registry.read(kind, &key).await?.map(|entry| entry.object.meta().uid.clone()),
+        };
+        match known {
+            Some(known) if uid.is_empty() || uid == known => Ok(ObjectId { name: name.to_owned(), uid: known }),
+            Some(known) => Err(ApiError::Precondition(format!("{kind} {key} has the uid {known}, not {uid}"))),
+            None => Err(ApiError::NotFound { kind, key }),
+        }
+    }
+
     /// Signs a machine's request. `user`: the name and the group in the certificate.
     fn sign(
         &self,
@@ -210,6 +228,72 @@ impl identities_server::Identities for IdentitiesApi {
         Ok(Response::new(match self.access.policy().authorize(&question) {
             Decision::Allowed => CanIResponse { allowed: true, reason: String::new() },
             Decision::Denied { reason } => CanIResponse { allowed: false, reason },
+        }))
+    }
+
+    async fn create_token(&self, request: Request<CreateTokenRequest>) -> Result<Response<TokenResponse>, Status> {
+        let request = request.into_inner();
+        let account = self.object_id(Kind::ServiceAccount, &request.namespace, &request.name, "").await?;
+        let mut objects = Bound { namespace: request.namespace.clone(), serviceaccount: account, ..Bound::default() };
+        if !request.bound_kind.is_empty() {
+            let wrong = || {
+                Status::invalid_argument(format!("boundKind: found {:?}: want Pod, Secret or Node", request.bound_kind))
+            };
+            let kind = Kind::from_name(&request.bound_kind).ok_or_else(wrong)?;
+            let place = match kind {
+                Kind::Pod => &mut objects.pod,
+                Kind::Secret => &mut objects.secret,
+                Kind::Node => &mut objects.node,
+                _ => return Err(wrong()),
+            };
+            let namespace = if kind.namespaced() { request.namespace.as_str() } else { "" };
+            *place = Some(self.object_id(kind, namespace, &request.bound_name, &request.bound_uid).await?);
+        }
+        let (audiences, seconds) = (request.audiences, request.expiration_seconds);
+        Ok(Response::new(self.access.make_token(WantedToken { objects, audiences, seconds })?))
+    }
+
+    async fn pod_token(&self, request: Request<PodTokenRequest>) -> Result<Response<TokenResponse>, Status> {
+        let PodTokenRequest { node, namespace, pod: name, uid, audience, expiration_seconds } = request.into_inner();
+        let key = keys::object_key(Kind::Pod, &namespace, &name)?;
+        let is_meant = |entry: &Entry| {
+            let pod = entry.object.as_pod();
+            entry.object.meta().uid == uid && pod.and_then(|pod| pod.node_name()) == Some(node.as_str())
+        };
+        // The agent may know the binding from another API server, and this one learns it a moment later.
+        let pod = match self.registry.cache.get(Kind::Pod, &key).filter(|entry| is_meant(entry)) {
+            Some(known) => known,
+            None => {
+                let read = self.registry.read(Kind::Pod, &key).await?.filter(is_meant);
+                Arc::new(
+                    read.ok_or_else(|| Status::not_found(format!("node {node:?} has no pod {key} with uid {uid:?}")))?,
+                )
+            }
+        };
+        let account = pod.object.as_pod().map_or("", |pod| pod.spec().service_account_name.as_str());
+        let account = if account.is_empty() { DEFAULT_ACCOUNT } else { account };
+        let serviceaccount = self.object_id(Kind::ServiceAccount, &namespace, account, "").await?;
+        let (pod, node) = (Some(ObjectId { name, uid }), self.object_id(Kind::Node, "", &node, "").await.ok());
+        let objects = Bound { namespace, node, pod, serviceaccount, ..Bound::default() };
+        let audiences = Some(audience).filter(|audience| !audience.is_empty()).into_iter().collect();
+        let wanted = WantedToken { objects, audiences, seconds: expiration_seconds };
+        Ok(Response::new(self.access.make_token(wanted)?))
+    }
+
+    async fn review_token(
+        &self,
+        request: Request<ReviewTokenRequest>,
+    ) -> Result<Response<ReviewTokenResponse>, Status> {
+        let ReviewTokenRequest { token, audiences } = request.into_inner();
+        let wanted: Vec<&str> = audiences.iter().map(String::as_str).collect();
+        Ok(Response::new(match self.access.check_token(&token, &wanted).await {
+            Ok(claims) => {
+                let User { name: user, groups } = tokens::user(&claims);
+                let audiences = audiences.into_iter().filter(|audience| claims.aud.contains(audience)).collect();
+                let uid = claims.kubernetes.serviceaccount.uid;
+                ReviewTokenResponse { authenticated: true, user, uid, groups, audiences, error: String::new() }
+            }
+            Err(error) => ReviewTokenResponse { error, ..ReviewTokenResponse::default() },
         }))
     }
 

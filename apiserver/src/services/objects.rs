@@ -3,8 +3,9 @@
 use std::{pin::Pin, sync::Arc};
 
 use futures_util::StreamExt;
+use minipod_identity::User;
 use minipod_proto::{
-    Kind, Resource,
+    Kind, Resource, names,
     v1::{
         CreateManyRequest, CreateManyResponse, CreateRequest, CreateResult, DeleteRequest, DeleteResponse,
         EvictRequest, GetRequest, ListRequest, ListResponse, Object, PatchRequest, ResizeRequest, UpdateRequest,
@@ -16,6 +17,7 @@ use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status};
 
 use crate::{
+    auth::{Access, Caller},
     binding::Binder,
     cache::{Filter, Subscription},
     entry::Entry,
@@ -54,12 +56,13 @@ pub struct ObjectsApi {
     registry: Arc<Registry>,
     binder: Arc<Binder>,
     recorder: Recorder,
+    access: Arc<Access>,
 }
 
 impl ObjectsApi {
     /// Makes the service. `binder` creates pods that name their node.
-    pub fn new(registry: Arc<Registry>, binder: Arc<Binder>, recorder: Recorder) -> ObjectsApi {
-        ObjectsApi { registry, binder, recorder }
+    pub fn new(registry: Arc<Registry>, binder: Arc<Binder>, recorder: Recorder, access: Arc<Access>) -> ObjectsApi {
+        ObjectsApi { registry, binder, recorder, access }
     }
 
     /// Deletes an object. For a node it also records an event, because the node's pods are removed with it.
@@ -73,7 +76,10 @@ impl ObjectsApi {
         Ok(deleted)
     }
 
-    async fn create_stored(&self, request: CreateRequest) -> Result<Stored, ApiError> {
+    async fn create_stored(&self, request: CreateRequest, user: &User) -> Result<Stored, ApiError> {
+        if let Some(object) = &request.object {
+            self.access.may_write(user, None, object)?;
+        }
         let pod = request.object.as_ref().and_then(Object::as_pod);
         if pod.is_some_and(|pod| pod.node_name().is_some()) {
             // Boxed, because this future is the larger one and rarely needed. Without the box, every creation would
@@ -86,9 +92,9 @@ impl ObjectsApi {
     /// Creates an object.
     ///
     /// # Errors
-    /// As [`Registry::create`].
-    pub async fn create_encoded(&self, request: CreateRequest) -> Result<EncodedObject, ApiError> {
-        let stored = self.create_stored(request).await?;
+    /// As [`Registry::create`], and when the object would grant rights that the user lacks.
+    pub async fn create_encoded(&self, request: CreateRequest, user: &User) -> Result<EncodedObject, ApiError> {
+        let stored = self.create_stored(request, user).await?;
         Ok(EncodedObject { kind: stored.kind, inner: stored.inner() })
     }
 
@@ -96,7 +102,7 @@ impl ObjectsApi {
     ///
     /// # Errors
     /// When there are too many objects for one call. Then none is created.
-    pub async fn create_many(&self, request: CreateManyRequest) -> Result<CreateManyResponse, ApiError> {
+    pub async fn create_many(&self, request: CreateManyRequest, user: &User) -> Result<CreateManyResponse, ApiError> {
         let CreateManyRequest { objects, dry_run } = request;
         if objects.len() > CREATE_LIMIT {
             return Err(ApiError::Invalid(format!(
@@ -105,7 +111,7 @@ impl ObjectsApi {
             )));
         }
         let results = futures_util::stream::iter(objects).map(|object| async move {
-            created(self.create_stored(CreateRequest { object: Some(object), dry_run }).await)
+            created(self.create_stored(CreateRequest { object: Some(object), dry_run }, user).await)
         });
         Ok(CreateManyResponse { results: results.buffered(CREATE_AT_ONCE).collect().await })
     }
@@ -315,9 +321,7 @@ impl Token {
     fn parse(text: &str) -> Result<Token, ApiError> {
         let parts = text.split_once('/').and_then(|(revision, key)| Some((revision.parse::<i64>().ok()?, key)));
         match parts {
-            Some((revision, key))
-                if revision > 0 && key.split('/').all(|part| keys::check_name("continue", part).is_ok()) =>
-            {
+            Some((revision, key)) if revision > 0 && key.split('/').all(|part| names::path_segment(part).is_ok()) => {
                 Ok(Token { revision, key: key.to_owned() })
             }
             _ => {
@@ -332,11 +336,13 @@ impl objects_server::Objects for ObjectsApi {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
 
     async fn create(&self, request: Request<CreateRequest>) -> Result<Response<Object>, Status> {
-        Ok(Response::new(wire::decoded(&self.create_encoded(request.into_inner()).await?)?))
+        let user = Caller::of(&request).user;
+        Ok(Response::new(wire::decoded(&self.create_encoded(request.into_inner(), &user).await?)?))
     }
 
     async fn create_many(&self, request: Request<CreateManyRequest>) -> Result<Response<CreateManyResponse>, Status> {
-        Ok(Response::new(self.create_many(request.into_inner()).await?))
+        let user = Caller::of(&request).user;
+        Ok(Response::new(self.create_many(request.into_inner(), &user).await?))
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Object>, Status> {
@@ -348,7 +354,9 @@ impl objects_server::Objects for ObjectsApi {
     }
 
     async fn update(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
-        Ok(Response::new(self.registry.update(request.into_inner()).await?))
+        let user = Caller::of(&request).user;
+        let may_write = |old: Option<&Object>, new: &Object| self.access.may_write(&user, old, new);
+        Ok(Response::new(self.registry.update(request.into_inner(), &may_write).await?))
     }
 
     async fn update_status(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
@@ -360,7 +368,9 @@ impl objects_server::Objects for ObjectsApi {
     }
 
     async fn patch(&self, request: Request<PatchRequest>) -> Result<Response<Object>, Status> {
-        Ok(Response::new(self.registry.patch(request.into_inner()).await?))
+        let user = Caller::of(&request).user;
+        let may_write = |old: Option<&Object>, new: &Object| self.access.may_write(&user, old, new);
+        Ok(Response::new(self.registry.patch(request.into_inner(), &may_write).await?))
     }
 
     async fn resize(&self, request: Request<ResizeRequest>) -> Result<Response<Object>, Status> {

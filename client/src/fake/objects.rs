@@ -8,11 +8,10 @@ use minipod_proto::selector::{FieldSelector, LabelSelector};
 use minipod_proto::v1::objects_server::Objects;
 use minipod_proto::v1::scheduling_server::Scheduling;
 use minipod_proto::v1::{
-    BindBatchRequest, BindBatchResponse, BindResult, ConfigMap, CreateManyRequest, CreateManyResponse, CreateRequest,
-    CreateResult, DeleteRequest, DeleteResponse, EvictRequest, GetRequest, ListRequest, ListResponse, Namespace, Node,
-    Object, ObjectMeta, PatchRequest, Pod, PodDisruptionBudget, PreemptRequest, PreemptResponse, PriorityClass,
-    ReportUnschedulableRequest, ReportUnschedulableResponse, ResizeRequest, Secret, Time, UpdateRequest, WatchEvent,
-    WatchRequest, bind_result, object, watch_event,
+    BindBatchRequest, BindBatchResponse, BindResult, CreateManyRequest, CreateManyResponse, CreateRequest,
+    CreateResult, DeleteRequest, DeleteResponse, EvictRequest, GetRequest, ListRequest, ListResponse, Object,
+    ObjectMeta, PatchRequest, PreemptRequest, PreemptResponse, ReportUnschedulableRequest, ReportUnschedulableResponse,
+    ResizeRequest, Time, UpdateRequest, WatchEvent, WatchRequest, bind_result, object, watch_event,
 };
 use minipod_proto::{Kind, Resource};
 use tokio::sync::mpsc;
@@ -132,22 +131,6 @@ fn merge(target: &mut serde_json::Value, patch: serde_json::Value) {
             merge(target.entry(name).or_insert(serde_json::Value::Null), value);
         }
     }
-}
-
-fn from_json(kind: Kind, value: serde_json::Value) -> serde_json::Result<Object> {
-    Ok(match kind {
-        Kind::Pod => serde_json::from_value::<Pod>(value)?.into(),
-        Kind::Node => serde_json::from_value::<Node>(value)?.into(),
-        Kind::Namespace => serde_json::from_value::<Namespace>(value)?.into(),
-        Kind::Event => serde_json::from_value::<minipod_proto::v1::Event>(value)?.into(),
-        Kind::ConfigMap => serde_json::from_value::<ConfigMap>(value)?.into(),
-        Kind::Secret => serde_json::from_value::<Secret>(value)?.into(),
-        Kind::PriorityClass => serde_json::from_value::<PriorityClass>(value)?.into(),
-        Kind::PodDisruptionBudget => serde_json::from_value::<PodDisruptionBudget>(value)?.into(),
-        Kind::PersistentVolumeClaim => {
-            serde_json::from_value::<minipod_proto::v1::PersistentVolumeClaim>(value)?.into()
-        }
-    })
 }
 
 impl Shared {
@@ -286,7 +269,7 @@ impl Objects for Shared {
         let wrong = |error: serde_json::Error| Status::invalid_argument(format!("patch: {error}"));
         let mut value = serde_json::to_value(&old).map_err(wrong)?;
         merge(&mut value, serde_json::from_slice(&request.merge_patch).map_err(wrong)?);
-        let mut object = from_json(kind, value).map_err(wrong)?;
+        let mut object = Object::from_json(kind, value).map_err(wrong)?;
         take_status(&mut object, &old);
         if object == old {
             return Ok(Response::new(old));

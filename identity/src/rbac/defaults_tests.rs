@@ -207,7 +207,7 @@ fn default_bindings() {
 fn default_objects_are_valid() {
     let ClusterObjects { roles, bindings } = defaults();
     for role in &roles {
-        assert_eq!([cluster_role(None, role), warnings(&role.rules)].concat(), [], "{}", role.metadata.name);
+        assert_eq!([cluster_role(role), warnings(&role.rules)].concat(), [], "{}", role.metadata.name);
     }
     for binding in &bindings {
         assert_eq!(cluster_role_binding(None, binding), [], "{}", binding.metadata.name);

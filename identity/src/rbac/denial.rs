@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use super::{
-    policy::{IndexedRole, PathRequest, Policy, Request, SERVICE_ACCOUNT},
+    policy::{IndexedRole, PathRequest, Policy, Request},
     rule::qualified,
     types::{ALL, PolicyRule},
 };
-use crate::user::{ANONYMOUS, User};
+use crate::user::{ANONYMOUS, SERVICE_ACCOUNT, User};
 
 /// Maximum number of roles that a reason names.
 const MAX_ROLES: usize = 5;

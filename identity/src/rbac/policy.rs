@@ -6,10 +6,7 @@ use super::{
     aggregate, denial,
     types::{ALL, Objects, PolicyRule, RoleRef, Subject},
 };
-use crate::user::{MASTERS, User};
-
-/// The name of a service account as a user is this text, its namespace, `:` and its name.
-pub(super) const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
+use crate::user::{MASTERS, SERVICE_ACCOUNT, User};
 
 /// A user's request for objects.
 #[derive(Debug, Clone, Copy)]

@@ -1,40 +1,33 @@
-//! Checks whether a role or a binding may be stored, with the rules of Kubernetes. Reports all problems at once, each
-//! with the field, the value and what would be valid.
+//! Checks the content of roles and bindings, with the rules of Kubernetes. Reports all problems at once, each with the
+//! field, the value and what would be valid. `minipod_proto::validate` checks the metadata and the types of the fields.
 //!
-//! Each function takes the stored object too if the new one replaces it. An API group that is still empty is checked as
-//! if it had its default.
+//! The functions for bindings take the stored object too if the new one replaces it. An API group that is still empty
+//! is checked as if it had its default.
 
 use minipod_proto::{
-    names::{dns_label, dns_subdomain},
+    names::{dns_subdomain, path_segment},
     problem::Problem,
     selector::LabelSelector,
-    v1::{ConfigMap, ObjectMeta},
-    validate,
 };
 
 use super::types::{
-    API_VERSION, AggregationRule, ClusterRole, ClusterRoleBinding, GROUP, PolicyRule, Role, RoleBinding, RoleRef,
-    Subject,
+    AggregationRule, ClusterRole, ClusterRoleBinding, GROUP, PolicyRule, Role, RoleBinding, RoleRef, Subject,
 };
 
 /// The problems of a Role.
 #[must_use]
-pub fn role(old: Option<&Role>, new: &Role) -> Vec<Problem> {
+pub fn role(role: &Role) -> Vec<Problem> {
     let mut problems = Vec::new();
-    header(&mut problems, &new.api_version, &new.kind, "Role");
-    metadata(&mut problems, old.map(|old| &old.metadata), &new.metadata, true);
-    rules(&mut problems, &new.rules, true);
+    rules(&mut problems, &role.rules, true);
     problems
 }
 
 /// The problems of a ClusterRole.
 #[must_use]
-pub fn cluster_role(old: Option<&ClusterRole>, new: &ClusterRole) -> Vec<Problem> {
+pub fn cluster_role(role: &ClusterRole) -> Vec<Problem> {
     let mut problems = Vec::new();
-    header(&mut problems, &new.api_version, &new.kind, "ClusterRole");
-    metadata(&mut problems, old.map(|old| &old.metadata), &new.metadata, false);
-    rules(&mut problems, &new.rules, false);
-    if let Some(rule) = &new.aggregation_rule {
+    rules(&mut problems, &role.rules, false);
+    if let Some(rule) = &role.aggregation_rule {
         aggregation(&mut problems, rule);
     }
     problems
@@ -44,8 +37,6 @@ pub fn cluster_role(old: Option<&ClusterRole>, new: &ClusterRole) -> Vec<Problem
 #[must_use]
 pub fn role_binding(old: Option<&RoleBinding>, new: &RoleBinding) -> Vec<Problem> {
     let mut problems = Vec::new();
-    header(&mut problems, &new.api_version, &new.kind, "RoleBinding");
-    metadata(&mut problems, old.map(|old| &old.metadata), &new.metadata, true);
     role_ref(&mut problems, old.map(|old| &old.role_ref), &new.role_ref, &["Role", "ClusterRole"]);
     subjects(&mut problems, &new.subjects, true);
     problems
@@ -55,8 +46,6 @@ pub fn role_binding(old: Option<&RoleBinding>, new: &RoleBinding) -> Vec<Problem
 #[must_use]
 pub fn cluster_role_binding(old: Option<&ClusterRoleBinding>, new: &ClusterRoleBinding) -> Vec<Problem> {
     let mut problems = Vec::new();
-    header(&mut problems, &new.api_version, &new.kind, "ClusterRoleBinding");
-    metadata(&mut problems, old.map(|old| &old.metadata), &new.metadata, false);
     role_ref(&mut problems, old.map(|old| &old.role_ref), &new.role_ref, &["ClusterRole"]);
     subjects(&mut problems, &new.subjects, false);
     problems
@@ -86,65 +75,6 @@ pub fn warnings(rules: &[PolicyRule]) -> Vec<Problem> {
 
 fn missing(path: impl Into<String>, wanted: &str) -> Problem {
     Problem::new(path, format!("is missing: {wanted}"))
-}
-
-/// `apiVersion` and `kind` may be absent, as in the items of a list.
-fn header(problems: &mut Vec<Problem>, api_version: &str, kind: &str, wanted: &str) {
-    for (field, value, wanted) in [("apiVersion", api_version, API_VERSION), ("kind", kind, wanted)] {
-        if !value.is_empty() && value != wanted {
-            problems.push(Problem::found(field, value, format!("want {wanted}")));
-        }
-    }
-}
-
-fn metadata(problems: &mut Vec<Problem>, old: Option<&ObjectMeta>, new: &ObjectMeta, namespaced: bool) {
-    match (new.name.as_str(), new.generate_name.as_str()) {
-        ("", "") => problems.push(missing("metadata.name", "want a name or a generateName")),
-        ("", prefix) if prefix.contains(['/', '%']) => {
-            problems.push(Problem::found("metadata.generateName", prefix, "want a text without '/' and '%'"));
-        }
-        ("", _) => {}
-        (name, _) => role_name(problems, "metadata.name", name),
-    }
-    match (new.namespace.as_str(), namespaced) {
-        ("", true) => problems.push(missing("metadata.namespace", "want the name of a namespace")),
-        (namespace, true) => {
-            if let Err(wanted) = dns_label(namespace) {
-                problems.push(Problem::found("metadata.namespace", namespace, wanted));
-            }
-        }
-        ("", false) => {}
-        (namespace, false) => {
-            problems.push(Problem::found("metadata.namespace", namespace, "want none, it is for the whole cluster"));
-        }
-    }
-    if let Some(old) = old {
-        for (field, old, new) in [("name", &old.name, &new.name), ("namespace", &old.namespace, &new.namespace)] {
-            if old != new {
-                let wanted = format!("want {old}, it does not change");
-                problems.push(Problem::found(format!("metadata.{field}"), new, wanted));
-            }
-        }
-    }
-    // The other fields have the same rules for all kinds. `minipod_proto` checks them, with a ConfigMap in place of the
-    // role. Its names have stricter rules, so the ConfigMap gets a valid one.
-    let stand_in = |meta: &ObjectMeta| {
-        let (name, generate_name, namespace) = ("name".to_owned(), String::new(), "namespace".to_owned());
-        let metadata = Some(ObjectMeta { name, generate_name, namespace, ..meta.clone() });
-        ConfigMap { metadata, ..ConfigMap::default() }.into()
-    };
-    problems.extend(match old {
-        Some(old) => validate::update(&stand_in(old), &stand_in(new)),
-        None => validate::create(&stand_in(new)),
-    });
-}
-
-/// Checks the name of a role or a binding. Unlike other names it may have `:` and upper-case letters. It is a part of
-/// paths.
-fn role_name(problems: &mut Vec<Problem>, path: &str, name: &str) {
-    if matches!(name, "." | "..") || name.contains(['/', '%']) {
-        problems.push(Problem::found(path, name, "want a name without '/' and '%' that is not \".\" or \"..\""));
-    }
 }
 
 fn rules(problems: &mut Vec<Problem>, rules: &[PolicyRule], namespaced: bool) {
@@ -199,8 +129,9 @@ fn role_ref(problems: &mut Vec<Problem>, old: Option<&RoleRef>, new: &RoleRef, k
     }
     if new.name.is_empty() {
         problems.push(missing("roleRef.name", "want the name of a role"));
+    } else if let Err(wanted) = path_segment(&new.name) {
+        problems.push(Problem::found("roleRef.name", &new.name, wanted));
     }
-    role_name(problems, "roleRef.name", &new.name);
     let words = |role: &RoleRef| format!("{} {}", role.kind, role.name);
     if let Some(old) = old
         && words(old) != words(new)

@@ -25,17 +25,8 @@ fn roles() {
     let valid = Role::new("web", "Team:pod_reader", vec![rule("get - pods a")]);
     check(
         &valid,
-        role,
+        |_, new| role(new),
         &[
-            (|role| role.metadata.name.clear(), "metadata.name: is missing: want a name or a generateName"),
-            (
-                |role| role.metadata.name = "a/b".into(),
-                "metadata.name: found \"a/b\": want a name without '/' and '%' that is not \".\" or \"..\"",
-            ),
-            (|role| role.metadata.namespace.clear(), "metadata.namespace: is missing: want the name of a namespace"),
-            (|role| role.kind = "ClusterRole".into(), "kind: found \"ClusterRole\": want Role"),
-            (|role| role.api_version.clear(), ""),
-            (|role| role.api_version = "v1".into(), "apiVersion: found \"v1\": want rbac.authorization.k8s.io/v1"),
             (
                 |role| role.rules[0].verbs.clear(),
                 "rules[0].verbs: is missing: want at least one, such as get, or * for all",
@@ -51,25 +42,14 @@ fn roles() {
             ),
         ],
     );
-    let mut broken = valid.clone();
-    broken.metadata.labels = [("a b".to_owned(), String::new())].into();
-    assert!(text(role(None, &broken)).starts_with("metadata.labels: found \"a b\": want "));
-    let moved = Role::new("other", "b", Vec::new());
-    let expected = "metadata.name: found \"b\": want Team:pod_reader, it does not change\n\
-                    metadata.namespace: found \"other\": want web, it does not change";
-    assert_eq!(text(role(Some(&valid), &moved)), expected);
 }
 
 #[test]
 fn cluster_roles() {
     check(
         &ClusterRole::new("system:a", vec![rule("get /metrics"), rule("* * * -")]),
-        cluster_role,
+        |_, new| cluster_role(new),
         &[
-            (
-                |role| role.metadata.namespace = "web".into(),
-                "metadata.namespace: found \"web\": want none, it is for the whole cluster",
-            ),
             (
                 |role| role.rules[0].resources = vec!["pods".into()],
                 "rules[0].nonResourceURLs: found \"/metrics\": want a rule of their own, without apiGroups, resources \

@@ -7,6 +7,7 @@ use minipod_proto::v1::{
 use minipod_proto::{Kind, Resource, claims};
 
 use super::age;
+use super::documents;
 use super::pod_status::summary;
 use super::table::Table;
 
@@ -48,6 +49,12 @@ pub fn table(kind: Kind, columns: Columns<'_>) -> Table {
             &["HEALTHY", "DESIRED", "EXPECTED", "SELECTOR"],
         ),
         Kind::PersistentVolumeClaim => (&["NAME", "STATUS", "NODE", "CAPACITY", "ACCESS MODES", "AGE"], &[]),
+        Kind::ServiceAccount => (&["NAME", "SECRETS", "AGE"], &[]),
+        Kind::RoleBinding | Kind::ClusterRoleBinding => {
+            (&["NAME", "ROLE", "AGE"], &["USERS", "GROUPS", "SERVICEACCOUNTS"])
+        }
+        Kind::Lease => (&["NAME", "HOLDER", "AGE"], &[]),
+        Kind::Role | Kind::ClusterRole => (&["NAME", "CREATED AT"], &[]),
     };
     header.extend(narrow);
     if columns.wide {
@@ -119,6 +126,12 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
             let modes = modes.collect::<Vec<_>>().join(",");
             cells.extend([name, claim_status(claim), or_none(node), size.to_owned(), modes, old]);
             Vec::new()
+        }
+        Some(object::Kind::Document(document)) => {
+            let (narrow, wide) = documents::cells(document, old);
+            cells.push(name);
+            cells.extend(narrow);
+            wide
         }
         None => Vec::new(),
     };

@@ -3,6 +3,7 @@
 pub mod age;
 pub mod columns;
 pub mod describe;
+mod documents;
 pub mod explanation;
 pub mod jsonpath;
 pub mod pod_status;

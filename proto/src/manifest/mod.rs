@@ -22,12 +22,7 @@ pub use self::{
     tree::{MAX_BYTES, MAX_DEPTH, MAX_DOCUMENTS},
 };
 pub use crate::problem::{Problem, Problems};
-use crate::{
-    Kind,
-    problem::near,
-    unsupported,
-    v1::{Object, object},
-};
+use crate::{Kind, problem::near, unsupported, v1::Object};
 
 /// Reads all objects of a YAML or JSON text. It may have several documents and lists (`kind: List`, `kind: PodList`).
 ///
@@ -174,7 +169,7 @@ fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
     if !checker.problems.is_empty() {
         return None;
     }
-    match typed(kind, json) {
+    match Object::from_json(kind, json) {
         Ok(object) => Some(object),
         // This happens only if the schema and the types disagree. Both come from the same descriptors.
         Err(error) => {
@@ -184,20 +179,14 @@ fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
     }
 }
 
-fn typed(kind: Kind, json: Json) -> Result<Object, serde_json::Error> {
-    use serde_json::from_value;
-    let kind = match kind {
-        Kind::Pod => object::Kind::Pod(from_value(json)?),
-        Kind::Node => object::Kind::Node(from_value(json)?),
-        Kind::Namespace => object::Kind::Namespace(from_value(json)?),
-        Kind::Event => object::Kind::Event(from_value(json)?),
-        Kind::ConfigMap => object::Kind::ConfigMap(from_value(json)?),
-        Kind::Secret => object::Kind::Secret(from_value(json)?),
-        Kind::PriorityClass => object::Kind::PriorityClass(from_value(json)?),
-        Kind::PodDisruptionBudget => object::Kind::PodDisruptionBudget(from_value(json)?),
-        Kind::PersistentVolumeClaim => object::Kind::PersistentVolumeClaim(from_value(json)?),
-    };
-    Ok(Object { kind: Some(kind) })
+/// The problems of an object in its JSON form: unknown fields and wrong types.
+pub(crate) fn problems(kind: Kind, json: Json) -> Vec<Problem> {
+    let mut checker = Checker::default();
+    match Node::from_value(json, 0) {
+        Ok(node) => drop(checker.object(kind, &node)),
+        Err(problem) => return vec![problem],
+    }
+    checker.problems.list
 }
 
 /// Applies a JSON merge patch (RFC 7386) to the JSON form of an object. The result is checked as strictly as a

@@ -1,7 +1,7 @@
 use std::time::{Duration, Instant};
 
 use super::{tree::MAX_NODES, *};
-use crate::v1::{ConfigMap, Pod};
+use crate::v1::{ConfigMap, Pod, object};
 
 const REFUSED: &str = include_str!("../../testdata/manifests-refused.txt");
 

@@ -3,7 +3,7 @@
 use super::walk::Walk;
 use crate::{
     Kind,
-    names::{Check, dns_label, dns_subdomain, label_value, qualified_name},
+    names::{dns_label, label_value, qualified_name},
     v1::{LabelSelector, Object},
 };
 
@@ -14,18 +14,21 @@ const MAX_GENERATE_BYTES: usize = 248;
 
 pub(super) fn object(walk: &mut Walk, object: &Object, kind: Kind) {
     let meta = object.meta();
-    let name: fn(&str) -> Check = if kind == Kind::Namespace { dns_label } else { dns_subdomain };
     walk.within("metadata", |walk| {
         if !meta.generate_name.is_empty() {
             let stem = meta.generate_name.trim_end_matches('-');
-            if name(stem).is_err() || meta.generate_name.len() > MAX_GENERATE_BYTES {
+            if kind.check_name(stem).is_err() || meta.generate_name.len() > MAX_GENERATE_BYTES {
                 walk.bad("generateName", &meta.generate_name, "want the beginning of a name, as in web-");
             }
         }
         match (meta.name.is_empty(), meta.generate_name.is_empty()) {
             (true, true) => walk.missing("name", "want a name or a generateName"),
             (true, false) => {}
-            (false, _) => walk.form("name", &meta.name, name),
+            (false, _) => {
+                if let Err(wanted) = kind.check_name(&meta.name) {
+                    walk.bad("name", &meta.name, wanted);
+                }
+            }
         }
         match (kind.namespaced(), meta.namespace.is_empty()) {
             (true, true) => walk.missing("namespace", "want the name of a namespace"),

@@ -59,6 +59,7 @@ fn checked(object: &Object) -> Walk {
         Some(object::Kind::PodDisruptionBudget(budget)) => small::budget(&mut walk, budget),
         Some(object::Kind::PersistentVolumeClaim(claim)) => volume::claim(&mut walk, claim),
         Some(object::Kind::Event(event)) => small::event(&mut walk, event),
+        Some(object::Kind::Document(document)) => small::document(&mut walk, document, kind),
         Some(object::Kind::Namespace(_)) | None => {}
     }
     walk

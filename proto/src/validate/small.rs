@@ -1,12 +1,13 @@
-//! Checks ConfigMaps, Secrets, Nodes, PriorityClasses, PodDisruptionBudgets and Events.
+//! Checks ConfigMaps, Secrets, Nodes, PriorityClasses, PodDisruptionBudgets, Events and objects that are stored as JSON.
 
 use super::{meta::label_selector, resources::quantities, scheduling::taint, walk::Walk};
 use crate::{
+    Kind,
     disruption::{ALWAYS_ALLOW, Amount, IF_HEALTHY_BUDGET},
     names::config_key,
     quantity::Quantity,
     resources::PODS,
-    v1::{ConfigMap, Event, Node, PodDisruptionBudget, PriorityClass, Secret},
+    v1::{ConfigMap, Document, Event, Node, PodDisruptionBudget, PriorityClass, Secret},
 };
 
 /// Maximum size of the values in a ConfigMap or Secret, in bytes. The store keeps the whole object as one value.
@@ -145,6 +146,14 @@ pub(super) fn budget(walk: &mut Walk, budget: &PodDisruptionBudget) {
         let policy = &spec.unhealthy_pod_eviction_policy;
         walk.word("unhealthyPodEvictionPolicy", policy, &[IF_HEALTHY_BUDGET, ALWAYS_ALLOW]);
     });
+}
+
+/// Checks the fields of an object that is stored as JSON, and their types. The API server has further rules for some kinds.
+pub(super) fn document(walk: &mut Walk, document: &Document, kind: Kind) {
+    match document.fields() {
+        Ok(fields) => walk.problems.extend(crate::manifest::problems(kind, fields.into())),
+        Err(error) => walk.wrong("content", format!("is no JSON object: {error}")),
+    }
 }
 
 pub(super) fn event(walk: &mut Walk, event: &Event) {

@@ -1,0 +1,128 @@
+//! The tokens of service accounts: makes them, and finds the users of those that come with requests.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use minipod_identity::{
+    User,
+    token::{API, Bound, Claims, ObjectId},
+    user::SERVICE_ACCOUNT,
+};
+use minipod_proto::{
+    Kind,
+    v1::{Time, TokenResponse},
+};
+use tonic::Status;
+
+use super::Access;
+
+/// Shortest and longest life of a token, seconds. The limits are those of Kubernetes.
+const LIFE_S: std::ops::RangeInclusive<i64> = 600..=1 << 32;
+/// Life of a token if the request names none, seconds.
+const DEFAULT_LIFE_S: i64 = 3_600;
+/// How long a request waits for an account or a pod that another API server may have created a moment ago.
+const CATCH_UP: Duration = Duration::from_secs(1);
+
+/// A token that somebody wants.
+#[derive(Debug, Clone, Default)]
+pub struct WantedToken {
+    /// The service account and the object that the token ends with.
+    pub objects: Bound,
+    /// The services that will check the token; empty: the API server.
+    pub audiences: Vec<String>,
+    /// Seconds until the token ends; 0: one hour.
+    pub seconds: i64,
+}
+
+impl Access {
+    /// Makes a token. The caller has checked that the objects exist.
+    ///
+    /// # Errors
+    /// When the life of the token is outside of the limits, or this server lacks the key.
+    pub fn make_token(&self, wanted: WantedToken) -> Result<TokenResponse, Status> {
+        let seconds = if wanted.seconds == 0 { DEFAULT_LIFE_S } else { wanted.seconds };
+        if !LIFE_S.contains(&seconds) {
+            let (least, most) = (LIFE_S.start(), LIFE_S.end());
+            return Err(Status::invalid_argument(format!(
+                "expirationSeconds: found {seconds}: want {least} to {most}, or 0 for {DEFAULT_LIFE_S}"
+            )));
+        }
+        let pki = self.pki.get().ok_or_else(|| Status::unavailable("this API server has no key for tokens yet"))?;
+        let now = now_s();
+        let claims = Claims {
+            aud: if wanted.audiences.is_empty() { vec![API.to_owned()] } else { wanted.audiences },
+            exp: now + seconds,
+            iat: now,
+            iss: API.to_owned(),
+            jti: uuid::Uuid::new_v4().to_string(),
+            sub: format!("{SERVICE_ACCOUNT}{}:{}", wanted.objects.namespace, wanted.objects.serviceaccount.name),
+            kubernetes: wanted.objects,
+            nbf: now,
+        };
+        let token = pki.tokens.sign(&claims).ok_or_else(|| Status::internal("the system has no randomness"))?;
+        Ok(TokenResponse { token, expires: Some(Time::from_unix(claims.exp, 0)) })
+    }
+
+    /// Checks a token for one of these services; none: for the API server. The objects of the token must exist.
+    ///
+    /// # Errors
+    /// The reason why the token is no login.
+    pub async fn check_token(&self, token: &str, audiences: &[&str]) -> Result<Claims, String> {
+        let pki = self.pki.get().ok_or("this API server has no key for tokens yet")?;
+        let audiences = if audiences.is_empty() { &[API] } else { audiences };
+        let claims = pki.tokens.verify(token, audiences, now_s()).map_err(|error| error.to_string())?;
+        let found = async {
+            loop {
+                let revision = self.cache.revision();
+                if self.missing(&claims.kubernetes).is_none() {
+                    return;
+                }
+                self.cache.passed(revision).await;
+            }
+        };
+        let _ = tokio::time::timeout(CATCH_UP, found).await;
+        match self.missing(&claims.kubernetes) {
+            None => Ok(claims),
+            Some(what) => Err(format!("the token has ended, because its {what} was deleted")),
+        }
+    }
+
+    /// The first object of a token that does not exist any more.
+    fn missing(&self, objects: &Bound) -> Option<String> {
+        let namespace = &objects.namespace;
+        let all = [
+            (Kind::ServiceAccount, Some(&objects.serviceaccount)),
+            (Kind::Pod, objects.pod.as_ref()),
+            (Kind::Secret, objects.secret.as_ref()),
+            // A pod's token names the pod's node too, but ends with the pod alone.
+            (Kind::Node, objects.node.as_ref().filter(|_| objects.pod.is_none())),
+        ];
+        let named = all.into_iter().filter_map(|(kind, id)| Some((kind, id?)));
+        let mut gone = named.filter(|(kind, ObjectId { name, uid })| {
+            let key = if kind.namespaced() { format!("{namespace}/{name}") } else { name.clone() };
+            self.cache.get(*kind, &key).is_none_or(|entry| entry.object.meta().uid != *uid)
+        });
+        gone.next().map(|(kind, id)| format!("{kind} {}", id.name))
+    }
+
+    /// The user of a bearer token. `header`: the value of the header `authorization`.
+    ///
+    /// # Errors
+    /// UNAUTHENTICATED with the reason why the token is no login.
+    pub(super) async fn user_of_token(&self, header: &[u8]) -> Result<User, Status> {
+        let token = std::str::from_utf8(header).ok().and_then(|text| text.strip_prefix("Bearer "));
+        let token = token.ok_or_else(|| Status::unauthenticated("authorization: want \"Bearer TOKEN\""))?;
+        let claims = self.check_token(token.trim(), &[]).await.map_err(Status::unauthenticated)?;
+        Ok(user(&claims))
+    }
+}
+
+/// The service account of a token.
+#[must_use]
+pub fn user(claims: &Claims) -> User {
+    User::service_account(&claims.kubernetes.namespace, &claims.kubernetes.serviceaccount.name)
+}
+
+fn now_s() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
+}

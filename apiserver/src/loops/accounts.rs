@@ -1,0 +1,91 @@
+//! Gives each namespace the objects that pods need to call the API: the service account `default`, and the ConfigMap
+//! `kube-root-ca.crt` with the certificate of the cluster's CA.
+
+use std::sync::Arc;
+
+use futures_util::future::select_all;
+use minipod_proto::{
+    Kind,
+    v1::{ConfigMap, CreateRequest, Document, Object, ObjectMeta, UpdateRequest, object},
+};
+
+use crate::{
+    cache::{Filter, Subscription},
+    error::ApiError,
+    pki::PkiSlot,
+    registry::{ANY_WRITE, Registry, namespace::DEFAULT_ACCOUNT},
+};
+
+/// The ConfigMap with the CA's certificate, as in Kubernetes.
+const AUTHORITY: &str = "kube-root-ca.crt";
+/// The key in this ConfigMap.
+const AUTHORITY_KEY: &str = "ca.crt";
+
+/// Follows the namespaces, and creates the objects that one of them lacks.
+pub async fn run(registry: Arc<Registry>, pki: PkiSlot) {
+    let authority = pki.wait().await.authority.certificate().to_owned();
+    loop {
+        // If a watch is cut, new ones begin.
+        if let Err(error) = follow(&registry, &authority).await {
+            tracing::debug!(%error, "the namespaces are read again");
+        }
+    }
+}
+
+async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
+    let name = |name: &str| format!("metadata.name={name}");
+    let watched = [
+        (Kind::Namespace, String::new()),
+        (Kind::ServiceAccount, name(DEFAULT_ACCOUNT)),
+        (Kind::ConfigMap, name(AUTHORITY)),
+    ];
+    let mut watches: Vec<Subscription> = Vec::new();
+    for (kind, fields) in watched {
+        // Only the namespaces that exist are needed at the beginning.
+        let from = if kind == Kind::Namespace { 0 } else { registry.cache.revision() };
+        watches.push(registry.cache.subscribe(kind, Filter::parse(kind, "", "", &fields)?, from)?);
+    }
+    loop {
+        let deliveries = select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))).await.0?;
+        for entry in deliveries.into_iter().filter_map(|delivery| delivery.entry) {
+            let meta = entry.object.meta();
+            let namespace = if entry.object.kind_of() == Some(Kind::Namespace) { &meta.name } else { &meta.namespace };
+            if let Err(error) = complete(registry, namespace, authority).await {
+                tracing::warn!(namespace, %error, "pods of this namespace may not be able to call the API");
+            }
+        }
+    }
+}
+
+/// Creates what a namespace lacks. Does nothing if the namespace is gone or being deleted.
+async fn complete(registry: &Registry, namespace: &str, authority: &str) -> Result<(), ApiError> {
+    let known = registry.cache.get(Kind::Namespace, namespace);
+    if known.is_none_or(|known| known.object.meta().deletion_timestamp.is_some()) {
+        return Ok(());
+    }
+    let named =
+        |name: &str| ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() };
+    if registry.cache.get(Kind::ServiceAccount, &format!("{namespace}/{DEFAULT_ACCOUNT}")).is_none() {
+        let account = Document { metadata: Some(named(DEFAULT_ACCOUNT)), ..Document::empty(Kind::ServiceAccount) };
+        create(registry, account.into()).await?;
+    }
+    let data = [(AUTHORITY_KEY.to_owned(), authority.to_owned())].into();
+    let map = ConfigMap { metadata: Some(named(AUTHORITY)), data, ..ConfigMap::default() };
+    match registry.cache.get(Kind::ConfigMap, &format!("{namespace}/{AUTHORITY}")) {
+        None => create(registry, map.into()).await,
+        Some(entry) => match &entry.object.kind {
+            Some(object::Kind::ConfigMap(known)) if known.data != map.data => {
+                registry.update(UpdateRequest { object: Some(map.into()), dry_run: false }, ANY_WRITE).await.map(drop)
+            }
+            _ => Ok(()),
+        },
+    }
+}
+
+async fn create(registry: &Registry, object: Object) -> Result<(), ApiError> {
+    match registry.create(CreateRequest { object: Some(object), dry_run: false }).await {
+        // Another API server has created it, or the namespace is being deleted.
+        Ok(_) | Err(ApiError::Exists { .. } | ApiError::Precondition(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}

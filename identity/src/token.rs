@@ -1,0 +1,225 @@
+//! The tokens of service accounts: JSON Web Tokens (RFC 7519) with the claims of Kubernetes, signed with ES256.
+//!
+//! [`TokenKey`] signs a token, and later checks it. The API server then looks up whether the service account and the
+//! object that the token is bound to still exist.
+
+use minipod_proto::base64;
+use rcgen::KeyPair;
+use ring::{
+    rand::SystemRandom,
+    signature::{
+        ECDSA_P256_SHA256_FIXED, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _, UnparsedPublicKey,
+    },
+};
+use rustls::pki_types::{PrivatePkcs8KeyDer, pem::PemObject};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+/// The issuer of the tokens, and the audience of those for the API server. This is Kubernetes' default.
+pub const API: &str = "https://kubernetes.default.svc.cluster.local";
+
+/// The content of a token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claims {
+    /// The services that may accept the token.
+    pub aud: Vec<String>,
+    /// The end of the token, seconds since 1970.
+    pub exp: i64,
+    /// The time of issue.
+    pub iat: i64,
+    /// The issuer, [`API`].
+    pub iss: String,
+    /// A random id of the token.
+    pub jti: String,
+    /// The service account, and the object that the token ends with.
+    #[serde(rename = "kubernetes.io")]
+    pub kubernetes: Bound,
+    /// The begin of the token.
+    pub nbf: i64,
+    /// The name of the service account as a user.
+    pub sub: String,
+}
+
+/// The objects of a token. Without all of them the token is no login.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[allow(missing_docs)]
+pub struct Bound {
+    pub namespace: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<ObjectId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pod: Option<ObjectId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<ObjectId>,
+    pub serviceaccount: ObjectId,
+}
+
+/// The name and uid of an object.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct ObjectId {
+    pub name: String,
+    pub uid: String,
+}
+
+/// Why a token is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    /// The text is no token that this cluster has signed.
+    #[error("the token is not one of this cluster")]
+    Foreign,
+    /// The token has ended.
+    #[error("the token has expired; get a new one: minictl create token NAME")]
+    Expired,
+    /// The token is for other services.
+    #[error("the token is for {0}, not for this service")]
+    Audience(String),
+}
+
+/// The key file cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("the key for tokens of service accounts is no P-256 key in PEM (PKCS 8): {0}")]
+pub struct TokenKeyError(String);
+
+/// The key that signs the tokens of a cluster.
+pub struct TokenKey {
+    pair: EcdsaKeyPair,
+    id: String,
+}
+
+impl TokenKey {
+    /// Makes a new key, PEM.
+    ///
+    /// # Errors
+    /// When the system has no randomness.
+    pub fn generate() -> Result<String, TokenKeyError> {
+        Ok(KeyPair::generate().map_err(|error| TokenKeyError(error.to_string()))?.serialize_pem())
+    }
+
+    /// Reads a key.
+    ///
+    /// # Errors
+    /// When the text is no such key.
+    pub fn from_pem(pem: &str) -> Result<TokenKey, TokenKeyError> {
+        let der =
+            PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| TokenKeyError(error.to_string()))?;
+        let pair =
+            EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der.secret_pkcs8_der(), &SystemRandom::new());
+        let pair = pair.map_err(|error| TokenKeyError(error.to_string()))?;
+        let id = encode(&Sha256::digest(pair.public_key().as_ref()));
+        Ok(TokenKey { pair, id })
+    }
+
+    /// Signs a token; `None` if the system has no randomness.
+    #[must_use]
+    pub fn sign(&self, claims: &Claims) -> Option<String> {
+        let head = json!({"alg": "ES256", "kid": self.id, "typ": "JWT"}).to_string();
+        let body = serde_json::to_string(claims).ok()?;
+        let signed = format!("{}.{}", encode(head.as_bytes()), encode(body.as_bytes()));
+        let signature = self.pair.sign(&SystemRandom::new(), signed.as_bytes()).ok()?;
+        Some(format!("{signed}.{}", encode(signature.as_ref())))
+    }
+
+    /// Checks the signature and the time of a token, and whether it is for one of these services.
+    ///
+    /// # Errors
+    /// When the token is no login.
+    pub fn verify(&self, token: &str, audiences: &[&str], now_s: i64) -> Result<Claims, TokenError> {
+        let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Foreign)?;
+        let signature = decode(signature).ok_or(TokenError::Foreign)?;
+        // The algorithm in the token's head does not count: the cluster signs with this one alone.
+        let public = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, self.pair.public_key().as_ref());
+        public.verify(signed.as_bytes(), &signature).map_err(|_| TokenError::Foreign)?;
+        let body = signed.split_once('.').and_then(|(_, body)| decode(body)).ok_or(TokenError::Foreign)?;
+        let claims: Claims = serde_json::from_slice(&body).map_err(|_| TokenError::Foreign)?;
+        if claims.exp <= now_s {
+            return Err(TokenError::Expired);
+        }
+        if !claims.aud.iter().any(|own| audiences.contains(&own.as_str())) {
+            return Err(TokenError::Audience(claims.aud.join(", ")));
+        }
+        Ok(claims)
+    }
+
+    /// The public key as a JSON Web Key Set (RFC 7517). With it, other services check tokens themselves.
+    #[must_use]
+    pub fn public_keys(&self) -> serde_json::Value {
+        // An uncompressed point: the byte 4, then both coordinates with 32 bytes each.
+        let point = self.pair.public_key().as_ref();
+        let coordinate = |range| encode(point.get(range).unwrap_or_default());
+        json!({"keys": [{
+            "use": "sig", "kty": "EC", "kid": self.id, "crv": "P-256", "alg": "ES256",
+            "x": coordinate(1..33), "y": coordinate(33..65),
+        }]})
+    }
+}
+
+/// Base64 for URLs, without padding.
+fn encode(bytes: &[u8]) -> String {
+    base64::encode(bytes).trim_end_matches('=').replace('+', "-").replace('/', "_")
+}
+
+fn decode(text: &str) -> Option<Vec<u8>> {
+    if text.contains(['+', '/', '=', '\n', '\r']) {
+        return None;
+    }
+    let padding = "=".repeat((4 - text.len() % 4) % 4);
+    base64::decode(&(text.replace('-', "+").replace('_', "/") + &padding))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claims() -> Claims {
+        let id = |name: &str| ObjectId { name: name.into(), uid: "u".into() };
+        let kubernetes =
+            Bound { namespace: "web".into(), serviceaccount: id("bot"), pod: Some(id("p")), ..Bound::default() };
+        Claims {
+            aud: vec![API.into()],
+            exp: 200,
+            iat: 100,
+            iss: API.into(),
+            jti: "1".into(),
+            kubernetes,
+            nbf: 100,
+            sub: "system:serviceaccount:web:bot".into(),
+        }
+    }
+
+    #[test]
+    fn a_token_is_good_for_its_time_and_its_service() {
+        let key = TokenKey::from_pem(&TokenKey::generate().unwrap()).unwrap();
+        let token = key.sign(&claims()).unwrap();
+        assert_eq!(key.verify(&token, &[API], 150), Ok(claims()));
+        assert_eq!(key.verify(&token, &[API], 200), Err(TokenError::Expired));
+        assert_eq!(key.verify(&token, &["vault"], 150), Err(TokenError::Audience(API.into())));
+
+        let other = TokenKey::from_pem(&TokenKey::generate().unwrap()).unwrap();
+        assert_eq!(other.verify(&token, &[API], 150), Err(TokenError::Foreign));
+        let parts: Vec<&str> = token.split('.').collect();
+        let longer = Claims { exp: 999, ..claims() };
+        let forged = encode(serde_json::to_string(&longer).unwrap().as_bytes());
+        for bad in [
+            "",
+            "a.b.c",
+            &format!("{}.{forged}.{}", parts[0], parts[2]),
+            &format!("{}.{}.", encode(br#"{"alg":"none"}"#), parts[1]),
+            &format!("{}.{}", parts[0], parts[1]),
+            &format!("{token}="),
+        ] {
+            assert_eq!(key.verify(bad, &[API], 150), Err(TokenError::Foreign), "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_public_key_has_the_form_of_rfc_7517() {
+        let key = TokenKey::from_pem(&TokenKey::generate().unwrap()).unwrap();
+        let keys = key.public_keys();
+        let [x, y] = ["x", "y"].map(|name| decode(keys["keys"][0][name].as_str().unwrap()).unwrap());
+        assert_eq!([&[4][..], &x, &y].concat(), key.pair.public_key().as_ref());
+        assert!(TokenKey::from_pem("no key").is_err());
+    }
+}

@@ -1,0 +1,148 @@
+//! Objects that are stored as JSON. A program reads them into types of its own, with [`Document::read`].
+
+use std::sync::LazyLock;
+
+use serde::{Serialize, Serializer, de::DeserializeOwned, de::Error as _, ser::SerializeMap};
+use serde_json::{Map, Value as Json};
+
+use crate::{
+    Kind,
+    v1::{Document, Object, ObjectMeta, object},
+};
+
+static NO_META: LazyLock<ObjectMeta> = LazyLock::new(ObjectMeta::default);
+
+impl Document {
+    /// An empty object of a kind.
+    pub fn empty(kind: Kind) -> Document {
+        let mut document = Document { kind: kind.name().to_owned(), ..Document::default() };
+        document.set_type();
+        document
+    }
+
+    /// Makes a document from the JSON form of an object.
+    ///
+    /// # Errors
+    /// The value is no JSON object, or its metadata has wrong types.
+    pub fn from_json(json: Json) -> Result<Document, serde_json::Error> {
+        let Json::Object(mut fields) = json else { return Err(serde_json::Error::custom("want a JSON object")) };
+        let mut text = |name: &str| match fields.shift_remove(name) {
+            Some(Json::String(text)) => text,
+            _ => String::new(),
+        };
+        let (api_version, kind) = (text("apiVersion"), text("kind"));
+        let metadata = fields.shift_remove("metadata").map(serde_json::from_value).transpose()?.flatten();
+        let content = if fields.is_empty() { String::new() } else { Json::Object(fields).to_string() };
+        Ok(Document { api_version, kind, metadata, content })
+    }
+
+    /// Makes a document from a type that has the JSON form of the object.
+    ///
+    /// # Errors
+    /// The value cannot be written as JSON, see [`Document::from_json`].
+    pub fn of<T: Serialize>(value: &T) -> Result<Document, serde_json::Error> {
+        Document::from_json(serde_json::to_value(value)?)
+    }
+
+    /// Reads the object into a type that has its JSON form.
+    ///
+    /// # Errors
+    /// The content is invalid, or does not fit the type.
+    pub fn read<T: DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
+        self.fields()?;
+        serde_json::from_value(serde_json::to_value(self)?)
+    }
+
+    /// The fields of the content.
+    ///
+    /// # Errors
+    /// The content is no JSON object.
+    pub fn fields(&self) -> Result<Map<String, Json>, serde_json::Error> {
+        if self.content.is_empty() { Ok(Map::new()) } else { serde_json::from_str(&self.content) }
+    }
+
+    /// The kind of the object; `None` if this build does not know the kind.
+    pub fn kind_of(&self) -> Option<Kind> {
+        Kind::from_name(&self.kind).filter(|kind| kind.is_document())
+    }
+
+    /// The metadata, empty if there is none.
+    pub fn meta(&self) -> &ObjectMeta {
+        self.metadata.as_ref().unwrap_or_else(|| &NO_META)
+    }
+
+    /// The metadata, made if there is none.
+    pub fn meta_mut(&mut self) -> &mut ObjectMeta {
+        self.metadata.get_or_insert_default()
+    }
+
+    /// Sets apiVersion.
+    pub fn set_type(&mut self) {
+        if let Some(kind) = self.kind_of() {
+            kind.api_version().clone_into(&mut self.api_version);
+        }
+    }
+}
+
+impl From<Document> for Object {
+    fn from(document: Document) -> Object {
+        Object { kind: Some(object::Kind::Document(document)) }
+    }
+}
+
+impl TryFrom<Object> for Document {
+    type Error = Object;
+
+    fn try_from(object: Object) -> Result<Document, Object> {
+        match object.kind {
+            Some(object::Kind::Document(document)) => Ok(document),
+            _ => Err(object),
+        }
+    }
+}
+
+/// The JSON form of the object. Content that is no JSON object is left out.
+impl Serialize for Document {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        for (name, text) in [("apiVersion", &self.api_version), ("kind", &self.kind)] {
+            if !text.is_empty() {
+                map.serialize_entry(name, text)?;
+            }
+        }
+        if let Some(metadata) = &self.metadata {
+            map.serialize_entry("metadata", metadata)?;
+        }
+        for (name, value) in self.fields().unwrap_or_default() {
+            map.serialize_entry(&name, &value)?;
+        }
+        map.end()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn documents_keep_their_json() {
+        let json = json!({
+            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "a"},
+            "rules": [{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}],
+        });
+        let document = Document::from_json(json.clone()).expect("a document");
+        assert_eq!((document.kind_of(), document.meta().name.as_str()), (Some(Kind::Role), "a"));
+        assert!(document.content.starts_with(r#"{"rules":["#), "{}", document.content);
+        assert_eq!(document.read::<Json>().expect("JSON"), json);
+
+        let object = Object::from(document.clone());
+        assert_eq!(Object::decode_inner(Kind::Role, &object.encode_inner()).as_ref(), Ok(&object));
+        assert_eq!(Document::try_from(object), Ok(document));
+
+        let broken = Document { content: "[".into(), ..Document::empty(Kind::Lease) };
+        assert!(broken.read::<Json>().is_err() && Document::from_json(json!([])).is_err());
+        assert_eq!(Document { kind: "Pod".into(), ..Document::default() }.kind_of(), None);
+    }
+}
