@@ -14,7 +14,7 @@ use minipod_apiserver::{
     nodes::cidr::ClusterCidr,
     pki,
     pod_security::Level,
-    serve::{self, Config, Replica, SecureListen, ServeError, StartError, StoreAt, StoreListen},
+    serve::{self, Config, EtcdFlags, JoinFlags, Replica, SecureListen, ServeError, StartError, StoreAt, StoreListen},
     storage::{DEFAULT_MAX_OPS, EMBEDDED_MAX_OPS},
 };
 use minipod_daemon::{
@@ -35,6 +35,10 @@ struct Args {
     /// this process, which keeps its data in --data-dir.
     #[arg(long, env = "MINIPOD_STORE", value_parser = store)]
     store: StoreArg,
+    #[command(flatten)]
+    etcd: EtcdFlags,
+    #[command(flatten)]
+    join: JoinFlags,
     /// The directory of the embedded store.
     #[arg(long, env = "MINIPOD_DATA_DIR", default_value = "/var/lib/minipod/store")]
     data_dir: PathBuf,
@@ -87,6 +91,9 @@ struct Args {
     /// has root rights on every node. Port 0 selects a free port.
     #[arg(long, env = "MINIPOD_LISTEN", value_parser = port)]
     listen: Option<Port>,
+    /// The plain port on 127.0.0.1 if there is no --listen. Only root's processes outside of pods get in there.
+    #[arg(long, env = "MINIPOD_LOCAL_PORT", value_name = "PORT", default_value_t = 7650)]
+    local_port: u16,
     /// The address of the secure port, which speaks TLS and needs a login, or off. Without this flag it is port 6443 at
     /// the IP address of --listen, or at all addresses without --listen. If that port is in use, the server takes a free
     /// one.
@@ -143,7 +150,7 @@ impl Args {
     /// The plain port, and who gets in there.
     fn plain(&self) -> Option<(SocketAddr, PlainRule)> {
         match self.listen {
-            None => Some((DEFAULT_LISTEN, PlainRule::LocalRoot)),
+            None => Some(((Ipv4Addr::LOCALHOST, self.local_port).into(), PlainRule::LocalRoot)),
             Some(Port::At(address)) => Some((address, PlainRule::Everybody)),
             Some(Port::Off) => None,
         }
@@ -221,8 +228,6 @@ fn listen_of(members: &Members, name: &str) -> Result<SocketAddr, MainError> {
     Ok(SocketAddr::new(host.parse().unwrap_or(IpAddr::from([0, 0, 0, 0])), port))
 }
 
-/// The default address of the plain port.
-const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7650);
 /// The default port of the secure port, as in Kubernetes.
 const DEFAULT_SECURE_PORT: u16 = 6443;
 
@@ -304,6 +309,8 @@ enum MainError {
     Telemetry(#[from] TelemetryError),
     #[error("{0}")]
     NodeCidr(String),
+    #[error("{0}")]
+    Flags(String),
     #[error("--node-grace: at least 100ms is needed to tell silence from a slow network")]
     Grace,
     #[error("--peers: they are the members of --store=embedded; an etcd knows its own")]
@@ -347,8 +354,10 @@ fn run(args: Args) -> Result<(), MainError> {
 
 async fn serve(args: Args) -> Result<(), MainError> {
     let shutdown = Shutdown::on_signals()?;
+    let store = args.store_at()?;
     let config = Config {
-        store: args.store_at()?,
+        etcd: args.etcd.load(&store).map_err(MainError::Flags)?,
+        store,
         store_listen: args.store_listen()?,
         store_quota_bytes: args.store_quota,
         max_txn_ops: args.store_max_txn_ops.unwrap_or(match args.store {
@@ -366,10 +375,16 @@ async fn serve(args: Args) -> Result<(), MainError> {
         pod_security: args.pod_security,
         limits: Limits::default(),
     };
+    let keys = pki::Directory(config.pki.dir.clone());
+    tokio::select! {
+        fetched = args.join.fetch_keys(&keys) => fetched.map_err(MainError::Flags)?,
+        () = shutdown.asked() => return Ok(()),
+    }
     let running = serve::start(config, shutdown).await?;
     println!("minipod-apiserver listens on {}", running.address);
     if let Some(secure) = running.secure {
-        println!("minipod-apiserver listens on https://{secure}, with a login");
+        // Scripts read the address from the standard output, so that has only one line.
+        eprintln!("minipod-apiserver has its secure port at https://{secure}");
     }
     if let Some(path) = args.port_file {
         write_port(&path, running.address.port()).map_err(|source| MainError::PortFile { path, source })?;

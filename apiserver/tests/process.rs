@@ -59,6 +59,13 @@ fn bad_flags_are_refused_by_name() {
         (&["--store=embedded", "--store-listen=127.0.0.1:1", "--store-key-file=x"], "--store-cert-file is missing"),
         (&["--store=embedded", "--store-key-file=x"], "--store-listen"),
         (&["--store=etcd://127.0.0.1:1", "--store-listen=127.0.0.1:1"], "an etcd serves its clients itself"),
+        (&["--store=embedded", "--etcd-cafile=x"], "are for --store=etcd://"),
+        (&["--store=etcd://127.0.0.1:1", "--etcd-cafile=/nowhere"], "read /nowhere"),
+        (&["--store=etcd://127.0.0.1:1", "--etcd-cafile=/dev/null"], "there is no PEM certificate"),
+        (&["--store=etcd://127.0.0.1:1", "--etcd-cafile=x", "--etcd-certfile=x"], "--etcd-keyfile"),
+        (&["--store=etcd://127.0.0.1:1", "--etcd-user=a"], "--etcd-password-file"),
+        (&["--store=etcd://127.0.0.1:1", "--etcd-user=a", "--etcd-password-file=/dev/null"], "first line is empty"),
+        (&["--store=embedded", "--join=x"], "minictl token create"),
         (&["--store=embedded", "--store-quota=2"], "at least 16Mi"),
         (&["--store=etcd://127.0.0.1:1", "--listen=192.0.2.1:1"], "listen on 192.0.2.1:1"),
         (

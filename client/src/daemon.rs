@@ -14,9 +14,11 @@ use minipod_identity::kubeconfig::{Kubeconfig, KubeconfigError, Login};
 use minipod_identity::tls::{TlsError, Trust};
 use minipod_identity::{Certificate, KeyAndCertificate};
 use minipod_proto::v1::identities_client::IdentitiesClient;
-use minipod_proto::v1::{JoinRequest, JoinResponse, RenewRequest};
+use minipod_proto::v1::{JoinRequest, JoinResponse, RenewRequest, SharedFilesResponse};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
+
+use crate::servers::Servers;
 
 /// Time limit for a connection, and for an answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -70,8 +72,8 @@ impl DaemonLogin {
     pub async fn open(path: &Path, token: Option<&JoinToken>, name: &str) -> Result<Option<DaemonLogin>, JoinError> {
         if !path.exists() {
             let Some(token) = token else { return Ok(None) };
-            let joined = join(path, token, name).await?;
-            write(path, &joined)?;
+            let (key, JoinResponse { certificate, authority, .. }) = join(path, token, name).await?;
+            write(path, &Kubeconfig::new(&urls(token), &authority, "daemon", &KeyAndCertificate { certificate, key }))?;
             let _ = std::fs::remove_file(machine_file(path));
         }
         let file = Kubeconfig::read(path)?;
@@ -125,23 +127,43 @@ impl DaemonLogin {
     }
 }
 
-/// Asks the API servers of the token for a certificate, until one answers.
-async fn join(path: &Path, token: &JoinToken, name: &str) -> Result<Kubeconfig, JoinError> {
+/// The token with the `https://` addresses of `servers` instead of its own, if there are any. A machine behind a proxy or
+/// NAT reaches the API servers at other addresses than those in the token.
+#[must_use]
+pub fn at_servers(token: &JoinToken, servers: Option<&Servers>) -> JoinToken {
+    let named = servers.into_iter().flat_map(Servers::as_slice).filter_map(|url| url.strip_prefix("https://"));
+    let servers: Vec<String> = named.map(|address| address.trim_end_matches('/').to_owned()).collect();
+    if servers.is_empty() { token.clone() } else { JoinToken { servers, ..token.clone() } }
+}
+
+/// Gets the keys that API servers share, with a token for an API server. `dir` keeps the id with which this machine may
+/// repeat its request.
+///
+/// # Errors
+/// As [`DaemonLogin::open`].
+pub async fn cluster_keys(dir: &Path, token: &JoinToken) -> Result<SharedFilesResponse, JoinError> {
+    let (_, answer) = join(&dir.join("join"), token, "").await?;
+    let other = "the token is not for an API server; make one: minictl token create --for=apiserver";
+    answer.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))
+}
+
+fn urls(token: &JoinToken) -> Vec<String> {
+    token.servers.iter().map(|server| format!("https://{server}")).collect()
+}
+
+/// Asks the API servers of the token for a certificate, until one answers. Returns the certificate's key and the answer.
+async fn join(path: &Path, token: &JoinToken, name: &str) -> Result<(String, JoinResponse), JoinError> {
     let machine = machine_id(path)?;
     let (key, signing_request) = signing_request()?;
     let credentials = Credentials::none(Trust::Fingerprint(token.authority));
-    let servers: Vec<String> = token.servers.iter().map(|server| format!("https://{server}")).collect();
+    let servers = urls(token);
     let request = JoinRequest { token: token.bootstrap.to_string(), signing_request, name: name.to_owned(), machine };
     let mut pauses = Backoff::new(RETRY.0, RETRY.1);
     loop {
         for server in &servers {
             let channel: Channel = credentials.channel(server, set_up)?;
             match IdentitiesClient::new(channel).join(request.clone()).await {
-                Ok(answer) => {
-                    let JoinResponse { certificate, authority, .. } = answer.into_inner();
-                    let own = KeyAndCertificate { certificate, key };
-                    return Ok(Kubeconfig::new(&servers, &authority, "daemon", &own));
-                }
+                Ok(answer) => return Ok((key, answer.into_inner())),
                 Err(status) if is_transient(&status) => {
                     let why = crate::error::reason(&status);
                     tracing::warn!(server, why, "the cluster cannot be joined yet");
@@ -178,6 +200,7 @@ fn machine_id(path: &Path) -> Result<String, JoinError> {
     }
     let random =
         BootstrapToken::generate().ok_or_else(|| failed(std::io::Error::other("the system has no randomness")))?;
+    file.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
     std::fs::write(&file, format!("{}\n", random.secret)).map_err(failed)?;
     Ok(random.secret)
 }

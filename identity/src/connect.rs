@@ -28,6 +28,19 @@ pub fn channel(
     server_name: Option<String>,
     set_up: impl FnOnce(Endpoint) -> Endpoint,
 ) -> Result<Channel, tonic::transport::Error> {
+    changing_channel(address, move || Arc::clone(&config), server_name, set_up)
+}
+
+/// Like [`channel`], but calls `config` for each new connection.
+///
+/// # Errors
+/// When the address is invalid.
+pub fn changing_channel(
+    address: &str,
+    config: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static,
+    server_name: Option<String>,
+    set_up: impl FnOnce(Endpoint) -> Endpoint,
+) -> Result<Channel, tonic::transport::Error> {
     // tonic refuses an https:// endpoint without its own TLS. So the endpoint has another scheme, and `origin` tells the
     // server the right one.
     let plain = address.strip_prefix("https://").map_or_else(|| address.to_owned(), |rest| format!("http://{rest}"));
@@ -36,12 +49,12 @@ pub fn channel(
         Ok(origin) => endpoint.origin(origin),
         Err(_) => endpoint,
     };
-    Ok(set_up(endpoint).connect_with_connector_lazy(Connector { config, server_name }))
+    Ok(set_up(endpoint).connect_with_connector_lazy(Connector { config: Arc::new(config), server_name }))
 }
 
 #[derive(Clone)]
 struct Connector {
-    config: Arc<ClientConfig>,
+    config: Arc<dyn Fn() -> Arc<ClientConfig> + Send + Sync>,
     server_name: Option<String>,
 }
 
@@ -55,7 +68,7 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (config, server_name) = (Arc::clone(&self.config), self.server_name.clone());
+        let (config, server_name) = ((self.config)(), self.server_name.clone());
         Box::pin(async move {
             let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
             let name = server_name.unwrap_or_else(|| host.clone());

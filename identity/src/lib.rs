@@ -4,6 +4,8 @@
 //! - [`rbac`]: roles and their bindings, and the decision whether a user may do something.
 //! - [`authority`]: the cluster's CA, which issues certificates. [`certificate`] reads them.
 //! - [`tls`]: the configuration of TLS for servers and clients of the API.
+//! - [`reload`]: certificates in files that an operator may replace at any time.
+//! - [`cluster_keys`]: the keys that all API servers of a cluster share.
 //! - [`credentials`]: what a client needs to log in. [`connect`] makes gRPC channels with them.
 //! - [`join`]: tokens with which new machines join a cluster.
 //! - [`token`]: the tokens with which service accounts log in.
@@ -14,11 +16,13 @@
 
 pub mod authority;
 pub mod certificate;
+pub mod cluster_keys;
 pub mod connect;
 pub mod credentials;
 pub mod join;
 pub mod kubeconfig;
 pub mod rbac;
+pub mod reload;
 pub mod tls;
 pub mod token;
 pub mod user;

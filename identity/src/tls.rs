@@ -224,6 +224,18 @@ impl ClientCertVerifier for ClientCertificates {
 /// # Errors
 /// When the TLS versions cannot be used.
 pub fn server(own: Arc<OwnCertificate>, clients: Arc<ClientCertificates>) -> Result<Arc<ServerConfig>, TlsError> {
+    server_with(own, clients)
+}
+
+/// Like [`server`], but the handshake fails unless the client shows a valid certificate of one of the authorities.
+///
+/// # Errors
+/// When the PEM text has no certificate.
+pub fn strict_server(own: Arc<OwnCertificate>, authorities: &str) -> Result<Arc<ServerConfig>, TlsError> {
+    server_with(own, Arc::clone(&ClientCertificates::of(authorities)?.0))
+}
+
+fn server_with(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, TlsError> {
     let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.map_err(|error| TlsError::Unusable(error.to_string()))?;
     let mut config = config.with_client_cert_verifier(clients).with_cert_resolver(own);

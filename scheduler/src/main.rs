@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
-use minipod_client::daemon::DaemonLogin;
+use minipod_client::daemon::{DaemonLogin, at_servers};
 use minipod_client::{Client, Options, Servers};
 use minipod_daemon::metrics::Registry;
 use minipod_daemon::shutdown::Shutdown;
@@ -94,7 +94,8 @@ fn end(done: Result<(), String>) -> ExitCode {
 async fn log_in(flags: &Flags) -> Result<Options, String> {
     let named = flags.server.clone().map(Options::from);
     let Some(path) = &flags.kubeconfig else { return Ok(named.unwrap_or_default()) };
-    let login = DaemonLogin::open(path, flags.join.as_ref(), &flags.name).await.map_err(|error| error.to_string())?;
+    let token = flags.join.as_ref().map(|token| at_servers(token, flags.server.as_ref()));
+    let login = DaemonLogin::open(path, token.as_ref(), &flags.name).await.map_err(|error| error.to_string())?;
     let login =
         login.ok_or_else(|| format!("--kubeconfig {}: there is no such file; give a --join token", path.display()))?;
     let options = named.unwrap_or_else(|| Options { servers: login.servers.clone(), ..Options::default() });

@@ -360,67 +360,46 @@ impl Store {
     }
 
     /// Serves clients on a listener until the store ends. With `tls`, clients must have a certificate of its authority.
-    ///
-    /// # Errors
-    /// When the certificates cannot be used.
-    pub fn serve_clients(
-        &mut self,
-        listener: TcpListener,
-        tls: Option<&PeerTls>,
-    ) -> Result<(), tonic::transport::Error> {
-        let shutdown = self.shutdown.clone();
+    pub fn serve_clients(&mut self, listener: TcpListener, tls: Option<&PeerTls>) {
+        let (shutdown, tls) = (self.shutdown.clone(), tls.cloned());
         let asked = async move { shutdown.asked().await };
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-        // `Coalesced` combines writes until a flush, so it is only used without TLS. With TLS, a handshake would wait
-        // in its buffer for a flush that never comes.
-        let server = server().accept_http1(true);
-        let mut server = match tls {
-            Some(tls) => tls.serve(server)?,
-            None => server,
-        };
-        let (router, is_secured) = (server.add_routes(self.api.routes_with_probes()), tls.is_some());
+        let router = server().accept_http1(true).add_routes(self.api.routes_with_probes());
         self.tasks.spawn(async move {
-            let served = if is_secured {
-                router.serve_with_incoming_shutdown(incoming, asked).await
-            } else {
-                let gathered = incoming.map(|accepted| accepted.map(Coalesced::new));
-                router.serve_with_incoming_shutdown(gathered, asked).await
+            let served = match tls {
+                Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), asked).await,
+                None => {
+                    let coalesced = incoming.map(|accepted| accepted.map(Coalesced::new));
+                    router.serve_with_incoming_shutdown(coalesced, asked).await
+                }
             };
             if let Err(error) = served {
                 tracing::error!(%error, "serve clients");
             }
         });
-        Ok(())
     }
 
     /// Serves the other members on a listener until the store ends.
-    ///
-    /// # Errors
-    /// When the certificates cannot be used.
-    pub fn serve_peers(&mut self, listener: TcpListener) -> Result<(), tonic::transport::Error> {
-        self.serve_peers_beside(listener, Routes::default())
+    pub fn serve_peers(&mut self, listener: TcpListener) {
+        self.serve_peers_beside(listener, Routes::default());
     }
 
     /// Like [`Store::serve_peers`], with additional services, for which callers need the same certificates.
-    ///
-    /// # Errors
-    /// When the certificates cannot be used.
-    pub fn serve_peers_beside(&mut self, listener: TcpListener, others: Routes) -> Result<(), tonic::transport::Error> {
-        let shutdown = self.shutdown.clone();
+    pub fn serve_peers_beside(&mut self, listener: TcpListener, others: Routes) {
+        let (shutdown, tls) = (self.shutdown.clone(), self.peer_tls.clone());
         let service = PeerService::server(self.replica.clone(), self.member_state.clone());
-        let mut server = match &self.peer_tls {
-            Some(tls) => tls.serve(server())?,
-            None => server(),
-        };
-        let server = server.add_routes(others.add_service(service));
+        let router = server().add_routes(others.add_service(service));
         self.tasks.spawn(async move {
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
             let asked = async move { shutdown.asked().await };
-            if let Err(error) = server.serve_with_incoming_shutdown(incoming, asked).await {
+            let served = match tls {
+                Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), asked).await,
+                None => router.serve_with_incoming_shutdown(incoming, asked).await,
+            };
+            if let Err(error) = served {
                 tracing::error!(%error, "serve other members");
             }
         });
-        Ok(())
     }
 
     /// Returns when the replica has ended, on request or by itself.

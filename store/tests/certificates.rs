@@ -119,6 +119,31 @@ async fn a_member_must_be_who_it_was_dialled_as() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_use_replaced_certificates_without_a_restart() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (used, renewed) = (root.path().join("used"), root.path().join("renewed"));
+    let both = members("a=https://127.0.0.1:1,b=https://127.0.0.1:1");
+    certs::make(&used, &both, 0).expect("expired certificates");
+    let mut servers = cluster(root.path(), &["a", "b"]);
+    for server in &mut servers {
+        let name = server.name.clone();
+        with_certificate(server, &used, &name, &used);
+        server.start();
+    }
+    until("a refuses the expired certificate of b", async || {
+        let log = servers[0].log().to_lowercase();
+        if log.contains("expired") { Ok(()) } else { Err(log) }
+    })
+    .await;
+
+    // The new files have another authority too.
+    certs::make(&renewed, &both, 1).expect("certificates");
+    std::fs::remove_dir_all(&used).expect("removed");
+    std::fs::rename(&renewed, &used).expect("renamed");
+    servers[0].client().await.put("k", "v", None).await.expect("a write, which needs both members");
+}
+
 #[test]
 fn files_and_addresses_are_checked_before_anything_is_begun() {
     let root = tempfile::tempdir().expect("a directory");

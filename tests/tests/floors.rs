@@ -15,7 +15,7 @@ const FLOORS: &[(&str, u32)] = &[
     ("minipod-proto", 0),
     ("minipod-daemon", 0),
     ("minipod-identity", 1),
-    ("minipod-store", 1),
+    ("minipod-store", 2),
     ("minipod-transfer", 1),
     ("minipod-podshim", 1),
     ("minipod-pause", 1),

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use etcd_client::SnapshotStreaming;
+use etcd_client::{ConnectOptions, SnapshotStreaming};
 use futures_util::future::join_all;
 use minipod_proto::v1;
 use minipod_store::{
@@ -21,7 +21,7 @@ use minipod_store::{
 use quota::Quota;
 use tokio::sync::OnceCell;
 
-use crate::{error::ApiError, tunnels::relay::Dialer};
+use crate::{error::ApiError, storage::EtcdAccess, tunnels::relay::Dialer};
 
 /// A store elects a leader within this time, if most of its members run.
 const ELECTION: Duration = Duration::from_secs(5);
@@ -40,6 +40,7 @@ enum Reached {
 /// A member of an etcd.
 struct Etcd {
     address: String,
+    access: EtcdAccess,
     /// The connection, which the first request makes.
     remote: OnceCell<Remote>,
     quota: Quota,
@@ -47,13 +48,19 @@ struct Etcd {
 
 impl Etcd {
     async fn connected(&self) -> Result<&Remote, RemoteError> {
-        self.remote.get_or_try_init(|| Remote::new(&self.address, None)).await
+        let connect = || {
+            Remote::when_connected(
+                self.access.client(&self.address, ConnectOptions::new()),
+                self.access.url(&self.address),
+            )
+        };
+        self.remote.get_or_try_init(connect).await
     }
 
     async fn status(&self) -> Result<MemberStatus, RemoteError> {
         let mut said = self.connected().await?.status().await?;
         if said.quota_bytes == 0 && !said.is_ours() {
-            said.quota_bytes = self.quota.get(&self.address).await;
+            said.quota_bytes = self.quota.get(&self.address, &self.access).await;
         }
         Ok(said)
     }
@@ -85,9 +92,13 @@ impl Members {
     }
 
     /// An etcd, at `host:port` addresses.
-    pub fn etcd(addresses: &[String]) -> Members {
-        let member =
-            |address: &String| Etcd { address: address.clone(), remote: OnceCell::new(), quota: Quota::default() };
+    pub fn etcd(addresses: &[String], access: &EtcdAccess) -> Members {
+        let member = |address: &String| Etcd {
+            address: address.clone(),
+            access: access.clone(),
+            remote: OnceCell::new(),
+            quota: Quota::default(),
+        };
         let members = addresses.iter().map(member);
         Members(Arc::new(Reached::Etcd(members.collect())))
     }

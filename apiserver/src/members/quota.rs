@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
     sync::Mutex,
 };
+
+use crate::storage::EtcdAccess;
 
 const METRIC: &str = "etcd_server_quota_backend_bytes";
 /// How long a quota is kept. It changes only when the etcd restarts.
@@ -23,14 +24,14 @@ pub struct Quota(Mutex<Option<(Instant, u64)>>);
 
 impl Quota {
     /// The quota in bytes; 0 if the member at `address` does not report it.
-    pub async fn get(&self, address: &str) -> u64 {
+    pub async fn get(&self, address: &str, access: &EtcdAccess) -> u64 {
         let mut known = self.0.lock().await;
         if let Some((at, quota)) = *known
             && at.elapsed() < KEEP
         {
             return quota;
         }
-        let answer = tokio::time::timeout(PATIENCE, metrics(address)).await;
+        let answer = tokio::time::timeout(PATIENCE, metrics(address, access)).await;
         let quota = answer.ok().and_then(Result::ok).as_deref().and_then(read).unwrap_or(0);
         if quota == 0 && known.is_none() {
             tracing::warn!(address, "this etcd does not tell its quota: nothing warns before it is full");
@@ -40,9 +41,10 @@ impl Quota {
     }
 }
 
-async fn metrics(address: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
+async fn metrics(address: &str, access: &EtcdAccess) -> std::io::Result<String> {
+    let mut stream = access.connect_http1(address).await?;
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    stream.flush().await?;
     let mut answer = Vec::new();
     stream.take(ANSWER_LIMIT_BYTES).read_to_end(&mut answer).await?;
     Ok(String::from_utf8_lossy(&answer).into_owned())

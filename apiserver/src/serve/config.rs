@@ -5,7 +5,9 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 use minipod_store::{members::Members, peer::tls::TlsFiles};
 
 use super::StartError;
-use crate::{auth::door::PlainRule, cache::Limits, nodes::cidr::ClusterCidr, pki, pod_security::Level};
+use crate::{
+    auth::door::PlainRule, cache::Limits, nodes::cidr::ClusterCidr, pki, pod_security::Level, storage::EtcdAccess,
+};
 
 /// The store of the cluster's objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +89,8 @@ pub struct SecureListen {
 pub struct Config {
     /// The store of the cluster's objects.
     pub store: StoreAt,
+    /// The certificates and the login for the store, if it is an etcd.
+    pub etcd: EtcdAccess,
     /// How the embedded store is served to clients, if at all.
     pub store_listen: Option<StoreListen>,
     /// Largest size of the embedded store in bytes; 0 for no limit.

@@ -46,12 +46,6 @@ pub enum StartError {
     /// The TLS configuration for the store's clients is invalid.
     #[error("--store-listen: {}", minipod_store::replica::run::with_causes(.0))]
     StoreTls(TlsError),
-    /// The store cannot be served to clients.
-    #[error("serve the store's clients: {0}")]
-    StoreClients(tonic::transport::Error),
-    /// The store cannot be served to its other members.
-    #[error("serve the other members of the store: {0}")]
-    Peers(tonic::transport::Error),
     /// The server cannot connect to its embedded store.
     #[error("speak to the embedded store: {0}")]
     Channel(#[from] etcd_client::Error),

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `config.rs` | the configuration |
 //! | `advertise.rs` | how clients and other API servers find this one |
+//! | `etcd_flags.rs` | TLS and a login for an etcd |
+//! | `join.rs` | gets the cluster's keys with a join token |
 //! | `store.rs` | opens the store |
 //! | `ports.rs` | the plain port and the secure port |
 //! | `grpc.rs` | puts the services together, and serves them |
@@ -11,7 +13,9 @@
 mod advertise;
 mod config;
 mod error;
+mod etcd_flags;
 mod grpc;
+mod join;
 mod ports;
 mod store;
 
@@ -29,6 +33,8 @@ use tonic_health::server::HealthReporter;
 
 pub use config::{Config, Replica, SecureListen, StoreAt, StoreListen};
 pub use error::{ServeError, StartError};
+pub use etcd_flags::EtcdFlags;
+pub use join::JoinFlags;
 
 use crate::{
     auth::{Access, door::Connection, guard::GuardLayer},

@@ -43,6 +43,13 @@ impl Ports {
         let address = |listener: &TcpListener| listener.local_addr().ok();
         let plain_address = plain.as_ref().and_then(|(listener, _)| address(listener));
         let secure_address = secure.as_ref().and_then(address);
+        if let (Some(address), Some((_, PlainRule::Everybody))) = (plain_address, &plain) {
+            tracing::warn!(
+                %address,
+                "--listen needs no login: everybody who reaches this address is root on every node; remove the flag when all \
+                 clients use the secure port"
+            );
+        }
         Ok(Ports { plain, secure, plain_address, secure_address })
     }
 

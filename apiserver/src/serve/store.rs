@@ -46,8 +46,8 @@ pub async fn open(
 ) -> Result<OpenStore, StartError> {
     let (store, listed) = match &config.store {
         StoreAt::Etcd(addresses) => {
-            let storage = Storage::connect(addresses, config.max_txn_ops).await?;
-            return Ok(OpenStore { storage, members: Members::etcd(addresses), embedded: None });
+            let storage = Storage::connect_with(addresses, &config.etcd, config.max_txn_ops)?;
+            return Ok(OpenStore { storage, members: Members::etcd(addresses, &config.etcd), embedded: None });
         }
         StoreAt::Embedded(dir) => {
             let mut options = minipod_store::service::Config::alone(dir.clone());
@@ -74,6 +74,12 @@ async fn open_embedded(
     let listener = match &config.store_listen {
         Some(wanted) => {
             wanted.check()?;
+            if wanted.tls.is_none() {
+                tracing::warn!(
+                    address = %wanted.address,
+                    "--store-listen has no TLS: every user of this machine can read and write the store; give --store-cert-file"
+                );
+            }
             let tls = wanted.tls.as_ref().map(PeerTls::load).transpose().map_err(StartError::StoreTls)?;
             let bound = TcpListener::bind(wanted.address).await;
             Some((bound.map_err(|source| StartError::Listen { address: wanted.address, source })?, tls))
@@ -87,7 +93,7 @@ async fn open_embedded(
     let mut store = Store::open(options).await.map_err(|source| StartError::Embedded { dir, source })?;
     store.show_in(metrics);
     if let Some((listener, tls)) = listener {
-        store.serve_clients(listener, tls.as_ref()).map_err(StartError::StoreClients)?;
+        store.serve_clients(listener, tls.as_ref());
     }
     Ok(store)
 }
@@ -115,7 +121,7 @@ async fn open_replica(
     let mut store = open_embedded(options, config, metrics).await?;
     let services = Routes::new(RelaysServer::new(RelayApi::new(Arc::clone(tunnels), pki.clone())))
         .add_service(StorePeersServer::new(PeersApi(own_member(&store).await?)));
-    store.serve_peers_beside(listener, services).map_err(StartError::Peers)?;
+    store.serve_peers_beside(listener, services);
     Ok(store)
 }
 

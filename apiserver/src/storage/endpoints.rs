@@ -4,18 +4,19 @@
 //! etcd-client can spread requests over several addresses by itself, but it also sends requests to addresses that
 //! refuse connections.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
 };
 
 use etcd_client::{Client, ConnectOptions, KvClient, WatchClient};
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, timeout_at},
+};
 
 use super::{
-    ANSWER_LIMIT_BYTES, PATIENCE, StoreError,
+    ANSWER_LIMIT_BYTES, EtcdAccess, PATIENCE, StoreError,
     error::{read_error, write_error},
 };
 
@@ -28,10 +29,42 @@ pub enum Request {
     Write,
 }
 
-/// The clients of one address.
+/// One member of the store.
 struct Endpoint {
+    address: String,
+    access: EtcdAccess,
+    /// The first request makes the clients, because a login needs a member that answers.
+    clients: OnceCell<Clients>,
+}
+
+struct Clients {
+    /// Reads and writes.
     kv: KvClient,
-    watch: WatchClient,
+    /// Watches.
+    follower: Client,
+}
+
+impl Clients {
+    fn new(client: &Client, follower: Client) -> Clients {
+        Clients { kv: client.kv_client().max_decoding_message_size(ANSWER_LIMIT_BYTES), follower }
+    }
+}
+
+impl Endpoint {
+    /// The clients of the member. An error means that the caller's request was not sent.
+    async fn clients(&self, end: Instant) -> Result<&Clients, StoreError> {
+        if let Some(clients) = self.clients.get() {
+            return Ok(clients);
+        }
+        let make = || async {
+            let client = self.access.client(&self.address, ConnectOptions::new()).await?;
+            let follower = self.access.client(&self.address, ConnectOptions::new().with_require_leader(true)).await?;
+            Ok(Clients::new(&client, follower))
+        };
+        // Without the box, the future of every request would have the size of this large one.
+        let made = timeout_at(end, Box::pin(self.clients.get_or_try_init(make))).await;
+        made.map_err(|_| late("log in", Request::Read))?.map_err(|error| read_error("log in", &error))
+    }
 }
 
 struct Shared {
@@ -50,21 +83,13 @@ impl Endpoints {
     ///
     /// # Errors
     /// When an address is invalid.
-    pub async fn connect(addresses: &[String]) -> Result<Endpoints, StoreError> {
-        // Keep-alives notice a store that vanished without closing its connections. Without them a watch would wait for
-        // ever.
-        let options = ConnectOptions::new()
-            .with_connect_timeout(Duration::from_secs(2))
-            .with_keep_alive(Duration::from_secs(5), Duration::from_secs(5))
-            .with_keep_alive_while_idle(true);
-        let connect = async |address: &String, options| {
-            let client = Client::connect([address], Some(options)).await;
-            client.map_err(|error| read_error("connect", &error))
-        };
+    pub fn connect(addresses: &[String], access: &EtcdAccess) -> Result<Endpoints, StoreError> {
         let mut endpoints = Vec::with_capacity(addresses.len());
         for address in addresses {
-            let follower = connect(address, options.clone().with_require_leader(true)).await?;
-            endpoints.push(endpoint(&connect(address, options.clone()).await?, &follower));
+            if let Err(error) = access.url(address).parse::<tonic::transport::Uri>() {
+                return Err(StoreError::Refused { operation: "connect", detail: format!("{address:?}: {error}") });
+            }
+            endpoints.push(Endpoint { address: address.clone(), access: access.clone(), clients: OnceCell::new() });
         }
         if endpoints.is_empty() {
             let detail = "no address is given".to_owned();
@@ -77,7 +102,8 @@ impl Endpoints {
 
     /// One endpoint with clients that exist already: `client` reads and writes, and `follower` watches.
     pub fn of(client: &Client, follower: &Client) -> Endpoints {
-        let endpoints = vec![endpoint(client, follower)];
+        let clients = Clients::new(client, follower.clone()).into();
+        let endpoints = vec![Endpoint { address: String::new(), access: EtcdAccess::default(), clients }];
         Endpoints(Arc::new(Shared { endpoints, current: AtomicUsize::new(0) }))
     }
 
@@ -94,7 +120,7 @@ impl Endpoints {
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
-        self.call(operation, request, |endpoint| call(endpoint.kv.clone())).await.map(|(answer, _)| answer)
+        self.call(operation, request, |clients| call(clients.kv.clone())).await.map(|(answer, _)| answer)
     }
 
     /// Opens a watch. Also returns the index of its endpoint, for [`Endpoints::switch_from`].
@@ -105,31 +131,39 @@ impl Endpoints {
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
-        self.call("watch", Request::Read, |endpoint| call(endpoint.watch.clone())).await
+        let open = |clients: &Clients| {
+            let follower = clients.follower.clone();
+            let watch = call(follower.watch_client().max_decoding_message_size(ANSWER_LIMIT_BYTES));
+            async move {
+                // etcd reports an expired token inside the stream, where etcd-client does not notice it.
+                follower.refresh_token().await?;
+                watch.await
+            }
+        };
+        self.call("watch", Request::Read, open).await
     }
 
     async fn call<T, F>(
         &self,
         operation: &'static str,
         request: Request,
-        call: impl Fn(&Endpoint) -> F,
+        call: impl Fn(&Clients) -> F,
     ) -> Result<(T, usize), StoreError>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
-        let end = tokio::time::Instant::now() + PATIENCE;
+        let end = Instant::now() + PATIENCE;
         let mut left = self.0.endpoints.len();
         loop {
             let index = self.0.current.load(Ordering::Relaxed);
-            let answer = tokio::time::timeout_at(end, call(&self.0.endpoints[index])).await;
-            let error = match answer {
-                Ok(Ok(answer)) => return Ok((answer, index)),
-                Ok(Err(error)) if request == Request::Write => write_error(operation, &error),
-                Ok(Err(error)) => read_error(operation, &error),
-                Err(_) => {
-                    self.switch_from(index);
-                    return Err(late(operation, request));
-                }
+            let error = match self.0.endpoints[index].clients(end).await {
+                Err(error) => error,
+                Ok(clients) => match timeout_at(end, call(clients)).await {
+                    Ok(Ok(answer)) => return Ok((answer, index)),
+                    Ok(Err(error)) if request == Request::Write => write_error(operation, &error),
+                    Ok(Err(error)) => read_error(operation, &error),
+                    Err(_) => late(operation, request),
+                },
             };
             left -= 1;
             match error {
@@ -141,7 +175,7 @@ impl Endpoints {
                 }
                 _ => return Err(error),
             }
-            if left == 0 {
+            if left == 0 || Instant::now() >= end {
                 return Err(error);
             }
         }
@@ -152,13 +186,6 @@ impl Endpoints {
         let next = (index + 1) % self.0.endpoints.len();
         // Several requests may fail at the same endpoint. Only the first of them changes the choice.
         let _ = self.0.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
-    }
-}
-
-fn endpoint(client: &Client, follower: &Client) -> Endpoint {
-    Endpoint {
-        kv: client.kv_client().max_decoding_message_size(ANSWER_LIMIT_BYTES),
-        watch: follower.watch_client().max_decoding_message_size(ANSWER_LIMIT_BYTES),
     }
 }
 

@@ -9,6 +9,7 @@ mod cluster;
 mod direct;
 mod endpoints;
 mod error;
+mod etcd_access;
 mod feed;
 mod transaction;
 
@@ -22,6 +23,7 @@ use minipod_store::direct::Transactor;
 
 use endpoints::{Endpoints, Request};
 pub use error::{ADVICE, ETCD_ADVICE, StoreError};
+pub use etcd_access::EtcdAccess;
 pub use feed::{Batch, Feed, RawEvent, following};
 pub use transaction::{Guard, Outcome, Part, Write};
 
@@ -83,7 +85,15 @@ impl Storage {
     /// # Errors
     /// When an address is invalid.
     pub async fn connect(addresses: &[String], max_ops: usize) -> Result<Storage, StoreError> {
-        let endpoints = Endpoints::connect(addresses).await?;
+        Storage::connect_with(addresses, &EtcdAccess::default(), max_ops)
+    }
+
+    /// Like [`Storage::connect`], with TLS or a login.
+    ///
+    /// # Errors
+    /// When an address is invalid.
+    pub fn connect_with(addresses: &[String], access: &EtcdAccess, max_ops: usize) -> Result<Storage, StoreError> {
+        let endpoints = Endpoints::connect(addresses, access)?;
         Ok(Storage { endpoints, own: None, max_ops: max_ops.max(2), cluster: Arc::default() })
     }
 

@@ -142,6 +142,7 @@ pub struct Server {
 pub fn config(etcd: &Etcd) -> Config {
     Config {
         store: StoreAt::Etcd(vec![etcd.address()]),
+        etcd: Default::default(),
         store_listen: None,
         store_quota_bytes: 2 << 30,
         max_txn_ops: 128,

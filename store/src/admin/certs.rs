@@ -1,7 +1,11 @@
 //! Creates the files for TLS between the members of a store: a certificate authority, and a certificate and a key for
-//! each member.
+//! each member. Also creates the keys that API servers share.
+//!
+//! The members' authority is not the cluster's CA. The store accepts every certificate of its authority, and a node's
+//! certificate must not open the store.
 
 use crate::members::{Members, host_and_port};
+use minipod_identity::{cluster_keys, tls::TlsError};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
@@ -11,6 +15,9 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+
+/// The directory with the keys of the API servers, inside the directory of the certificates.
+pub const CLUSTER_KEYS: &str = "cluster";
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// The authority's name. This name and the key are enough to issue more certificates later.
@@ -41,6 +48,9 @@ pub enum CertsError {
         #[source]
         source: rcgen::Error,
     },
+    /// The keys of the API servers cannot be made.
+    #[error(transparent)]
+    Keys(#[from] TlsError),
     /// A member's name cannot be used for its files.
     #[error(
         "member {name:?}: its files are named after it, so it must be letters, digits, '-', '_' and '.', and not \"ca\""
@@ -53,7 +63,7 @@ pub enum CertsError {
 
 /// Creates `ca.pem`, `ca-key.pem` and, for every member, `NAME.pem` and `NAME-key.pem` in `dir`. A member's certificate
 /// is valid for the hosts of its addresses and for `days`. If `dir` already has an authority, that one issues the
-/// certificates, so that members can be added later.
+/// certificates, so that members can be added later. A new authority comes with the directory [`CLUSTER_KEYS`].
 ///
 /// # Errors
 /// When a file already exists or cannot be written, or when a name cannot be used.
@@ -102,10 +112,21 @@ fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, CertsError> {
             // The certificate comes first. If only the key existed, it would later count as a complete authority.
             write(&dir.join("ca.pem"), &certificate.pem(), 0o644)?;
             write(&key_file, &key.serialize_pem(), 0o600)?;
+            make_cluster_keys(&dir.join(CLUSTER_KEYS))?;
             Ok(Issuer::new(params, key))
         }
         Err(source) => Err(file_error("read", &key_file, source)),
     }
+}
+
+/// Creates the keys that API servers share, unless the directory has them.
+fn make_cluster_keys(dir: &Path) -> Result<(), CertsError> {
+    if dir.join(cluster_keys::AUTHORITY_CERTIFICATE).exists() {
+        return Ok(());
+    }
+    std::fs::create_dir_all(dir).map_err(|source| file_error("make", dir, source))?;
+    let keys = cluster_keys::generate(SystemTime::now())?;
+    cluster_keys::files(&keys).into_iter().try_for_each(|(name, text)| write(&dir.join(name), text, 0o600))
 }
 
 fn named(name: &str) -> DistinguishedName {

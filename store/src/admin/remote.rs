@@ -236,6 +236,21 @@ impl Remote {
         Ok(Self::with(made.map_err(|source| called("connect", &address, source))?, &address))
     }
 
+    /// Waits for a client that the caller connects in its own way. `endpoint` is the member's name in errors.
+    ///
+    /// # Errors
+    /// When the connection fails or takes too long.
+    pub async fn when_connected(
+        client: impl Future<Output = Result<Client, etcd_client::Error>>,
+        endpoint: String,
+    ) -> Result<Self, RemoteError> {
+        match tokio::time::timeout(TIMEOUT, client).await {
+            Ok(Ok(client)) => Ok(Self { client, endpoint }),
+            Ok(Err(source)) => Err(called("connect", &endpoint, source)),
+            Err(_) => Err(RemoteError::Timeout { operation: "connect", endpoint, seconds: TIMEOUT.as_secs() }),
+        }
+    }
+
     /// A member that `client` is connected to. `endpoint` is its name in errors.
     #[must_use]
     pub fn with(client: Client, endpoint: &str) -> Self {

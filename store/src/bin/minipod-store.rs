@@ -51,7 +51,8 @@ enum Command {
     },
     /// Create an authority, and a certificate for every member, for --peer-cert-file, --peer-key-file and
     /// --peer-trusted-ca-file. If the directory already has an authority, it issues the new certificates. Move
-    /// NAME.pem, NAME-key.pem and ca.pem to the member's machine, and ca-key.pem to a safe place.
+    /// NAME.pem, NAME-key.pem and ca.pem to the member's machine, and ca-key.pem to a safe place. The directory
+    /// cluster gets the files for --ca-cert, --ca-key, --secrets-key and --token-key of the API servers.
     Certs {
         /// The directory for the files.
         dir: PathBuf,
@@ -345,7 +346,7 @@ async fn serve(args: &Serve) -> Result<(), String> {
     let begun = std::time::Instant::now();
     let mut store = Store::open(config).await.map_err(|error| with_causes(&error))?;
     if let Some(peers) = peers {
-        store.serve_peers(peers).map_err(|error| with_causes(&error))?;
+        store.serve_peers(peers);
     }
     store.show_in(&metrics);
     let replica = store.replica().clone();
@@ -359,7 +360,7 @@ async fn serve(args: &Serve) -> Result<(), String> {
             .await
             .map_err(|error| format!("--listen-metrics {address}: {error}"))?;
     }
-    store.serve_clients(clients, client_tls.as_ref()).map_err(|error| with_causes(&error))?;
+    store.serve_clients(clients, client_tls.as_ref());
     let identity = replica.identity();
     tracing::info!(
         cluster = format!("{:x}", identity.cluster_id),

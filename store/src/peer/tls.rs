@@ -1,8 +1,26 @@
 //! TLS between members. Both sides show a certificate of the same authority. The certificate of the serving member must
 //! contain the host that the other member has connected to.
+//!
+//! Each new connection uses the present content of the files, so a renewal needs no restart.
 
-use std::path::{Path, PathBuf};
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity, Server, ServerTlsConfig};
+use futures_util::{Stream, StreamExt};
+use minipod_identity::KeyAndCertificate;
+use minipod_identity::reload::{LoadError, Reloaded};
+use minipod_identity::tls::{self, OwnCertificate};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use tonic::transport::server::TcpIncoming;
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+
+/// Time limit for the TLS handshake of a client.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of handshakes at the same time. It is high, so that clients which stay silent do not delay members.
+const MAX_HANDSHAKES: usize = 10_000;
 
 /// The PEM files of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,7 +98,7 @@ pub enum TlsError {
         files: Box<TlsFiles>,
         /// The cause.
         #[source]
-        source: tonic::transport::Error,
+        source: tls::TlsError,
     },
     /// The scheme of an address does not match: `http` with certificates, or `https` without.
     #[error("peer address {url}: it must begin with {right}, because --peer-cert-file is {given}")]
@@ -96,9 +114,21 @@ pub enum TlsError {
 
 /// A member's certificate and its authority, read and checked.
 #[derive(Debug, Clone)]
-pub struct PeerTls {
+pub struct PeerTls(Arc<Reloaded<Configs>>);
+
+#[derive(Clone)]
+struct Configs {
     client: ClientTlsConfig,
-    server: ServerTlsConfig,
+    server: TlsAcceptor,
+}
+
+impl Configs {
+    fn new(cert: &str, key: &str, trusted_ca: &str) -> Result<Self, tls::TlsError> {
+        let own = OwnCertificate::new(&KeyAndCertificate { certificate: cert.to_owned(), key: key.to_owned() })?;
+        let client = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(trusted_ca));
+        let client = client.identity(Identity::from_pem(cert, key));
+        Ok(Self { client, server: tls::strict_server(own, trusted_ca)?.into() })
+    }
 }
 
 impl PeerTls {
@@ -107,16 +137,12 @@ impl PeerTls {
     /// # Errors
     /// When a file cannot be read or has other content.
     pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
-        let read = |file: &Path| std::fs::read(file).map_err(|source| TlsError::Read { file: file.to_owned(), source });
-        let identity = Identity::from_pem(read(&files.cert)?, read(&files.key)?);
-        let trusted = Certificate::from_pem(read(&files.trusted_ca)?);
-        let client = ClientTlsConfig::new().ca_certificate(trusted.clone()).identity(identity.clone());
-        let server = ServerTlsConfig::new().identity(identity).client_ca_root(trusted);
-        let content = |source| TlsError::Content { files: Box::new(files.clone()), source };
-        // Uses the certificates once, so that a wrong file is an error at the start and not at the first connection.
-        Endpoint::from_static("https://member").tls_config(client.clone()).map_err(content)?;
-        Server::builder().tls_config(server.clone()).map_err(content)?;
-        Ok(Self { client, server })
+        let paths = vec![files.cert.clone(), files.key.clone(), files.trusted_ca.clone()];
+        match Reloaded::new(paths, |texts| Configs::new(&texts[0], &texts[1], &texts[2])) {
+            Ok(configs) => Ok(Self(Arc::new(configs))),
+            Err(LoadError::Read { file, cause }) => Err(TlsError::Read { file, source: cause }),
+            Err(LoadError::Content(source)) => Err(TlsError::Content { files: Box::new(files.clone()), source }),
+        }
     }
 
     /// Adds TLS to an endpoint. Its connections show this member's certificate, and require from the other side a
@@ -125,11 +151,21 @@ impl PeerTls {
     /// # Errors
     /// When the endpoint cannot be used with TLS.
     pub fn dial(&self, endpoint: Endpoint) -> Result<Endpoint, tonic::transport::Error> {
-        endpoint.tls_config(self.client.clone())
+        endpoint.tls_config(self.0.current().client)
     }
 
-    pub(crate) fn serve(&self, server: Server) -> Result<Server, tonic::transport::Error> {
-        server.tls_config(self.server.clone())
+    /// The incoming connections whose clients have shown a certificate of the authority. It closes all others.
+    pub(crate) fn accept(self, incoming: TcpIncoming) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> {
+        let handshakes = incoming.map(move |accepted| {
+            let handshake = accepted.map(|stream| self.0.current().server.accept(stream));
+            async move { tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake?).await? }
+        });
+        handshakes.buffer_unordered(MAX_HANDSHAKES).filter(|done| {
+            if let Err(error) = done {
+                tracing::debug!(%error, "a TLS handshake has failed");
+            }
+            std::future::ready(done.is_ok())
+        })
     }
 }
 

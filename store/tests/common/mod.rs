@@ -128,7 +128,7 @@ impl Whole {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let client = Raw::connect(address).await;
-        store.serve_clients(listener, None).expect("served without certificates");
+        store.serve_clients(listener, None);
         Self { client, address, store, _dir: dir }
     }
 }

@@ -1,0 +1,46 @@
+//! Makes the keys that all API servers of a cluster share, and names their files.
+
+use std::time::SystemTime;
+
+use minipod_proto::{base64, v1::SharedFilesResponse as SharedFiles};
+use ring::rand::{SecureRandom, SystemRandom};
+
+use crate::{authority::Authority, tls::TlsError, token::TokenKey};
+
+/// The file with the certificate of the cluster's CA.
+pub const AUTHORITY_CERTIFICATE: &str = "ca.pem";
+/// The file with the CA's private key.
+pub const AUTHORITY_KEY: &str = "ca-key.pem";
+/// The file with the keys that encrypt Secrets in the store.
+pub const SECRETS_KEYS: &str = "secrets.key";
+/// The file with the key that signs the tokens of service accounts.
+pub const TOKEN_KEY: &str = "tokens.key";
+
+/// Makes the keys of a new cluster.
+///
+/// # Errors
+/// When the system has no randomness.
+pub fn generate(now: SystemTime) -> Result<SharedFiles, TlsError> {
+    let failed = |error: &dyn std::fmt::Display| TlsError::Unusable(format!("make the cluster's keys: {error}"));
+    let authority = Authority::create(now).map_err(|error| failed(&error))?;
+    let mut key = [0; 32];
+    SystemRandom::new().fill(&mut key).map_err(|error| failed(&error))?;
+    Ok(SharedFiles {
+        authority_certificate: authority.certificate().to_owned(),
+        authority_key: authority.key(),
+        secrets_keys: format!("1 {}\n", base64::encode(&key)),
+        token_key: TokenKey::generate().map_err(|error| failed(&error))?,
+    })
+}
+
+/// The name and the text of each file, in the order in which to write them. The CA's certificate comes last: a
+/// directory that has it is complete.
+#[must_use]
+pub fn files(keys: &SharedFiles) -> [(&'static str, &str); 4] {
+    [
+        (SECRETS_KEYS, &keys.secrets_keys),
+        (TOKEN_KEY, &keys.token_key),
+        (AUTHORITY_KEY, &keys.authority_key),
+        (AUTHORITY_CERTIFICATE, &keys.authority_certificate),
+    ]
+}
