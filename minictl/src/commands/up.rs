@@ -99,6 +99,7 @@ pub fn usage(cluster: &LocalCluster, has_images: bool) -> Result<String, CliErro
     let (server, name) = (cluster.server(), &cluster.options().name);
     let handle = if name.is_empty() { cluster.names()?.number().to_string() } else { name.clone() };
     let own = std::env::current_exe().map_or_else(|_| "minictl".to_owned(), |path| path.display().to_string());
+    let admin = cluster.admin_kubeconfig()?.display().to_string();
     let images = if has_images {
         ""
     } else {
@@ -106,7 +107,9 @@ pub fn usage(cluster: &LocalCluster, has_images: bool) -> Result<String, CliErro
     };
     Ok(format!(
         "export MINIPOD_SERVER={server}\nalias minictl={own}\nminictl get nodes\n{images}minictl apply -f deploy/examples/helloworld.yaml\n\
-         docker save IMAGE | minictl image load -   # one of yours: these nodes reach no registry\nminictl down {handle}   # ends this cluster and no other\n"
+         docker save IMAGE | minictl image load -   # one of yours: these nodes reach no registry\n\
+         minictl --kubeconfig {admin} auth whoami   # the secure port; users other than root need a copy of this file\n\
+         minictl down {handle}   # ends this cluster and no other\n"
     ))
 }
 

@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use minipod_client::{Client, Options as ClientOptions, Query};
+use minipod_identity::user::{MASTERS, NODES, SCHEDULER, User};
 use minipod_proto::Resource;
 use minipod_proto::v1::Node;
 
 use super::claim::claim;
 use super::error::LocalError;
+use super::logins::Logins;
 use super::network;
 use super::options::{NodeOptions, Options, Store};
 use super::process::{self, Daemon, Launch};
@@ -58,26 +60,22 @@ impl LocalCluster {
     async fn start_all(&mut self, etcd: Option<PathBuf>, servers: &[ServerAddresses]) -> Result<(), LocalError> {
         network::create(self.slot()?, &self.options.nodes)?;
         let etcd = etcd.map(|etcd| self.start_etcd(&etcd)).transpose()?;
-        if etcd.is_none() && servers.len() > 1 {
-            servers::make_certificates(&self.options.bin_dir, &self.slot()?.data(), servers)?;
-        }
+        let secure = servers.iter().map(ServerAddresses::secure_url).collect();
+        let logins = Logins::create(&self.slot()?.data().join("certs"), &servers::peers(servers), secure)?;
+        logins.write(&self.admin_kubeconfig()?, "admin", MASTERS)?;
         for server in servers {
             let (slot, own) = (self.slot()?, &self.options.apiserver_flags);
             let mut arguments = servers::arguments(server, servers, etcd.as_deref(), &slot.data());
             arguments.push(format!("--cluster-cidr={}", slot.cluster_cidr()));
+            arguments.extend(logins.apiserver_flags());
             arguments.extend(own.iter().cloned());
             self.spawn(&server.name, "minipod-apiserver", &arguments, None)?;
         }
         for index in 0..self.options.schedulers {
-            // Each scheduler begins with another API server, so that not all of them use the same one.
-            let mut addresses: Vec<&str> = self.server.split(',').collect();
-            let first = index % addresses.len().max(1);
-            addresses.rotate_left(first);
-            let arguments = [format!("--server={}", addresses.join(","))];
-            self.spawn(&format!("scheduler-{index}"), "minipod-scheduler", &arguments, None)?;
+            self.start_scheduler(index, &logins)?;
         }
         for index in 0..self.options.nodes.len() {
-            self.start_agent(index)?;
+            self.start_agent(index, &logins)?;
         }
         self.wait_ready().await
     }
@@ -100,11 +98,26 @@ impl LocalCluster {
         Ok(format!("etcd://127.0.0.1:{client_port}"))
     }
 
-    fn start_agent(&mut self, index: usize) -> Result<(), LocalError> {
+    fn start_scheduler(&mut self, index: usize, logins: &Logins) -> Result<(), LocalError> {
+        let name = format!("scheduler-{index}");
+        let login = self.slot()?.data().join(format!("{name}.conf"));
+        logins.write(&login, SCHEDULER, "")?;
+        // Each scheduler begins with another API server, so that not all of them use the same one.
+        let mut addresses = logins.servers().to_vec();
+        let first = index % addresses.len().max(1);
+        addresses.rotate_left(first);
+        let arguments = [format!("--server={}", addresses.join(",")), format!("--kubeconfig={}", login.display())];
+        self.spawn(&name, "minipod-scheduler", &arguments, None)
+    }
+
+    fn start_agent(&mut self, index: usize, logins: &Logins) -> Result<(), LocalError> {
         let slot = self.slot()?;
         let node = self.options.nodes.get(index).ok_or(LocalError::NoSuchNode(index))?.clone();
+        let login = slot.data().join(format!("agent-{index}.conf"));
+        logins.write(&login, &User::node(&node.name).name, NODES)?;
         let mut arguments = vec![
-            format!("--server={}", self.server),
+            format!("--server={}", logins.servers().join(",")),
+            format!("--kubeconfig={}", login.display()),
             format!("--name={}", node.name),
             format!("--run-dir={}", slot.node_run_dir(index).display()),
             format!("--data-dir={}", slot.node_data_dir(index).display()),
@@ -213,7 +226,15 @@ impl LocalCluster {
         self.slot.as_ref().ok_or(LocalError::Down)
     }
 
-    /// The API servers' addresses, as minictl's `MINIPOD_SERVER`.
+    /// The file with an administrator's login for the secure ports.
+    ///
+    /// # Errors
+    /// When the cluster was removed.
+    pub fn admin_kubeconfig(&self) -> Result<PathBuf, LocalError> {
+        Ok(self.slot()?.data().join("admin.conf"))
+    }
+
+    /// The addresses of the API servers' plain ports, as minictl's `MINIPOD_SERVER`. Only root gets in there.
     #[must_use]
     pub fn server(&self) -> &str {
         &self.server

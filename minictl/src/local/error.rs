@@ -82,6 +82,9 @@ pub enum LocalError {
     /// The client of the API servers could not be created.
     #[error("reach the cluster")]
     Client(#[source] Box<minipod_client::ClientError>),
+    /// The certificates of the cluster could not be made.
+    #[error("make the cluster's certificates")]
+    Certificates(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// No node with that index.
     #[error("the cluster has no node number {0}")]
     NoSuchNode(usize),

@@ -5,7 +5,7 @@
 //! - [`claim`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number, so
 //!   they are unique on this machine.
 //! - [`network`] connects the nodes: one bridge, and one veth pair for each node.
-//! - [`servers`] computes the flags of one or several API servers.
+//! - [`servers`] computes the flags of one or several API servers. [`logins`] makes the certificates of all daemons.
 //! - [`process`] starts, stops and finds processes.
 //! - [`mod@remove`] removes the cluster. It uses only files and the kernel's state, so it also works after a crash and
 //!   from another process.
@@ -15,6 +15,7 @@
 mod claim;
 mod cluster;
 mod error;
+mod logins;
 mod network;
 mod options;
 mod process;
@@ -24,6 +25,7 @@ mod slot;
 
 pub use cluster::LocalCluster;
 pub use error::LocalError;
+pub use logins::Logins;
 pub use options::{NodeOptions, Options, Store};
 pub(crate) use process::start_ticks;
 pub use process::{Daemon, Launch};

@@ -3,7 +3,8 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::Command;
+
+use minipod_store::members::Members;
 
 use super::error::LocalError;
 use super::process;
@@ -13,16 +14,23 @@ use super::process;
 pub(super) struct ServerAddresses {
     /// The daemon's name: `apiserver`, or one of `apiserver-0`, `apiserver-1`, ….
     pub(super) name: String,
-    /// The address for clients.
-    listen: SocketAddr,
+    /// The plain port on 127.0.0.1, for root's processes of this machine.
+    local_port: u16,
+    /// The address of the secure port.
+    secure: SocketAddr,
     /// The address for the other members of the store.
     peer: SocketAddr,
 }
 
 impl ServerAddresses {
-    /// The URL for clients.
+    /// The URL of the plain port.
     pub(super) fn url(&self) -> String {
-        format!("http://{}", self.listen)
+        format!("http://127.0.0.1:{}", self.local_port)
+    }
+
+    /// The URL of the secure port.
+    pub(super) fn secure_url(&self) -> String {
+        format!("https://{}", self.secure)
     }
 
     fn member(&self) -> String {
@@ -35,7 +43,7 @@ pub(super) fn choose_addresses(host: Ipv4Addr, count: usize) -> Result<Vec<Serve
     let addresses = |index: usize| {
         let name = if count <= 1 { "apiserver".to_owned() } else { format!("apiserver-{index}") };
         let address = || process::free_port().map(|port| SocketAddr::from((host, port)));
-        Ok(ServerAddresses { name, listen: address()?, peer: address()? })
+        Ok(ServerAddresses { name, local_port: process::free_port()?, secure: address()?, peer: address()? })
     };
     (0..count.max(1)).map(addresses).collect()
 }
@@ -52,10 +60,11 @@ pub(super) fn arguments(
     etcd: Option<&str>,
     data: &Path,
 ) -> Vec<String> {
-    let mut arguments = vec![format!("--listen={}", server.listen)];
+    let mut arguments =
+        vec![format!("--local-port={}", server.local_port), format!("--secure-listen={}", server.secure)];
     if let Some(etcd) = etcd {
         arguments.push(format!("--store={etcd}"));
-        // The server keeps the cluster's CA there.
+        // The server writes its admin.conf there.
         arguments.push(format!("--data-dir={}", data.join(&server.name).display()));
         return arguments;
     }
@@ -77,15 +86,10 @@ pub(super) fn arguments(
     arguments
 }
 
-/// Creates certificates for the members of the store, in `certs` of the data directory.
-pub(super) fn make_certificates(bin_dir: &Path, data: &Path, all: &[ServerAddresses]) -> Result<(), LocalError> {
-    let program = bin_dir.join("minipod-store");
-    if !program.is_file() {
-        return Err(LocalError::NoProgram(program));
-    }
-    let mut command = Command::new(program);
-    command.arg("certs").arg(data.join("certs")).args(["--members", &members(all)]);
-    process::run(&mut command, "minipod-store certs")
+/// The members of the embedded store that need certificates. A single API server needs none.
+pub(super) fn peers(all: &[ServerAddresses]) -> Members {
+    let several = all.iter().filter(|_| all.len() > 1);
+    several.map(|server| (server.name.clone(), vec![format!("https://{}", server.peer)])).collect()
 }
 
 #[cfg(test)]
@@ -96,21 +100,26 @@ mod tests {
     fn flags_follow_from_the_store_and_the_number() {
         let addresses = |index: u16| ServerAddresses {
             name: format!("apiserver-{index}"),
-            listen: SocketAddr::from(([10, 0, 0, 1], 100 + index)),
+            local_port: 50 + index,
+            secure: SocketAddr::from(([10, 0, 0, 1], 100 + index)),
             peer: SocketAddr::from(([10, 0, 0, 1], 200 + index)),
         };
         let shown = |all: &[ServerAddresses], etcd| arguments(&all[0], all, etcd, Path::new("/d")).join(" ");
         let (one, two) = ([addresses(0)], [addresses(0), addresses(1)]);
-        assert_eq!(shown(&one, None), "--listen=10.0.0.1:100 --store=embedded --data-dir=/d/store");
+        assert_eq!(
+            shown(&one, None),
+            "--local-port=50 --secure-listen=10.0.0.1:100 --store=embedded --data-dir=/d/store"
+        );
         for all in [&one[..], &two] {
             assert_eq!(
                 shown(all, Some("etcd://h:1")),
-                "--listen=10.0.0.1:100 --store=etcd://h:1 --data-dir=/d/apiserver-0"
+                "--local-port=50 --secure-listen=10.0.0.1:100 --store=etcd://h:1 --data-dir=/d/apiserver-0"
             );
         }
         assert_eq!(
             shown(&two, None),
-            "--listen=10.0.0.1:100 --store=embedded --data-dir=/d/store-apiserver-0 --name=apiserver-0 \
+            "--local-port=50 --secure-listen=10.0.0.1:100 --store=embedded --data-dir=/d/store-apiserver-0 \
+             --name=apiserver-0 \
              --peers=apiserver-0=https://10.0.0.1:200,apiserver-1=https://10.0.0.1:201 \
              --peer-cert-file=/d/certs/apiserver-0.pem --peer-key-file=/d/certs/apiserver-0-key.pem \
              --peer-trusted-ca-file=/d/certs/ca.pem"

@@ -1,0 +1,81 @@
+//! Makes the certificates of a cluster on this machine, and the logins of its daemons and its administrator.
+//!
+//! The daemons get their logins as files and not by join tokens. So they start together with the API servers.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use minipod_identity::authority::{Authority, MONTH, Subject, YEAR};
+use minipod_identity::cluster_keys::{AUTHORITY_CERTIFICATE, AUTHORITY_KEY, SECRETS_KEYS, TOKEN_KEY};
+use minipod_identity::kubeconfig::Kubeconfig;
+use minipod_identity::user::NODES;
+use minipod_store::admin::certs::{self, CLUSTER_KEYS};
+use minipod_store::members::Members;
+
+use super::error::LocalError;
+
+/// Validity of the certificates of the store's members.
+const MEMBER_DAYS: u32 = 3_650;
+
+/// The cluster's CA, which issues logins.
+pub struct Logins {
+    dir: PathBuf,
+    authority: Authority,
+    /// The URLs of the API servers' secure ports.
+    servers: Vec<String>,
+}
+
+impl Logins {
+    /// Creates the cluster's keys and the certificates of the store's members in `dir`. `servers`: the URLs of the API
+    /// servers' secure ports.
+    ///
+    /// # Errors
+    /// When a file cannot be written.
+    pub fn create(dir: &Path, members: &Members, servers: Vec<String>) -> Result<Logins, LocalError> {
+        certs::make(dir, members, MEMBER_DAYS).map_err(failed)?;
+        let read = |name: &str| {
+            let path = dir.join(CLUSTER_KEYS).join(name);
+            fs::read_to_string(&path).map_err(LocalError::file("read", path))
+        };
+        let authority = Authority::from_pem(&read(AUTHORITY_CERTIFICATE)?, &read(AUTHORITY_KEY)?).map_err(failed)?;
+        Ok(Logins { dir: dir.to_owned(), authority, servers })
+    }
+
+    /// The flags with which an API server uses the cluster's keys.
+    #[must_use]
+    pub fn apiserver_flags(&self) -> [String; 4] {
+        [
+            ("ca-cert", AUTHORITY_CERTIFICATE),
+            ("ca-key", AUTHORITY_KEY),
+            ("secrets-key", SECRETS_KEYS),
+            ("token-key", TOKEN_KEY),
+        ]
+        .map(|(flag, name)| format!("--{flag}={}", self.dir.join(CLUSTER_KEYS).join(name).display()))
+    }
+
+    /// The URLs of the API servers' secure ports.
+    #[must_use]
+    pub fn servers(&self) -> &[String] {
+        &self.servers
+    }
+
+    /// Writes a kubeconfig file with a new certificate for a user. `group` may be empty.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn write(&self, path: &Path, user: &str, group: &str) -> Result<(), LocalError> {
+        let lifetime = if group == NODES { MONTH } else { YEAR };
+        let subject = Subject { name: user.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime };
+        let own = self.authority.issue(&subject, SystemTime::now()).map_err(failed)?;
+        let text = Kubeconfig::new(&self.servers, self.authority.certificate(), user, &own).to_yaml();
+        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
+        file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(LocalError::file("write", path))
+    }
+}
+
+fn failed(error: impl std::error::Error + Send + Sync + 'static) -> LocalError {
+    LocalError::Certificates(Box::new(error))
+}
