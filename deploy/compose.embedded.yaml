@@ -1,13 +1,10 @@
 # With deploy/compose.yaml: each API server carries a replica of the store. They speak TLS to each other, with the certificates in
-# MINIPOD_CERTS, which `cargo xtask compose up` makes; by hand:
-#
-#   minipod-store certs certs --members api-1=https://api-1:7660,api-2=https://api-2:7660,api-3=https://api-3:7660
-#   MINIPOD_CERTS=$PWD/certs docker compose -p minipod -f deploy/compose.yaml -f deploy/compose.embedded.yaml up -d
+# MINIPOD_CERTS, which `cargo xtask compose up` makes.
 
 x-member: &member
   MINIPOD_STORE: embedded
   MINIPOD_DATA_DIR: /data
-  MINIPOD_LISTEN: 0.0.0.0:7650
+  MINIPOD_LISTEN: "off"
   MINIPOD_PEERS: api-1=https://api-1:7660,api-2=https://api-2:7660,api-3=https://api-3:7660
   MINIPOD_PEER_TRUSTED_CA_FILE: /certs/ca.pem
 
@@ -16,7 +13,7 @@ services:
     environment:
       <<: *member
       MINIPOD_NAME: api-1
-      MINIPOD_ADVERTISE: api-1:7650
+      MINIPOD_ADVERTISE: api-1:6443
       MINIPOD_PEER_CERT_FILE: /certs/api-1.pem
       MINIPOD_PEER_KEY_FILE: /certs/api-1-key.pem
     volumes: ["store-1:/data", "${MINIPOD_CERTS:?of the members: cargo xtask compose up makes them}:/certs:ro"]
@@ -24,7 +21,7 @@ services:
     environment:
       <<: *member
       MINIPOD_NAME: api-2
-      MINIPOD_ADVERTISE: api-2:7650
+      MINIPOD_ADVERTISE: api-2:6443
       MINIPOD_PEER_CERT_FILE: /certs/api-2.pem
       MINIPOD_PEER_KEY_FILE: /certs/api-2-key.pem
     volumes: ["store-2:/data", "${MINIPOD_CERTS:?of the members: cargo xtask compose up makes them}:/certs:ro"]
@@ -32,7 +29,7 @@ services:
     environment:
       <<: *member
       MINIPOD_NAME: api-3
-      MINIPOD_ADVERTISE: api-3:7650
+      MINIPOD_ADVERTISE: api-3:6443
       MINIPOD_PEER_CERT_FILE: /certs/api-3.pem
       MINIPOD_PEER_KEY_FILE: /certs/api-3-key.pem
     volumes: ["store-3:/data", "${MINIPOD_CERTS:?of the members: cargo xtask compose up makes them}:/certs:ro"]

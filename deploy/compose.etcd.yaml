@@ -1,4 +1,11 @@
-# With deploy/compose.yaml: the objects are in an etcd, which the API servers share.
+# With deploy/compose.yaml: the objects are in an etcd, which the API servers share. The etcd accepts only clients with a
+# certificate from MINIPOD_CERTS, which `cargo xtask compose up` makes.
+
+x-client: &client
+  MINIPOD_STORE: etcd://etcd:2379
+  MINIPOD_DATA_DIR: /data
+  MINIPOD_LISTEN: "off"
+  MINIPOD_ETCD_CAFILE: /certs/ca.pem
 
 services:
   etcd:
@@ -7,20 +14,42 @@ services:
     restart: unless-stopped
     command:
       - --data-dir=/data
-      - --listen-client-urls=http://0.0.0.0:2379
-      - --advertise-client-urls=http://etcd:2379
-    volumes: ["etcd:/data"]
+      - --listen-client-urls=https://0.0.0.0:2379
+      - --advertise-client-urls=https://etcd:2379
+      - --cert-file=/certs/etcd.pem
+      - --key-file=/certs/etcd-key.pem
+      - --trusted-ca-file=/certs/ca.pem
+      - --client-cert-auth
+    volumes: ["etcd:/data", "${MINIPOD_CERTS}:/certs:ro"]
 
-  # Each says where the others find it: they pass requests for nodes on to each other.
+  # The API servers pass requests for nodes on to each other, at the addresses in MINIPOD_ADVERTISE. /data keeps the cluster's keys.
   api-1:
     depends_on: [etcd]
-    command: ["--store=etcd://etcd:2379", "--listen=0.0.0.0:7650", "--advertise=api-1:7650"]
+    environment:
+      <<: *client
+      MINIPOD_ADVERTISE: api-1:6443
+      MINIPOD_ETCD_CERTFILE: /certs/api-1.pem
+      MINIPOD_ETCD_KEYFILE: /certs/api-1-key.pem
+    volumes: ["keys-1:/data", "${MINIPOD_CERTS}:/certs:ro"]
   api-2:
     depends_on: [etcd]
-    command: ["--store=etcd://etcd:2379", "--listen=0.0.0.0:7650", "--advertise=api-2:7650"]
+    environment:
+      <<: *client
+      MINIPOD_ADVERTISE: api-2:6443
+      MINIPOD_ETCD_CERTFILE: /certs/api-2.pem
+      MINIPOD_ETCD_KEYFILE: /certs/api-2-key.pem
+    volumes: ["keys-2:/data", "${MINIPOD_CERTS}:/certs:ro"]
   api-3:
     depends_on: [etcd]
-    command: ["--store=etcd://etcd:2379", "--listen=0.0.0.0:7650", "--advertise=api-3:7650"]
+    environment:
+      <<: *client
+      MINIPOD_ADVERTISE: api-3:6443
+      MINIPOD_ETCD_CERTFILE: /certs/api-3.pem
+      MINIPOD_ETCD_KEYFILE: /certs/api-3-key.pem
+    volumes: ["keys-3:/data", "${MINIPOD_CERTS}:/certs:ro"]
 
 volumes:
   etcd:
+  keys-1:
+  keys-2:
+  keys-3:

@@ -8,11 +8,15 @@
 #                                                      kills what may die, takes it down
 #   cargo xtask compose down                           takes it down, with what the nodes left in the host's cgroups
 #
-# By hand, once the images are there: docker compose -p minipod -f deploy/compose.yaml -f deploy/compose.embedded.yaml up -d
-# Debian 12's Compose is called docker-compose.
+# All connections use TLS. `cargo xtask compose up` starts the API servers first, and writes join tokens into node.env and
+# scheduler.env of the directory MINIPOD_CERTS. After that, Compose works by hand too (Debian 12 calls it docker-compose):
+#
+#   MINIPOD_CERTS=$PWD/target/compose/certs docker compose -p minipod -f deploy/compose.yaml -f deploy/compose.embedded.yaml ps
 #
 # A node container is a machine of its own: agent, pods, their images and volumes live and die with it. It gets the
 # capabilities that it needs by name and is not privileged.
+
+x-servers: &servers --server=https://api-1:6443,https://api-2:6443,https://api-3:6443
 
 x-apiserver: &apiserver
   image: minipod.local/compose/apiserver
@@ -22,12 +26,14 @@ x-scheduler: &scheduler
   image: minipod.local/compose/scheduler
   depends_on: [api-1, api-2, api-3]
   restart: unless-stopped
-  command: ["--server=http://api-1:7650,http://api-2:7650,http://api-3:7650"]
+  command: [*servers, "--kubeconfig=/data/scheduler.conf"]
+  env_file: ["${MINIPOD_CERTS}/scheduler.env"]
 
 x-node: &node
   image: minipod.local/compose/node
   depends_on: [api-1, api-2, api-3]
   restart: unless-stopped
+  env_file: ["${MINIPOD_CERTS}/node.env"]
   init: true  # reaps what a killed podshim leaves: a PID namespace does not end while an unreaped process is in it
   cap_add:
     - SYS_ADMIN   # namespaces, mounts
@@ -49,45 +55,49 @@ services:
   api-1:
     <<: *apiserver
     container_name: minipod-api-1
-    ports: ["127.0.0.1:${MINIPOD_PORT_1:-7650}:7650"]
+    ports: ["127.0.0.1:${MINIPOD_PORT_1:-7650}:6443"]
   api-2:
     <<: *apiserver
     container_name: minipod-api-2
-    ports: ["127.0.0.1:${MINIPOD_PORT_2:-7651}:7650"]
+    ports: ["127.0.0.1:${MINIPOD_PORT_2:-7651}:6443"]
   api-3:
     <<: *apiserver
     container_name: minipod-api-3
-    ports: ["127.0.0.1:${MINIPOD_PORT_3:-7652}:7650"]
+    ports: ["127.0.0.1:${MINIPOD_PORT_3:-7652}:6443"]
 
   # Two of them without an election: the binding transaction decides between them.
   scheduler-1:
     <<: *scheduler
     container_name: minipod-scheduler-1
+    volumes: ["scheduler-1:/data"]
   scheduler-2:
     <<: *scheduler
     container_name: minipod-scheduler-2
+    volumes: ["scheduler-2:/data"]
 
   # All nodes share one disk with whatever else is on the machine: its fill is no reason to end their pods or remove their images.
   node-1:
     <<: *node
     container_name: minipod-node-1
     hostname: node-1
-    command: ["--server=http://api-1:7650,http://api-2:7650,http://api-3:7650", "--name=node-1", "--cgroup-root=minipod-compose-1", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
+    command: [*servers, "--name=node-1", "--cgroup-root=minipod-compose-1", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
     volumes: ["node-1:/var/lib/minipod", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
   node-2:
     <<: *node
     container_name: minipod-node-2
     hostname: node-2
-    command: ["--server=http://api-1:7650,http://api-2:7650,http://api-3:7650", "--name=node-2", "--cgroup-root=minipod-compose-2", "--allocatable=cpu=2,memory=2Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
+    command: [*servers, "--name=node-2", "--cgroup-root=minipod-compose-2", "--allocatable=cpu=2,memory=2Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
     volumes: ["node-2:/var/lib/minipod", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
   node-3:
     <<: *node
     container_name: minipod-node-3
     hostname: node-3
-    command: ["--server=http://api-1:7650,http://api-2:7650,http://api-3:7650", "--name=node-3", "--cgroup-root=minipod-compose-3", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
+    command: [*servers, "--name=node-3", "--cgroup-root=minipod-compose-3", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
     volumes: ["node-3:/var/lib/minipod", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
 
 volumes:
   node-1:
   node-2:
   node-3:
+  scheduler-1:
+  scheduler-2:

@@ -1,18 +1,20 @@
 //! `cargo xtask compose up|down|test [--store embedded|etcd]`: runs the cluster of `deploy/compose.yaml` in containers.
 //! A second Compose file chooses the store.
 
+mod build;
+mod logins;
+
 use crate::docker::Daemon;
-use crate::images::{copy, make_dir, shared_libraries};
 use crate::{images, run, setup};
+use build::{IMAGES, build_images, image_name};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Compose puts this before the names of volumes and networks. `deploy/compose.yaml` names the containers itself,
 /// because Compose's versions name them differently.
 const PROJECT: &str = "minipod";
-const IMAGES: &[&str] = &["etcd", "apiserver", "scheduler", "node"];
 const NODES: &[&str] = &["node-1", "node-2", "node-3"];
 const SERVERS: [&str; 3] = ["api-1", "api-2", "api-3"];
 /// Prefix of the pods' cgroups, as in `deploy/compose.yaml`. They are in the host's cgroup tree, so they can outlive
@@ -70,6 +72,7 @@ pub fn run(verb: &str, store: Store) -> Result<(), String> {
             let started = cluster.up();
             daemon.keep();
             started?;
+            logins::add_context(&cluster.servers())?;
             cluster.tell();
             Ok(())
         }
@@ -78,6 +81,7 @@ pub fn run(verb: &str, store: Store) -> Result<(), String> {
             let removed = down();
             daemon.stop();
             removed?;
+            logins::remove_context();
             let names: Vec<String> = IMAGES.iter().map(|target| image_name(target)).collect();
             eprintln!("the images stay for the next start; to remove them: docker image rm {}", names.join(" "));
             Ok(())
@@ -104,8 +108,11 @@ impl Cluster {
         run::cargo(&["build", "--workspace", "--bins"])?;
         images::build_base()?;
         build_images()?;
-        make_certificates()?;
+        logins::make_certificates(&SERVERS)?;
         run::step(&format!("start the cluster, store: {:?}", self.store));
+        run::command(self.compose().args(["up", "-d"]).args(SERVERS))?;
+        wait("the administrator's login", || logins::copy_admin(&container(SERVERS[0])))?;
+        wait("join tokens", || logins::make_tokens(|args| self.minictl(args)))?;
         run::command(self.compose().args(["up", "-d"]))?;
         wait("three ready nodes", || {
             let nodes = self.minictl(&["get", "nodes"])?;
@@ -130,7 +137,7 @@ impl Cluster {
 
     /// The API servers' addresses, for minictl.
     fn servers(&self) -> String {
-        self.ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
+        self.ports.iter().map(|port| format!("https://127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
     }
 
     fn minictl(&self, args: &[&str]) -> Result<String, String> {
@@ -148,6 +155,7 @@ impl Cluster {
 
 /// Removes the cluster, whichever store it has. Also removes the remains of a cluster that failed to start.
 fn down() -> Result<(), String> {
+    logins::forget_tokens()?;
     let both = [Store::Embedded.file(), Store::Etcd.file()];
     let taken_down = run::command(compose(&both).args(["down", "--volumes", "--timeout", "20"]));
     let cleaned = remove_cgroups(Path::new("/sys/fs/cgroup"));
@@ -240,7 +248,7 @@ impl Cluster {
 
     /// Waits until a program can run in the pod through the named API server.
     fn reach(name: &str, port: &str) -> Result<(), String> {
-        let server = format!("http://127.0.0.1:{port}");
+        let server = format!("https://127.0.0.1:{port}");
         wait(&format!("a program in the pod to run by way of {name}"), || {
             let said = minictl(&server, &["exec", "helloworld", "-c", "main", "--", "hostname"])?;
             if said.trim() == "helloworld" { Ok(()) } else { Err(format!("it says {said:?}")) }
@@ -285,7 +293,7 @@ fn shown(processes: &[Process]) -> String {
 
 fn minictl(servers: &str, args: &[&str]) -> Result<String, String> {
     let mut command = Command::new(run::bin_dir().join("minictl"));
-    run::output(command.args(args).env("MINIPOD_SERVER", servers))
+    run::output(command.args(["--server", servers, "--kubeconfig"]).arg(logins::admin()).args(args))
 }
 
 /// The name of a service's container, as in deploy/compose.yaml.
@@ -310,28 +318,8 @@ fn compose(stores: &[&str]) -> Command {
     for file in ["compose.yaml"].iter().chain(stores) {
         command.arg("--file").arg(run::root().join("deploy").join(file));
     }
-    command.args(["--project-name", PROJECT]).env("MINIPOD_CERTS", certs());
+    command.args(["--project-name", PROJECT]).env("MINIPOD_CERTS", logins::dir());
     command
-}
-
-/// The directory with the certificates of the store's members.
-fn certs() -> PathBuf {
-    run::target().join("compose/certs")
-}
-
-/// Makes the members' certificates, unless an earlier run did. They are valid for ten years.
-fn make_certificates() -> Result<(), String> {
-    if certs().join("api-3.pem").is_file() {
-        return Ok(());
-    }
-    // An interrupted run may have left some of the files, and `minipod-store certs` overwrites no file.
-    if certs().exists() {
-        fs::remove_dir_all(certs()).map_err(|e| format!("remove {}: {e}", certs().display()))?;
-    }
-    let members: Vec<String> = SERVERS.iter().map(|name| format!("{name}=https://{name}:7660")).collect();
-    let mut command = Command::new(run::bin_dir().join("minipod-store"));
-    command.arg("certs").arg(certs()).args(["--members", &members.join(",")]);
-    run::output(&mut command).map(drop)
 }
 
 /// Repeats `attempt` until it succeeds. After [`START_TIMEOUT`] the error contains the last failure.
@@ -357,59 +345,6 @@ fn free_ports() -> Result<[String; 3], String> {
     let [a, b, c] = held.each_ref().map(|held| port(held).map_err(|e| format!("read a port: {e}")));
     Ok([a?, b?, c?])
 }
-
-// ---------------------------------------------------------------------------------------------------------- images
-
-/// Writes the files that the four images need and lets docker build the images.
-fn build_images() -> Result<(), String> {
-    run::step("build the cluster's images");
-    let context = run::target().join("compose/context");
-    if context.exists() {
-        fs::remove_dir_all(&context).map_err(|e| format!("remove {}: {e}", context.display()))?;
-    }
-    let etcd = run::find("etcd").ok_or("etcd is not installed: run `cargo xtask setup`")?;
-    with_libraries(&etcd, Path::new("usr/bin/etcd"), &context.join("etcd"))?;
-    strip(&binary("minipod-apiserver"), &context.join("apiserver/minipod-apiserver"))?;
-    strip(&binary("minipod-scheduler"), &context.join("scheduler/minipod-scheduler"))?;
-    let node = context.join("node");
-    for name in ["minipod-nodeagent", "minipod-podshim", "minipod-pause"] {
-        strip(&binary(name), &node.join("usr/bin").join(name))?;
-    }
-    let nft = run::find("nft").ok_or("nft is not installed: run `cargo xtask setup`")?;
-    with_libraries(&nft, Path::new("usr/sbin/nft"), &node)?;
-    let dockerfile = run::root().join("deploy/Dockerfile");
-    for target in IMAGES {
-        let mut build = Command::new("docker");
-        build.args(["build", "--quiet", "--target", target, "--tag", &image_name(target)]);
-        run::output(build.arg("--file").arg(&dockerfile).arg(&context))?;
-    }
-    Ok(())
-}
-
-fn image_name(target: &str) -> String {
-    format!("minipod.local/compose/{target}")
-}
-
-fn binary(name: &str) -> PathBuf {
-    run::bin_dir().join(name)
-}
-
-/// Copies a program without its debug information, which an image does not need.
-fn strip(from: &Path, to: &Path) -> Result<(), String> {
-    make_dir(to.parent().unwrap_or(Path::new("/")))?;
-    run::output(Command::new("strip").arg("-o").arg(to).arg(from)).map(|_| ())
-}
-
-/// Copies a program to the path `place` below `root`, and its shared libraries to their usual paths there.
-fn with_libraries(program: &Path, place: &Path, root: &Path) -> Result<(), String> {
-    copy(program, &root.join(place))?;
-    for library in shared_libraries(program)? {
-        copy(&library, &root.join(library.strip_prefix("/").unwrap_or(&library)))?;
-    }
-    Ok(())
-}
-
-// --------------------------------------------------------------------------------------------------------- cgroups
 
 /// Removes the pods' empty cgroups from every hierarchy. The agents create them in the host's tree, so docker does not
 /// remove them.

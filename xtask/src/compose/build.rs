@@ -1,0 +1,60 @@
+//! Builds the images of the cluster in containers, from `deploy/Dockerfile`.
+
+use crate::images::{copy, make_dir, shared_libraries};
+use crate::run;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The targets of the Dockerfile.
+pub const IMAGES: &[&str] = &["etcd", "apiserver", "scheduler", "node"];
+
+/// Writes the files that the four images need and lets docker build the images.
+pub fn build_images() -> Result<(), String> {
+    run::step("build the cluster's images");
+    let context = run::target().join("compose/context");
+    if context.exists() {
+        fs::remove_dir_all(&context).map_err(|e| format!("remove {}: {e}", context.display()))?;
+    }
+    let etcd = run::find("etcd").ok_or("etcd is not installed: run `cargo xtask setup`")?;
+    with_libraries(&etcd, Path::new("usr/bin/etcd"), &context.join("etcd"))?;
+    strip(&binary("minipod-apiserver"), &context.join("apiserver/minipod-apiserver"))?;
+    strip(&binary("minipod-scheduler"), &context.join("scheduler/minipod-scheduler"))?;
+    let node = context.join("node");
+    for name in ["minipod-nodeagent", "minipod-podshim", "minipod-pause"] {
+        strip(&binary(name), &node.join("usr/bin").join(name))?;
+    }
+    let nft = run::find("nft").ok_or("nft is not installed: run `cargo xtask setup`")?;
+    with_libraries(&nft, Path::new("usr/sbin/nft"), &node)?;
+    let dockerfile = run::root().join("deploy/Dockerfile");
+    for target in IMAGES {
+        let mut build = Command::new("docker");
+        build.args(["build", "--quiet", "--target", target, "--tag", &image_name(target)]);
+        run::output(build.arg("--file").arg(&dockerfile).arg(&context))?;
+    }
+    Ok(())
+}
+
+/// The name of the image for a target of the Dockerfile.
+pub fn image_name(target: &str) -> String {
+    format!("minipod.local/compose/{target}")
+}
+
+fn binary(name: &str) -> PathBuf {
+    run::bin_dir().join(name)
+}
+
+/// Copies a program without its debug information, which an image does not need.
+fn strip(from: &Path, to: &Path) -> Result<(), String> {
+    make_dir(to.parent().unwrap_or(Path::new("/")))?;
+    run::output(Command::new("strip").arg("-o").arg(to).arg(from)).map(|_| ())
+}
+
+/// Copies a program to the path `place` below `root`, and its shared libraries to their usual paths there.
+fn with_libraries(program: &Path, place: &Path, root: &Path) -> Result<(), String> {
+    copy(program, &root.join(place))?;
+    for library in shared_libraries(program)? {
+        copy(&library, &root.join(library.strip_prefix("/").unwrap_or(&library)))?;
+    }
+    Ok(())
+}
