@@ -7,14 +7,15 @@
 //! - [`cluster`] starts a cluster of the real programs on this machine and has helper functions for tests.
 //! - [`hollow`] simulates nodes, for tests of the control plane. [`plane`] starts a control plane without nodes.
 //!   [`wire`] calls the API with little CPU time, so that a benchmark measures the servers and not its own client.
+//!   [`target`] makes connections with or without a login.
 //! - [`port`] finds free ports for servers. [`registry`] starts an image registry; the node agent's tests use the same
 //!   code.
-//! - [`e2e`] is the benchmark `schedule-e2e`, and [`hands`] the benchmark `access`.
+//! - [`e2e`] is the benchmark `schedule-e2e`, and [`access`] the benchmark `access`.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod cluster;
 pub mod e2e;
-pub mod hands;
 pub mod hollow;
 pub mod kernel;
 pub mod plane;
@@ -22,5 +23,6 @@ pub mod podman;
 pub mod port;
 #[path = "../../nodeagent/tests/support/registry.rs"]
 pub mod registry;
+pub mod target;
 pub mod wait;
 pub mod wire;

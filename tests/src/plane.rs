@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use minictl::local::Store;
+use minictl::local::{Logins, Store};
+use minipod_identity::user::{MASTERS, SCHEDULER};
 
 use crate::cluster::bin_dir;
 use crate::kernel;
 use crate::port::free_port;
+use crate::target::Target;
 
 /// Maximum time from the start of a process until it serves.
 const START: Duration = Duration::from_secs(30);
@@ -24,12 +26,25 @@ const GRACE: &str = "--node-grace=60s";
 /// Clock ticks per second in /proc: sysconf(_SC_CLK_TCK) is 100 on every Linux that we support.
 const TICKS_PER_S: f64 = 100.0;
 
+/// The name of the user of [`Plane::user`] at the secure port.
+pub const USER: &str = "developer";
+
+/// The port of the API server that all clients use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Port {
+    /// The port without TLS and login.
+    Plain,
+    /// The port with TLS, where each client has a certificate.
+    Secure,
+}
+
 /// The running processes. Dropping this value ends them and removes their data.
 #[derive(Debug)]
 pub struct Plane {
     processes: Vec<(&'static str, Child)>,
     dir: PathBuf,
-    server: String,
+    admin: Target,
+    user: Target,
     /// The address of the scheduler's metrics.
     metrics: String,
 }
@@ -40,32 +55,56 @@ impl Plane {
     ///
     /// # Errors
     /// When a process cannot be started. The error contains the process's log.
-    pub fn start(store: Store, parent: &Path) -> Result<Plane, String> {
+    pub fn start(store: Store, port: Port, parent: &Path) -> Result<Plane, String> {
         let dir = parent.join(format!("e2e-{}-{}", std::process::id(), free_port()));
         fs::create_dir_all(&dir).map_err(|error| format!("create {}: {error}", dir.display()))?;
         let metrics = format!("127.0.0.1:{}", free_port());
-        let mut plane = Plane { processes: Vec::new(), dir, server: String::new(), metrics };
+        let mut plane =
+            Plane { processes: Vec::new(), dir, admin: Target::default(), user: Target::default(), metrics };
         let store = match store {
             Store::Etcd => plane.start_etcd()?,
             Store::Embedded => vec!["--store=embedded".to_owned(), plane.flag("data-dir", "store")],
         };
         let port_file = plane.dir.join("port");
-        let mut arguments = store;
-        arguments.extend(["--listen=127.0.0.1:0".to_owned(), plane.flag("port-file", "port")]);
-        arguments.extend([CIDR.to_owned(), GRACE.to_owned()]);
+        let (mut arguments, server) = plane.open(port)?;
+        arguments.extend(store);
+        arguments.extend([plane.flag("port-file", "port"), CIDR.to_owned(), GRACE.to_owned()]);
         plane.spawn("apiserver", &bin_dir().join("minipod-apiserver"), &arguments)?;
-        let port =
-            plane.wait("apiserver", || fs::read_to_string(&port_file).ok().map(|port| port.trim().to_owned()))?;
-        plane.server = format!("http://127.0.0.1:{port}");
-        let server = format!("--server={}", plane.server);
+        plane.wait("apiserver", || port_file.exists().then_some(()))?;
         let metrics = format!("--metrics-listen={}", plane.metrics);
         plane.spawn("scheduler", &bin_dir().join("minipod-scheduler"), &[server, metrics])?;
         Ok(plane)
     }
 
-    /// The API server's address.
-    pub fn server(&self) -> &str {
-        &self.server
+    /// Chooses the port's address and makes the logins. Returns the API server's flags and the scheduler's flag.
+    fn open(&mut self, port: Port) -> Result<(Vec<String>, String), String> {
+        let address = format!("127.0.0.1:{}", free_port());
+        if port == Port::Plain {
+            self.admin = Target::plain(format!("http://{address}"));
+            self.user = self.admin.clone();
+            return Ok((vec![format!("--listen={address}")], format!("--server=http://{address}")));
+        }
+        let logins = Logins::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://{address}")]);
+        let logins = logins.map_err(|error| error.to_string())?;
+        let login = |file: &str, user, group| {
+            logins.write(&self.dir.join(file), user, group).map_err(|error| error.to_string())?;
+            Target::read(&self.dir.join(file))
+        };
+        login("scheduler.conf", SCHEDULER, "")?;
+        (self.admin, self.user) = (login("admin.conf", "admin", MASTERS)?, login("user.conf", USER, "")?);
+        let mut flags = vec!["--listen=off".to_owned(), format!("--secure-listen={address}")];
+        flags.extend(logins.apiserver_flags());
+        Ok((flags, self.flag("kubeconfig", "scheduler.conf")))
+    }
+
+    /// The API server, with an administrator's login.
+    pub fn admin(&self) -> &Target {
+        &self.admin
+    }
+
+    /// The API server, with the login of [`USER`], who has only the rights of roles.
+    pub fn user(&self) -> &Target {
+        &self.user
     }
 
     /// The value of a scheduler metric that has no labels.

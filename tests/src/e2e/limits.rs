@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use minictl::local::Store;
-use minipod_client::{ChangeKind, Client, Options, Query};
+use minipod_client::{ChangeKind, Client, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::bind_batch_request::{Item, Mode};
 use minipod_proto::v1::bind_result::Code;
@@ -18,7 +18,7 @@ use super::load;
 use super::measure::{Figures, PATIENCE};
 use super::verify;
 use super::workload::{Shape, Workload};
-use crate::plane::Plane;
+use crate::plane::{Plane, Port};
 
 /// The name for `--workload`.
 pub const NAME: &str = "limits";
@@ -35,7 +35,7 @@ const WATCHES: usize = 10;
 ///
 /// # Errors
 /// When a process does not start, the API server refuses a request, or the final check fails.
-pub async fn run(store: Store, dir: &Path, divisor: usize) -> Result<Figures, String> {
+pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result<Figures, String> {
     let shape = (Shape::Default, 10_000);
     let workload = Workload {
         name: NAME,
@@ -47,15 +47,15 @@ pub async fn run(store: Store, dir: &Path, divisor: usize) -> Result<Figures, St
         churn: false,
     };
     let workload = workload.divided(divisor);
-    let plane = Plane::start(store, dir)?;
-    let client = Client::new(&Options::servers(plane.server())).map_err(|error| error.to_string())?;
+    let plane = Plane::start(store, port, dir)?;
+    let client = plane.admin().client()?;
     let board = Arc::new(Board::new("pod", workload.measured.1));
-    let _nodes = load::join(plane.server(), &workload, &[Arc::clone(&board)]).await?;
+    let _nodes = load::join(plane.admin(), &workload, &[Arc::clone(&board)]).await?;
     let pods = board.pods() as f64;
 
     let listed = client.list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?;
     let start = Instant::now();
-    load::create(plane.server(), &board, Shape::Default, NOBODY, 1).await?;
+    load::create(plane.admin(), &board, Shape::Default, NOBODY, 1).await?;
     let creates = pods / start.elapsed().as_secs_f64();
 
     let start = Instant::now();

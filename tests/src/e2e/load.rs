@@ -1,5 +1,6 @@
 //! Creates nodes and pods, through as many connections as several users would have.
 
+use std::convert::identity;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use super::board::Board;
 use super::workload::{Shape, Workload, ZONE};
 use crate::cluster::pod;
 use crate::hollow::{self, HollowNode};
+use crate::target::Target;
 use crate::wire::{self, Unread};
 
 /// Maximum number of node sessions on one connection. A server accepts 200 streams on a connection (hyper's default),
@@ -42,9 +44,9 @@ pub fn node_name(index: usize) -> String {
 ///
 /// # Errors
 /// When the API server refuses a node.
-pub async fn join(server: &str, workload: &Workload, boards: &[Arc<Board>]) -> Result<Vec<HollowNode>, String> {
-    let endpoint = Endpoint::from_shared(server.to_owned()).map_err(|error| format!("{server}: {error}"))?;
-    let channels: Vec<Channel> = (0..workload.nodes.div_ceil(SESSIONS)).map(|_| endpoint.connect_lazy()).collect();
+pub async fn join(server: &Target, workload: &Workload, boards: &[Arc<Board>]) -> Result<Vec<HollowNode>, String> {
+    let channels = (0..workload.nodes.div_ceil(SESSIONS)).map(|_| server.channel(identity));
+    let channels: Vec<Channel> = channels.collect::<Result<_, _>>()?;
     let mut joining = JoinSet::new();
     let mut nodes = Vec::with_capacity(workload.nodes);
     for (index, channel) in (0..workload.nodes).map(|index| (index, channels[index / SESSIONS].clone())) {
@@ -73,7 +75,7 @@ pub async fn join(server: &str, workload: &Workload, boards: &[Arc<Board>]) -> R
 /// # Errors
 /// When the API server refuses a pod.
 pub async fn create(
-    server: &str,
+    server: &Target,
     board: &Arc<Board>,
     shape: Shape,
     scheduler: &'static str,
@@ -82,12 +84,11 @@ pub async fn create(
     // The manifests are parsed before the measurement starts. One pod of each colour is enough, because only the names
     // differ.
     let colours: Vec<Object> = (0..COLOURS).map(|index| pod(&shape.manifest("x", index, scheduler)).into()).collect();
-    let endpoint = endpoint(server)?;
     let mut creators = JoinSet::new();
     let streams = (STREAMS / together).max(1);
     let workers = CONNECTIONS * streams;
     for connection in 0..CONNECTIONS {
-        let channel = endpoint.connect_lazy();
+        let channel = server.channel(like_client)?;
         for stream in 0..streams {
             let (channel, board) = (channel.clone(), Arc::clone(board));
             let first = (connection * streams + stream) * together;
@@ -145,10 +146,9 @@ async fn create_many(channel: &Channel, board: &Board, own: &mut [Object], pods:
     }
 }
 
-/// The server's address with the same connection settings as in our client.
-fn endpoint(server: &str) -> Result<Endpoint, String> {
-    let endpoint = Endpoint::from_shared(server.to_owned()).map_err(|error| format!("{server}: {error}"))?;
-    Ok(endpoint.tcp_nodelay(true).initial_stream_window_size(1 << 20).initial_connection_window_size(4 << 20))
+/// Sets the same connection settings as our client has.
+fn like_client(endpoint: Endpoint) -> Endpoint {
+    endpoint.tcp_nodelay(true).initial_stream_window_size(1 << 20).initial_connection_window_size(4 << 20)
 }
 
 /// Creates all objects of a manifest.
@@ -167,9 +167,8 @@ pub async fn apply(client: &Client, manifest: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// When the API server refuses something.
-pub async fn churn(client: Client, server: String) -> Result<(), String> {
-    let endpoint = Endpoint::from_shared(server).map_err(|error| error.to_string())?;
-    let channel = endpoint.connect_lazy();
+pub async fn churn(client: Client, server: Target) -> Result<(), String> {
+    let channel = server.channel(identity)?;
     let now = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
     for round in 0_usize.. {
         let (node, waiting) = (format!("churn-{round}"), format!("churn-{round}"));

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minictl::local::Store;
-use minipod_client::{Client, Options};
 
 use super::board::{Board, percentile};
 use super::workload::Workload;
 use super::{load, verify};
-use crate::plane::Plane;
+use crate::plane::{Plane, Port, USER};
 
 /// If no pod appears for this time, the benchmark fails.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -28,21 +27,24 @@ pub type Figures = Vec<(String, f64)>;
 ///
 /// # Errors
 /// When a process does not start, the API server refuses a request, or the final check fails.
-pub async fn run(workload: &Workload, store: Store, dir: &Path) -> Result<Figures, String> {
-    let plane = Plane::start(store, dir)?;
-    let client = Client::new(&Options::servers(plane.server())).map_err(|error| error.to_string())?;
+pub async fn run(workload: &Workload, store: Store, port: Port, dir: &Path) -> Result<Figures, String> {
+    let plane = Plane::start(store, port, dir)?;
+    let client = plane.admin().client()?;
     let init = Arc::new(Board::new("init", workload.init.1));
     let measured = Arc::new(Board::new("pod", workload.measured.1));
-    let _nodes = load::join(plane.server(), workload, &[Arc::clone(&init), Arc::clone(&measured)]).await?;
+    let _nodes = load::join(plane.admin(), workload, &[Arc::clone(&init), Arc::clone(&measured)]).await?;
     load::apply(&client, PRIORITIES).await?;
-    load::create(plane.server(), &init, workload.init.0, SCHEDULER, workload.together).await?;
+    if port == Port::Secure {
+        load::apply(&client, &editor(USER)).await?;
+    }
+    load::create(plane.user(), &init, workload.init.0, SCHEDULER, workload.together).await?;
     if workload.init_fits() {
         init.all_seen(PATIENCE).await?;
     }
 
     let before = plane.cpu_seconds();
-    let churn = workload.churn.then(|| tokio::spawn(load::churn(client.clone(), plane.server().to_owned())));
-    load::create(plane.server(), &measured, workload.measured.0, SCHEDULER, workload.together).await?;
+    let churn = workload.churn.then(|| tokio::spawn(load::churn(client.clone(), plane.admin().clone())));
+    load::create(plane.user(), &measured, workload.measured.0, SCHEDULER, workload.together).await?;
     measured.all_seen(PATIENCE).await?;
     let after = plane.cpu_seconds();
     if let Some(churn) = churn {
@@ -60,6 +62,14 @@ pub async fn run(workload: &Workload, store: Store, dir: &Path) -> Result<Figure
     let seconds: Vec<String> = measured.by_second().iter().map(usize::to_string).collect();
     eprintln!("    {} ({store:?}), pods each second: {}", workload.name, seconds.join(" "));
     Ok(figures(workload.name, &measured, &before, &after))
+}
+
+/// A manifest that gives a user the role `edit`.
+fn editor(user: &str) -> String {
+    format!(
+        "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {{name: {user}}}\n\
+         subjects: [{{kind: User, name: {user}}}]\nroleRef: {{kind: ClusterRole, name: edit}}\n"
+    )
 }
 
 fn figures(name: &str, board: &Board, before: &[(&str, f64)], after: &[(&str, f64)]) -> Figures {

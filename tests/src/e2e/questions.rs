@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use minictl::local::Store;
-use minipod_client::{Client, EvictOptions, Options, Query};
+use minipod_client::{Client, EvictOptions, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Pod, Time};
 use tokio::task::JoinSet;
@@ -17,7 +17,7 @@ use super::board::{Board, percentile};
 use super::load;
 use super::measure::{Figures, PATIENCE, SCHEDULER};
 use super::workload::{Shape, TOGETHER, Workload};
-use crate::plane::Plane;
+use crate::plane::{Plane, Port};
 
 /// The name for `--workload`.
 pub const NAME: &str = "questions";
@@ -37,23 +37,23 @@ const BUDGET: &str = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata
 ///
 /// # Errors
 /// When a process does not start, the API server refuses a request, or an answer is wrong.
-pub async fn run(store: Store, dir: &Path, divisor: usize) -> Result<Figures, String> {
+pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result<Figures, String> {
     let (init, measured) = ((Shape::TooLarge, 1), (Shape::Default, 10_000 / divisor));
     let nodes = 5_000 / divisor;
     let workload = Workload { name: NAME, nodes, zones: &["zone1"], init, measured, together: TOGETHER, churn: false };
-    let plane = Plane::start(store, dir)?;
-    let client = Client::new(&Options::servers(plane.server())).map_err(|error| error.to_string())?;
+    let plane = Plane::start(store, port, dir)?;
+    let client = plane.admin().client()?;
     let large = Arc::new(Board::new("large", 1));
     let board = Arc::new(Board::new("pod", workload.measured.1));
-    let _nodes = load::join(plane.server(), &workload, &[Arc::clone(&board)]).await?;
-    load::create(plane.server(), &large, workload.init.0, SCHEDULER, 1).await?;
+    let _nodes = load::join(plane.admin(), &workload, &[Arc::clone(&board)]).await?;
+    load::create(plane.admin(), &large, workload.init.0, SCHEDULER, 1).await?;
 
     let done = Arc::new(AtomicBool::new(false));
     let mut askers = JoinSet::new();
     for _ in 0..ASKERS {
         askers.spawn(ask(client.clone(), workload.nodes, Arc::clone(&done)));
     }
-    load::create(plane.server(), &board, workload.measured.0, SCHEDULER, workload.together).await?;
+    load::create(plane.admin(), &board, workload.measured.0, SCHEDULER, workload.together).await?;
     let seen = board.all_seen(PATIENCE).await;
     done.store(true, Ordering::Release);
     let mut asked = Vec::new();

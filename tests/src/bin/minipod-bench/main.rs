@@ -1,6 +1,8 @@
-//! Benchmarks of a whole cluster on this machine: `minipod-bench podstart|footprint|density|access|schedule-e2e`. It
+//! Benchmarks of a whole cluster on this machine: `minipod-bench NAME`, with the names of [`Bench`]. It
 //! prints one `key value` a line. `cargo xtask bench NAME` builds this program for release, runs it, prints a table and
 //! writes a JSON file.
+
+mod login;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,8 +15,8 @@ use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 use minipod_tests::cluster::{Cluster, bin_dir, pod};
 use minipod_tests::e2e::{board, limits, measure, questions, workload};
-use minipod_tests::hands;
 use minipod_tests::kernel::{self, Process};
+use minipod_tests::plane::Port;
 use minipod_tests::podman::Podman;
 
 /// Number of pods that minipod starts in a row before podman starts the same number (a block). If they took turns after
@@ -48,6 +50,8 @@ enum Bench {
     Access,
     /// From a create to the node's watch, with hollow nodes.
     ScheduleE2e(Flags),
+    /// The cost of TLS, of roles and of the token in each pod.
+    Login,
 }
 
 #[derive(Debug, Args)]
@@ -61,6 +65,9 @@ struct Flags {
     /// A tenth of the nodes and pods.
     #[arg(long)]
     quick: bool,
+    /// All clients use the secure port.
+    #[arg(long)]
+    tls: bool,
     /// Where the stores keep their data: on a disk, for they sync to it.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
@@ -78,6 +85,7 @@ async fn main() -> ExitCode {
             Ok(())
         }),
         Bench::Density { pods } => ("density", density(pods as usize).await),
+        Bench::Login => ("login", login::run().await),
         Bench::Access => ("access", access().await),
         Bench::ScheduleE2e(flags) => ("schedule-e2e", schedule_e2e(&flags).await),
     };
@@ -90,7 +98,7 @@ async fn main() -> ExitCode {
 
 async fn access() -> Result<(), String> {
     let cluster = one_node().await;
-    let figures = hands::run(&cluster).await;
+    let figures = minipod_tests::access::run(&cluster).await;
     cluster.local.stop().expect("taken down");
     figures?.into_iter().for_each(|(key, value)| figure(key, value));
     Ok(())
@@ -103,6 +111,7 @@ async fn schedule_e2e(flags: &Flags) -> Result<(), String> {
         return Err(format!("--workload: there is no {unknown:?}; there are {}", names.join(", ")));
     }
     let wanted = |name: &str| flags.workload.is_empty() || flags.workload.iter().any(|wanted| wanted == name);
+    let port = if flags.tls { Port::Secure } else { Port::Plain };
     let divisor = if flags.quick { 10 } else { 1 };
     for (name, prefix, store) in [("embedded", "", Store::Embedded), ("etcd", "etcd_", Store::Etcd)] {
         if flags.store != name && flags.store != "both" {
@@ -114,13 +123,13 @@ async fn schedule_e2e(flags: &Flags) -> Result<(), String> {
             Ok(())
         };
         for workload in workload::ALL.iter().filter(|workload| wanted(workload.name)) {
-            show(workload.name, measure::run(&workload.divided(divisor), store, &flags.dir).await)?;
+            show(workload.name, measure::run(&workload.divided(divisor), store, port, &flags.dir).await)?;
         }
         if wanted(limits::NAME) {
-            show(limits::NAME, limits::run(store, &flags.dir, divisor).await)?;
+            show(limits::NAME, limits::run(store, port, &flags.dir, divisor).await)?;
         }
         if wanted(questions::NAME) {
-            show(questions::NAME, questions::run(store, &flags.dir, divisor).await)?;
+            show(questions::NAME, questions::run(store, port, &flags.dir, divisor).await)?;
         }
     }
     Ok(())
@@ -165,8 +174,12 @@ struct Start {
 }
 
 async fn start_one(cluster: &Cluster, name: &str) -> Start {
-    let client = cluster.client();
-    let created = client.create(measured_pod(name)).await.unwrap_or_else(|error| panic!("create {name}: {error}"));
+    start_pod(cluster, measured_pod(name)).await
+}
+
+async fn start_pod(cluster: &Cluster, pod: Pod) -> Start {
+    let (client, name) = (cluster.client(), pod.name().to_owned());
+    let created = client.create(pod).await.unwrap_or_else(|error| panic!("create {name}: {error}"));
     let acknowledged = Instant::now();
     let revision = created.meta().resource_version.parse().expect("a revision is a number");
     let query = Query::namespace("default").with_fields(format!("metadata.name={name}"));

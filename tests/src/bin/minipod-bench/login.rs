@@ -1,0 +1,100 @@
+//! The benchmark `login`: the cost of TLS, of roles and of the token in each pod. It measures with and without each of
+//! them in turns, because machines change their speed.
+
+use std::hint::black_box;
+use std::path::Path;
+use std::time::Instant;
+
+use minictl::local::Store;
+use minipod_identity::User;
+use minipod_identity::rbac::{Objects, Policy, Request, Role, RoleBinding, RoleRef, Subject, defaults};
+use minipod_tests::e2e::{measure, workload};
+use minipod_tests::kernel;
+use minipod_tests::plane::Port;
+
+use super::{delete, figure, measured_pod, millis, one_node, percentile, settle, start_pod};
+
+/// The workload of `schedule-e2e` with the most calls: each pod has its own.
+const WORKLOAD: &str = "basic_5000";
+/// Number of pairs of runs of the workload.
+const RUN_PAIRS: usize = 10;
+/// Number of pairs of pods that start.
+const POD_PAIRS: usize = 50;
+/// Number of bindings of each user. They are all in one namespace, and each has a role of its own.
+const BINDINGS: usize = 20;
+/// Number of namespaces, each with one user.
+const NAMESPACES: usize = 100;
+
+pub async fn run() -> Result<(), String> {
+    authorization();
+    token().await?;
+    tls().await
+}
+
+/// The CPU time of all processes for a pod, through the plain port and through the secure port.
+async fn tls() -> Result<(), String> {
+    let workload = workload::ALL.iter().find(|workload| workload.name == WORKLOAD).ok_or("no such workload")?;
+    let mut cpu_us = [Vec::new(), Vec::new()];
+    for side in in_turns(RUN_PAIRS) {
+        let figures =
+            measure::run(workload, Store::Embedded, [Port::Plain, Port::Secure][side], Path::new(".")).await?;
+        cpu_us[side].push(figures.iter().filter(|(key, _)| key.ends_with("_cpu_us_per_pod")).map(|(_, us)| us).sum());
+    }
+    figure("tls_to_plain_cpu_ratio", median_of_pairs(&cpu_us, |plain, tls| tls / plain));
+    figure("plain_cpu_us_per_pod", percentile(&mut cpu_us[0], 50));
+    figure("tls_cpu_us_per_pod", percentile(&mut cpu_us[1], 50));
+    Ok(())
+}
+
+/// The start of a pod without and with the token of its service account, and the API server's memory before.
+async fn token() -> Result<(), String> {
+    let mut cluster = one_node().await;
+    let apiserver = cluster.local.daemon("apiserver").ok_or("no API server")?.pid();
+    figure("apiserver_idle_mb", kernel::rss_kb(apiserver).ok_or("the API server has ended")? as f64 / 1024.0);
+    let mut start_ms = [Vec::new(), Vec::new()];
+    for (index, side) in in_turns(POD_PAIRS).enumerate() {
+        let name = format!("token-{index}");
+        let mut pod = measured_pod(&name);
+        pod.spec_mut().automount_service_account_token = [Some(false), None][side];
+        settle().await;
+        start_ms[side].push(millis(start_pod(&cluster, pod).await.running));
+        delete(&cluster, &name).await;
+    }
+    figure("token_cost_ms", median_of_pairs(&start_ms, |without, with| with - without));
+    figure("start_without_token_p50_ms", percentile(&mut start_ms[0], 50));
+    figure("start_with_token_p50_ms", percentile(&mut start_ms[1], 50));
+    cluster.local.stop().map_err(|error| error.to_string())
+}
+
+/// The time of one decision about a request.
+fn authorization() {
+    const CALLS: u32 = 200_000;
+    let cluster = defaults();
+    let edit = cluster.roles.iter().find(|role| role.metadata.name == "edit").expect("a default role").rules.clone();
+    let mut objects = Objects { cluster, ..Objects::default() };
+    for namespace in (0..NAMESPACES).map(|n| format!("team-{n}")) {
+        for name in (0..BINDINGS).map(|n| format!("role-{n}")) {
+            objects.roles.push(Role::new(&namespace, &name, edit.clone()));
+            let subjects = vec![Subject::user(&format!("user-of-{namespace}"))];
+            objects.bindings.push(RoleBinding::new(&namespace, &name, RoleRef::role(&name), subjects));
+        }
+    }
+    let policy = Policy::new(&objects);
+    let user = User::new("user-of-team-7", ["developers", "team-7", "on-call"].map(str::to_owned));
+    for (key, resource) in [("authorize_allowed_us", "pods"), ("authorize_denied_us", "resourcequotas")] {
+        let request = Request { namespace: "team-7", ..Request::new(&user, "delete", resource) };
+        let start = Instant::now();
+        (0..CALLS).for_each(|_| drop(black_box(policy.authorize(black_box(&request)))));
+        figure(key, start.elapsed().as_secs_f64() * 1e6 / f64::from(CALLS));
+    }
+}
+
+/// The sides 0 and 1 of so many pairs. Each side comes first in every second pair.
+fn in_turns(pairs: usize) -> impl Iterator<Item = usize> {
+    [0, 1, 1, 0].into_iter().cycle().take(2 * pairs)
+}
+
+fn median_of_pairs([first, second]: &[Vec<f64>; 2], compare: fn(f64, f64) -> f64) -> f64 {
+    let mut compared: Vec<f64> = first.iter().zip(second).map(|(first, second)| compare(*first, *second)).collect();
+    percentile(&mut compared, 50)
+}
