@@ -115,7 +115,7 @@ async fn errors_say_what_was_done_and_what_to_do() {
     let error = Client::new(&Options::servers("127.0.0.1:1")).unwrap().create(pod("a")).await.unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error:?}");
     assert!(error.to_string().contains("http://127.0.0.1:1") && error.hint().is_some(), "{error} ({address})");
-    for bad in ["ftp://x", "http://", "https://x:1", "a b"] {
+    for bad in ["ftp://x", "http://", "https://", "a b"] {
         let error = Client::new(&Options::servers(bad)).unwrap_err();
         assert!(matches!(error, ClientError::Address { .. }), "{bad}: {error}");
     }

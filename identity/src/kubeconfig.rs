@@ -203,6 +203,9 @@ impl Kubeconfig {
 
     fn parse(text: &str, path: &Path) -> Result<Kubeconfig, KubeconfigError> {
         let value = manifest::parse_value(text).map_err(|problems| content(path, problems.to_string()))?;
+        if value.is_null() {
+            return Err(content(path, "the file is empty, want apiVersion: v1 and kind: Config".to_owned()));
+        }
         let read: Kubeconfig = serde_json::from_value(value).map_err(|error| content(path, error.to_string()))?;
         if read.kind != "Config" || read.api_version != "v1" {
             let found = format!("{} {}", read.api_version, read.kind);
