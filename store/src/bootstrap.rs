@@ -1,7 +1,11 @@
-//! Decides at start which member of the cluster this process is, from its data directory, its configuration and the
-//! answers of the other members. "The list" is the list of members in the configuration (`--initial-cluster`). The ids
-//! of a new cluster and its members follow from it. A member that has lost its data or was restored from a snapshot has
-//! another identity than the one that follows from the list.
+//! Decides at start which member of the store's raft cluster this process is, from its data directory, its
+//! configuration and the answers of the other members.
+//!
+//! An *identity* is a cluster id and a member id. *The list* is the list of members in the configuration
+//! (`--initial-cluster`). The *listed* identity is computed from hashes of the list, and each member of a new cluster
+//! begins with it. A member gets a different identity when it has lost its data or is restored from a snapshot.
+//!
+//! A *learner* is a member that receives the log but cannot vote yet.
 
 use crate::disk::{Disk, DiskError, RealDisk};
 use crate::first_start::{self, Answer, Answers, Decision, Directories};
@@ -22,7 +26,7 @@ use std::time::{Duration, Instant};
 pub(crate) struct Bootstrap {
     pub(crate) identity: Identity,
     pub(crate) boot: Boot,
-    /// The members to contact until the replica has its own list.
+    /// The members to contact until the replica learns the membership from its log or a snapshot.
     pub(crate) known: Vec<Member>,
     /// The cluster id that follows from the list of members; 0 without a list.
     pub(crate) listed_cluster_id: u64,
@@ -40,8 +44,8 @@ pub(crate) enum Found {
 /// The name of a file in the data directory of a member that has added itself to the cluster as a learner. The file
 /// exists until the member can vote.
 const WANTS_VOTE_FILE: &str = "wants-vote";
-/// The name of a file in the data directory of a member whose identity is not the one that follows from the list. The
-/// file contains the identity that follows from the list.
+/// The name of a file that contains the listed identity. Only a member with a different identity has the file. It
+/// proves at the next start that the data directory still belongs to this member of the list.
 const LISTED_IDENTITY_FILE: &str = "stands-for";
 
 /// Finds out from the data directory and the configuration which member this is.
@@ -57,8 +61,9 @@ pub(crate) async fn find(config: &Config, disk: &dyn Disk) -> Result<Found, Stor
             match found {
                 None if bootstrap.known.len() > 1 => {
                     let record = first_start::load_or_make(disk, &wal_dir, random())?;
-                    // If the record already names this directory, an earlier process has decided to begin the cluster,
-                    // and has ended before it created the log.
+                    // The record has this directory's random number, and the numbers of the directories with which the
+                    // cluster began. If this directory is among them, an earlier process decided to begin the cluster
+                    // and ended before it created the log. Otherwise the other members must be asked.
                     if record.directories().get(&bootstrap.identity.member_id) != Some(&record.number) {
                         return Ok(Found::Empty(bootstrap, record));
                     }
@@ -146,10 +151,10 @@ pub(crate) async fn wait_to_begin(
 /// The answers of the other members in the list, and the reasons why some have given no useful one.
 async fn ask_all(config: &Config, bootstrap: &Bootstrap) -> (Answers, Vec<String>) {
     let others = bootstrap.known.iter().filter(|member| member.id != bootstrap.identity.member_id);
-    let asked: Vec<_> =
+    let requests: Vec<_> =
         others.map(|member| async move { (member, ask(config, bootstrap.identity, member).await) }).collect();
     let (mut answers, mut missing) = (Answers::new(), Vec::new());
-    for (member, answer) in futures_util::future::join_all(asked).await {
+    for (member, answer) in futures_util::future::join_all(requests).await {
         match answer {
             Ok(answer) => drop(answers.insert(member.id, answer)),
             Err(reason) => missing.push(format!("{}: {reason}", member.name)),
@@ -160,10 +165,10 @@ async fn ask_all(config: &Config, bootstrap: &Bootstrap) -> (Answers, Vec<String
 
 /// The answer of another member, from the first of its addresses that gives a useful one.
 async fn ask(config: &Config, listed: Identity, member: &Member) -> Result<Answer, String> {
-    let mut last = "it has no address".to_owned();
+    let mut last_error = "it has no address".to_owned();
     for url in &member.peer_urls {
-        last = match tokio::time::timeout(ANSWER_TIMEOUT, introduce(url, config.peer_tls.as_ref(), true)).await {
-            Ok(Ok(said)) => match check_answer(&said, listed, member) {
+        last_error = match tokio::time::timeout(ANSWER_TIMEOUT, introduce(url, config.peer_tls.as_ref(), true)).await {
+            Ok(Ok(introduction)) => match check_answer(&introduction, listed, member) {
                 Ok(answer) => return Ok(answer),
                 Err(problem) => format!("{url} {problem}"),
             },
@@ -171,36 +176,36 @@ async fn ask(config: &Config, listed: Identity, member: &Member) -> Result<Answe
             Err(_) => format!("{url} does not answer"),
         };
     }
-    Err(last)
+    Err(last_error)
 }
 
-/// Checks and reads what the member `asked` has answered. `listed` is this member's identity by the list.
-fn check_answer(said: &Introduction, listed: Identity, asked: &Member) -> Result<Answer, String> {
-    if ![said.cluster_id, said.listed_cluster_id].contains(&listed.cluster_id) {
+/// Checks and reads the answer of `peer`. `listed` is this member's own listed identity.
+fn check_answer(introduction: &Introduction, listed: Identity, peer: &Member) -> Result<Answer, String> {
+    if ![introduction.cluster_id, introduction.listed_cluster_id].contains(&listed.cluster_id) {
         return Err(format!(
             "belongs to cluster {:x}, and the list of members makes cluster {:x}: it must be the same on all of them",
-            said.cluster_id, listed.cluster_id
+            introduction.cluster_id, listed.cluster_id
         ));
     }
-    if said.waiting_directory != 0 {
-        let is_asked = said.member_id == asked.id;
-        return is_asked.then_some(Answer::Waits(said.waiting_directory)).ok_or_else(|| {
-            format!("is member {:x}, and by the list it is {:x}: check the addresses", said.member_id, asked.id)
+    if introduction.waiting_directory != 0 {
+        let is_expected_member = introduction.member_id == peer.id;
+        return is_expected_member.then_some(Answer::Waits(introduction.waiting_directory)).ok_or_else(|| {
+            format!("is member {:x}, and by the list it is {:x}: check the addresses", introduction.member_id, peer.id)
         });
     }
-    // The initial directories in the answer count only if the cluster has begun with the members of the list, and only
-    // while this member belongs to it. A restored cluster has begun with other directories, and the directory of a
-    // removed member is useless.
-    let counts =
-        said.cluster_id == listed.cluster_id && said.members.iter().any(|member| member.id == listed.member_id);
-    Ok(Answer::Runs(if counts { said.initial.clone() } else { Directories::new() }))
+    // `initial` names the data directories with which the cluster began. It is ignored in two cases, and this member
+    // then joins under a new id: the cluster was restored, so it began with other directories; or the cluster has
+    // removed this member.
+    let initial_is_valid = introduction.cluster_id == listed.cluster_id
+        && introduction.members.iter().any(|member| member.id == listed.member_id);
+    Ok(Answer::Runs(if initial_is_valid { introduction.initial.clone() } else { Directories::new() }))
 }
 
 /// Starts a member whose directory has another identity than the list of members gives it.
 ///
-/// If the member joined and ended before it had the log, its directory does not name the others. If it was also
-/// replaced, its id is not in the list. Such a member has to ask the others who belongs to the cluster, or it would
-/// wait for a leader for ever.
+/// A member that joined and ended before it received the log does not know the membership. The list does not help if
+/// the member joined under a new id. So a member that is still a learner asks the others who belongs to the cluster.
+/// Otherwise it would wait for a leader for ever.
 async fn continue_listed_member(
     config: &Config,
     bootstrap: Bootstrap,
@@ -305,16 +310,16 @@ fn identity_in_new_cluster(
 /// any other member as a learner. If the member has lost its data, the cluster first removes the member's old identity,
 /// as soon as there is a leader and the old process has been silent for a while.
 ///
-/// With `listed`, the identity by the list of members, this function asks until the cluster has a leader. Otherwise it
-/// fails if no member answers.
+/// `stored_identity` is the identity in the data directory, if the directory has a log. With `listed`, the listed
+/// identity, this function asks until the cluster has a leader. Without either, it fails if no member answers.
 ///
 /// # Errors
 /// When no member answers, or when the member runs elsewhere with its data.
 async fn join(
     config: &Config,
-    at: &[String],
+    peer_urls: &[String],
     own_urls: &[String],
-    found: Option<Identity>,
+    stored_identity: Option<Identity>,
     listed: Option<Identity>,
 ) -> Result<Bootstrap, StoreError> {
     // The leader removes a member only after two election timeouts of silence, and it may have to be elected first.
@@ -324,7 +329,7 @@ async fn join(
     // The time since which the leader has refused to remove the lost member.
     let mut refused_at = None;
     loop {
-        let error = match try_to_join(config, at, own_urls, found, listed).await {
+        let error = match try_to_join(config, peer_urls, own_urls, stored_identity, listed).await {
             Ok(Some(bootstrap)) => return Ok(bootstrap),
             Ok(None) => continue,
             Err(error) => error,
@@ -335,7 +340,7 @@ async fn join(
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         }
-        match (&error, found) {
+        match (&error, stored_identity) {
             // A member with a log needs no answer: it knows the others from its own directory.
             (StoreError::Join { .. }, Some(identity)) => return Ok(existing_member(identity)),
             (StoreError::Join { last, .. }, None) if listed.is_some() => {
@@ -358,14 +363,14 @@ async fn join(
 /// data: the next attempt can then join in its place.
 async fn try_to_join(
     config: &Config,
-    at: &[String],
+    peer_urls: &[String],
     own_urls: &[String],
-    found: Option<Identity>,
+    stored_identity: Option<Identity>,
     listed: Option<Identity>,
 ) -> Result<Option<Bootstrap>, StoreError> {
     let tls = config.peer_tls.as_ref();
     let mut last = "no address was given".to_owned();
-    for url in at {
+    for url in peer_urls {
         let introduction = match introduce(url, tls, false).await {
             Ok(introduction) => introduction,
             Err(error) => {
@@ -385,8 +390,8 @@ async fn try_to_join(
         }
         let is_listed = |member: &Member| listed.is_some_and(|listed| listed.member_id == member.id);
         let is_mine = |member: &&Member| is_listed(member) || own_urls.iter().any(|url| member.peer_urls.contains(url));
-        let member_id = match (found, introduction.members.iter().find(is_mine)) {
-            (Some(found), _) => found.member_id,
+        let member_id = match (stored_identity, introduction.members.iter().find(is_mine)) {
+            (Some(stored_identity), _) => stored_identity.member_id,
             // This member has announced addresses for clients, or is one of the cluster's first members. So it has run
             // before, and has lost its data since.
             (None, Some(mine)) if !mine.client_urls.is_empty() || is_listed(mine) => {
@@ -416,18 +421,18 @@ async fn try_to_join(
         let identity = Identity { cluster_id: introduction.cluster_id, member_id };
         return Ok(Some(Bootstrap { known: introduction.members, ..existing_member(identity) }));
     }
-    Err(StoreError::Join { tried: at.join(", "), last })
+    Err(StoreError::Join { tried: peer_urls.join(", "), last })
 }
 
-/// Whether the member in a data directory has to ask for a vote once it has the log.
+/// Whether the member has added itself as a learner, and still has to ask to become a voter.
 pub(crate) fn wants_vote(data_dir: &Path) -> bool {
     data_dir.join(WANTS_VOTE_FILE).exists()
 }
 
-/// Notes that the member has its vote.
-pub(crate) fn has_vote(data_dir: &Path) {
+/// Records that the member has become a voter.
+pub(crate) fn clear_wants_vote(data_dir: &Path) {
     if let Err(error) = std::fs::remove_file(data_dir.join(WANTS_VOTE_FILE)) {
-        // The next start asks for the vote again, which changes nothing.
+        // The next start asks again to become a voter, which changes nothing.
         tracing::debug!(%error, "forget that this member wants a vote");
     }
 }
@@ -440,7 +445,8 @@ fn listed_identity(data_dir: &Path) -> Option<Identity> {
     Some(Identity { cluster_id: number(cluster)?, member_id: number(member)? })
 }
 
-/// Saves this identity for [`listed_identity`]. The log is created only after that.
+/// Saves this identity for [`listed_identity`]. Call it before the log is created: a start refuses a log with a
+/// different identity if this file is missing.
 fn save_listed_identity(data_dir: &Path, listed: Identity) -> Result<(), DiskError> {
     write_small_file(data_dir, LISTED_IDENTITY_FILE, &format!("{:x} {:x}\n", listed.cluster_id, listed.member_id))
 }

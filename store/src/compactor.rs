@@ -24,7 +24,8 @@ pub enum Retention {
 /// The longest time between two checks. etcd checks less often in its revision mode, but frequent compactions are
 /// smaller.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// With a retention by time, at least this many checks fall into that time. Each check remembers the current revision.
+/// With [`Retention::Time`], the number of checks within the retention time, as far as the limits of the interval
+/// allow. Each check remembers the current revision.
 const SAMPLES: u32 = 10;
 
 /// Decides on compactions.
@@ -34,6 +35,7 @@ pub struct Compactor {
     /// Past revisions, each with the time at which it was the current one. Those that are older than the retention are
     /// removed.
     samples: VecDeque<(Instant, i64)>,
+    /// The last revision that [`Self::next_target`] has returned.
     compacted: i64,
 }
 
@@ -61,8 +63,8 @@ impl Compactor {
             Retention::Time(time) => {
                 self.samples.push_back((now, revision));
                 let mut target = 0;
-                while let Some((at, sample)) = self.samples.front().copied()
-                    && now.saturating_duration_since(at) >= time
+                while let Some((sampled_at, sample)) = self.samples.front().copied()
+                    && now.saturating_duration_since(sampled_at) >= time
                 {
                     target = sample;
                     self.samples.pop_front();

@@ -3,6 +3,8 @@
 //! An etcd client copies its input into messages, encodes them and decodes the response. For an API server in the
 //! store's process, this costs more than the store's own work. Here a transaction is encoded only once, directly from
 //! the caller's keys and values, into the form that the log uses.
+//!
+//! The field numbers in this file are those of etcd's rpc.proto.
 
 use std::fmt;
 use std::sync::Arc;

@@ -185,8 +185,7 @@ impl Disk for RealDisk {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path).map_err(failed)?;
         if len > 0 {
             Self::fill(&file, len).map_err(failed)?;
-            // The length and the blocks are metadata. Once they are durable, the fdatasync of a batch need not write
-            // them again.
+            // Syncs the metadata (length and blocks) now, so that later syncs of the file only have to write data.
             file.sync_all().map_err(failed)?;
         }
         Ok(Box::new(RealFile { file, path: path.to_owned() }))

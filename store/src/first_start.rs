@@ -48,8 +48,8 @@ pub enum Decision {
     Replace,
 }
 
-/// Decides for the member `me` in `listed`, whose data directory is empty and has the number `directory`. `before` and
-/// `now` are the answers of the last two rounds.
+/// Decides for the member `me`, whose data directory is empty and has the number `directory`. `listed` has the ids of
+/// all members in the configuration. `before` and `now` are their answers in the last two rounds of questions.
 #[must_use]
 pub fn decide(me: u64, directory: u64, listed: &[u64], (before, now): (&Answers, &Answers)) -> Decision {
     let running = now.values().filter_map(|answer| match answer {
@@ -99,11 +99,11 @@ pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<DirectoryRecord>, Disk
 /// # Errors
 /// When the disk fails. The old record stays then.
 pub fn save(disk: &dyn Disk, dir: &Path, record: &DirectoryRecord) -> Result<(), DiskError> {
-    let beside = dir.join(format!("{FILE}.tmp"));
-    let file = disk.create(&beside, 0)?;
+    let temporary = dir.join(format!("{FILE}.tmp"));
+    let file = disk.create(&temporary, 0)?;
     file.write_at(0, &record.encode_to_vec())?;
     file.sync()?;
-    disk.rename(&beside, &dir.join(FILE))?;
+    disk.rename(&temporary, &dir.join(FILE))?;
     disk.sync_dir(dir)
 }
 

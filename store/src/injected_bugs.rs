@@ -31,8 +31,8 @@ pub fn bug() -> Option<InjectedBug> {
 /// Writes to one file since its last sync, in their order.
 type Pending = Arc<Mutex<Vec<(u64, Vec<u8>)>>>;
 
-/// A disk that passes bytes to the kernel only at a sync. Names of files reach the kernel at once; the simulation tests
-/// their loss.
+/// A disk that passes bytes to the kernel only at a sync. It creates, renames and removes files at once, so it cannot
+/// lose those changes. `tests/simulation.rs` tests their loss.
 #[derive(Debug, Default)]
 struct Volatile(Mutex<BTreeMap<PathBuf, Pending>>);
 
@@ -105,12 +105,12 @@ impl DiskFile for VolatileFile {
             if from >= to {
                 continue;
             }
-            let place = |at: u64, base: u64| {
-                usize::try_from(at - base)
+            let index_from = |position: u64, base: u64| {
+                usize::try_from(position - base)
                     .map_err(|_| DiskError::new("read", Path::new(""), io::Error::from(io::ErrorKind::FileTooLarge)))
             };
-            let (first, end) = (place(from, offset)?, place(to, offset)?);
-            buffer[first..end].copy_from_slice(&bytes[place(from, *start)?..place(to, *start)?]);
+            let (first, end) = (index_from(from, offset)?, index_from(to, offset)?);
+            buffer[first..end].copy_from_slice(&bytes[index_from(from, *start)?..index_from(to, *start)?]);
             read = read.max(end);
         }
         Ok(read)

@@ -1,10 +1,13 @@
-//! Leases: [`Leases`] is part of the replicated state and has no clock. [`Clock`] decides when leases expire, and every
-//! member has its own.
+//! Leases. A lease has a time to live, and the store removes the keys of a lease that no client renews in time.
+//! [`Leases`] is part of the replicated state and has no clock. [`Clock`] decides when leases expire, and every member
+//! has its own.
 //!
 //! Grants, renewals and revocations are entries of the log, so every member knows them. A member starts its own
 //! countdown when it applies them, but only the leader acts on an expired one: it proposes to remove the lease. The
 //! proposal names the *epoch* of the expired lease. A renewal that is applied first gives the lease a new epoch, and
 //! the proposal then does nothing.
+//!
+//! A *checkpoint* is a log entry with the remaining time of a lease. A new leader counts down from that time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -66,7 +69,7 @@ impl Leases {
         self.last_epoch
     }
 
-    pub(crate) fn restart(&mut self, last_epoch: u64) {
+    pub(crate) fn set_last_epoch(&mut self, last_epoch: u64) {
         self.last_epoch = last_epoch;
     }
 
@@ -120,7 +123,7 @@ impl Leases {
 #[derive(Debug, Default)]
 pub struct Clock {
     countdowns: HashMap<i64, Countdown>,
-    /// The term in which this member leads and to which the countdowns belong.
+    /// The raft term in which this member leads; `None` if it does not lead. A new term restarts all countdowns.
     term: Option<u64>,
 }
 
@@ -145,7 +148,7 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
 
 /// Maximum number of leases in a proposal. It limits the size of the log entry, and the number of keys that one
 /// revision removes.
-const MAX_EXPIRED: usize = 1_000;
+const MAX_LEASES_PER_PROPOSAL: usize = 1_000;
 
 impl Clock {
     /// Starts the countdowns of new and renewed leases, and removes those of leases that no longer exist.
@@ -179,14 +182,14 @@ impl Clock {
         for (id, lease) in leases.iter() {
             let Some(countdown) = self.countdowns.get(&id) else { continue };
             if countdown.end <= now {
-                if due.expired.len() < MAX_EXPIRED {
+                if due.expired.len() < MAX_LEASES_PER_PROPOSAL {
                     due.expired.push((id, countdown.epoch));
                 }
             } else {
                 let left = countdown.end - now;
-                let known = if lease.remaining > 0 { lease.remaining } else { lease.ttl };
-                if left + CHECKPOINT_EVERY < Duration::from_secs(known.unsigned_abs())
-                    && due.checkpoints.len() < MAX_EXPIRED
+                let stored_s = if lease.remaining > 0 { lease.remaining } else { lease.ttl };
+                if left + CHECKPOINT_EVERY < Duration::from_secs(stored_s.unsigned_abs())
+                    && due.checkpoints.len() < MAX_LEASES_PER_PROPOSAL
                 {
                     due.checkpoints.push((id, left.as_secs() as i64 + 1));
                 }

@@ -117,8 +117,8 @@ const GAUGES: &[GaugeRow] = &[
 ];
 
 fn read_values(replica: &Replica, shared: &Shared, watches: &Watches, quota_bytes: u64) -> Values {
-    // The hub is locked before the state, and not while the state is locked: the hub's own thread locks the hub first
-    // and then the state, so the other order could deadlock.
+    // `watchers` locks the watches, so it must come before `shared.read()` locks the state. The thread of the watches
+    // takes the two locks in this order, and the other order could deadlock.
     let (watchers, slow_watchers) = watches.watchers();
     let members = replica.members().len();
     let status = replica.status();

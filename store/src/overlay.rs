@@ -101,8 +101,8 @@ impl DiskFile for OverlayFile {
         if content.len() < offset + bytes.len() {
             content.resize(offset + bytes.len(), 0);
         }
-        if let Some(place) = content.get_mut(offset..offset + bytes.len()) {
-            place.copy_from_slice(bytes);
+        if let Some(target) = content.get_mut(offset..offset + bytes.len()) {
+            target.copy_from_slice(bytes);
         }
         Ok(())
     }

@@ -1,5 +1,9 @@
 //! The replica's own data in log entries and snapshots, as protobuf messages: members, sessions of proposals, and the
 //! head of a snapshot.
+//!
+//! A *proposal* is a command or membership change that a member wants in the raft log. A member repeats a proposal that
+//! may be lost, so the log can have it twice. The member's *session* records which of its proposals were applied, so
+//! that the second copy is skipped. A proposal is *settled* when its member has answered it or given it up.
 
 use crate::machine;
 use prost::Message as _;
@@ -80,13 +84,13 @@ pub struct SessionRecord {
     /// The member.
     #[prost(uint64, tag = "1")]
     pub member_id: u64,
-    /// The number of the member's start.
+    /// How often the member has started. Each start numbers its proposals anew.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
     /// All proposals before this number are settled.
     #[prost(uint64, tag = "3")]
     pub floor: u64,
-    /// The applied proposals from that number on.
+    /// The numbers of the applied proposals from `floor` on.
     #[prost(uint64, repeated, tag = "4")]
     pub applied: Vec<u64>,
 }
@@ -173,7 +177,7 @@ pub enum ChangeKind {
 pub struct ProposalId {
     /// The member that has proposed it.
     pub member_id: u64,
-    /// The number of that member's start.
+    /// How often that member has started.
     pub epoch: u64,
     /// The number of the proposal since that start, from 1.
     pub number: u64,
@@ -190,13 +194,14 @@ pub enum Payload {
     Change,
 }
 
-const CONTEXT: usize = 33;
+/// The length of an encoded [`ProposalId`]: one byte for the [`Payload`], and four numbers.
+const CONTEXT_BYTES: usize = 33;
 
 impl ProposalId {
     /// Encodes the id for an entry's context.
     #[must_use]
     pub fn encode(&self, payload: Payload) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(CONTEXT);
+        let mut bytes = Vec::with_capacity(CONTEXT_BYTES);
         bytes.push(match payload {
             Payload::Command => 1,
             Payload::Change => 2,
@@ -216,9 +221,9 @@ impl ProposalId {
             2 => Payload::Change,
             _ => return None,
         };
-        let number = |at: usize| Some(u64::from_le_bytes(numbers.get(at * 8..at * 8 + 8)?.try_into().ok()?));
+        let number = |index: usize| Some(u64::from_le_bytes(numbers.get(index * 8..index * 8 + 8)?.try_into().ok()?));
         let id = Self { member_id: number(0)?, epoch: number(1)?, number: number(2)?, floor: number(3)? };
-        (context.len() == CONTEXT).then_some((payload, id))
+        (context.len() == CONTEXT_BYTES).then_some((payload, id))
     }
 }
 
@@ -233,8 +238,8 @@ pub struct Sessions {
 struct Session {
     epoch: u64,
     floor: u64,
-    /// Applied proposals from `floor` on. There are few, because `floor` follows the proposals that the member has in
-    /// progress.
+    /// Applied proposals from `floor` on. There are few, because `floor` rises to the member's oldest unsettled
+    /// proposal.
     applied: BTreeSet<u64>,
 }
 
@@ -259,7 +264,8 @@ impl Sessions {
         true
     }
 
-    /// Whether the proposal was admitted, as far as that is still known.
+    /// Whether the proposal may have been applied. This is true for all numbers below the session's `floor`, of which
+    /// the session keeps no details.
     #[must_use]
     pub fn was_admitted(&self, member_id: u64, epoch: u64, number: u64) -> bool {
         self.by_member.get(&member_id).is_some_and(|session| {

@@ -47,7 +47,8 @@ use tonic::transport::server::TcpIncoming;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
-/// The cluster of a member whose data directory is empty. Later the directory itself contains it.
+/// The cluster that a member begins or joins if its data directory is empty. Later starts read the members from the
+/// directory.
 #[derive(Debug, Clone)]
 pub enum Cluster {
     /// A cluster with only this member. Its peer addresses matter only when others join.
@@ -270,17 +271,17 @@ impl Store {
         let mut tasks = JoinSet::new();
         let member_state = match found {
             Found::Bootstrap(bootstrap) => {
-                let runs = start(&config, bootstrap, disk, machine, &starter).await?;
-                tasks.spawn(introduce(replica.clone(), config.clone()));
-                watch::channel(runs).1
+                let running_state = start(&config, bootstrap, disk, machine, &starter).await?;
+                tasks.spawn(announce(replica.clone(), config.clone()));
+                watch::channel(running_state).1
             }
             Found::Empty(bootstrap, record) => {
-                let waits = MemberState::Waits { listed: bootstrap.identity, directory: record.number };
-                let (sender, member_state) = watch::channel(waits);
+                let waiting_state = MemberState::Waits { listed: bootstrap.identity, directory: record.number };
+                let (sender, member_state) = watch::channel(waiting_state);
                 let (replica, config) = (replica.clone(), config.clone());
                 tasks.spawn(async move {
                     if start_later(&config, (bootstrap, record), disk, machine, (starter, sender)).await {
-                        introduce(replica, config).await;
+                        announce(replica, config).await;
                     }
                 });
                 member_state
@@ -307,21 +308,20 @@ impl Store {
         })
     }
 
-    /// An etcd client within this process. It calls the server's functions with the same messages as over TCP, but
-    /// without a connection, frames and compressed headers. For a small write, those cost more than the store's own
-    /// work.
+    /// An etcd client within this process. It passes the same messages as over TCP directly to the server's functions.
+    /// For a small write, a connection with HTTP/2 would cost more than the store's own work.
     ///
     /// # Errors
     /// When the client cannot be made.
     pub async fn client(
         &self,
-        wants: Option<etcd_client::ConnectOptions>,
+        options: Option<etcd_client::ConnectOptions>,
     ) -> Result<etcd_client::Client, etcd_client::Error> {
         let routes = self.api.routes().prepare();
         let routes =
             ServiceExt::<http::Request<tonic::body::Body>>::map_err(routes, |never: Infallible| match never {});
         let channel = etcd_client::Channel::Custom(BoxCloneSyncService::new(routes));
-        etcd_client::Client::from_channel(channel, wants).await
+        etcd_client::Client::from_channel(channel, options).await
     }
 
     /// Executes transactions of this process without an etcd client.
@@ -362,15 +362,15 @@ impl Store {
     /// Serves clients on a listener until the store ends. With `tls`, clients must have a certificate of its authority.
     pub fn serve_clients(&mut self, listener: TcpListener, tls: Option<&PeerTls>) {
         let (shutdown, tls) = (self.shutdown.clone(), tls.cloned());
-        let asked = async move { shutdown.asked().await };
+        let shutdown_signal = async move { shutdown.asked().await };
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let router = server().accept_http1(true).add_routes(self.api.routes_with_probes());
         self.tasks.spawn(async move {
             let served = match tls {
-                Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), asked).await,
+                Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), shutdown_signal).await,
                 None => {
                     let coalesced = incoming.map(|accepted| accepted.map(Coalesced::new));
-                    router.serve_with_incoming_shutdown(coalesced, asked).await
+                    router.serve_with_incoming_shutdown(coalesced, shutdown_signal).await
                 }
             };
             if let Err(error) = served {
@@ -391,10 +391,10 @@ impl Store {
         let router = server().add_routes(others.add_service(service));
         self.tasks.spawn(async move {
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-            let asked = async move { shutdown.asked().await };
+            let shutdown_signal = async move { shutdown.asked().await };
             let served = match tls {
-                Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), asked).await,
-                None => router.serve_with_incoming_shutdown(incoming, asked).await,
+                Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), shutdown_signal).await,
+                None => router.serve_with_incoming_shutdown(incoming, shutdown_signal).await,
             };
             if let Err(error) = served {
                 tracing::error!(%error, "serve other members");
@@ -428,7 +428,8 @@ fn server() -> Server {
         .http2_keepalive_timeout(Some(Duration::from_secs(20)))
         // Many small calls share a connection. With the default window of 64 KiB they would wait for each other.
         .initial_stream_window_size(1 << 20)
-        // API servers pass users' streams on to each other over the same connections as the members' calls.
+        // API servers relay users' streams over the connections between members. With a large window, a stalled stream
+        // does not block raft's messages.
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
 
@@ -503,7 +504,7 @@ async fn start_later(
         Err(error) => Err(error),
     };
     match started {
-        Ok(runs) => drop(member_state.send_replace(runs)),
+        Ok(running_state) => drop(member_state.send_replace(running_state)),
         Err(error) => {
             starter.give_up(Ended::Failed(with_causes(&error).into()));
             return false;
@@ -512,18 +513,18 @@ async fn start_later(
     true
 }
 
-/// Announces this member's name and addresses to the cluster. If the member has added itself as a learner, this also
-/// asks for its vote.
-async fn introduce(replica: Replica, config: Config) {
+/// Announces this member's name and addresses to the cluster. If the member has added itself as a learner, which cannot
+/// vote, this also makes it a voter.
+async fn announce(replica: Replica, config: Config) {
     replica.publish(&config.name, config.client_urls).await;
-    if bootstrap::wants_vote(&config.data_dir) && ask_for_vote(&replica).await {
-        bootstrap::has_vote(&config.data_dir);
+    if bootstrap::wants_vote(&config.data_dir) && become_voter(&replica).await {
+        bootstrap::clear_wants_vote(&config.data_dir);
     }
 }
 
 /// Makes this member, which has added itself as a learner, a voter once it has the log. Returns false if the replica
 /// ends before that.
-async fn ask_for_vote(replica: &Replica) -> bool {
+async fn become_voter(replica: &Replica) -> bool {
     let id = replica.identity().member_id;
     loop {
         match replica.change_members(MemberChange::Promote { id }).await {

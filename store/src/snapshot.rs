@@ -1,5 +1,6 @@
-//! Snapshots on disk. Each has the state machine's state in chunks with checksums, and the replica's own data as of the
-//! same entry.
+//! Snapshots on disk. A snapshot is the store's state as of one entry of the raft log, and is named after that entry's
+//! index and term. Its *head* has the replica's own data ([`SnapshotMeta`]), such as the members. The *chunks* after
+//! the head have the state machine's data.
 //!
 //! ```text
 //! file   "MPODSNAP" version:u32 meta_len:u32 meta crc:u32 · chunk* · end
@@ -7,7 +8,7 @@
 //! end    0:u32 crc:u32 chunks:u64 bytes:u64         the CRC covers the two numbers and the CRC of the head
 //! ```
 //!
-//! A file gets its name only after it is complete and durable. So a crash leaves no incomplete snapshot.
+//! A file has a temporary name until it is complete and durable. So a crash leaves no incomplete snapshot.
 
 use crate::disk::{Disk, DiskError, DiskFile};
 use crate::records::SnapshotMeta;
@@ -24,10 +25,10 @@ const MAGIC: [u8; 8] = *b"MPODSNAP";
 /// The state machine makes chunks of 1 MiB, or a longer one for a single large value. A chunk beyond this limit is
 /// damaged.
 const MAX_CHUNK: usize = 16 << 20;
-/// The head contains members and sessions. Beyond this limit it is damaged.
+/// Maximum length of the encoded [`SnapshotMeta`], in bytes. A head that claims more is damaged.
 const MAX_META: usize = 64 << 20;
 /// Writes are combined until they have this many bytes.
-const WRITE: usize = 1 << 20;
+const WRITE_BUFFER_BYTES: usize = 1 << 20;
 
 /// Why a snapshot cannot be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -105,7 +106,7 @@ impl Snapshots {
         let name = file_name(meta.index, meta.term);
         let temporary = self.dir.join(format!("{name}.tmp"));
         let written = self.write_file(&temporary, meta, chunks).and_then(|bytes| {
-            self.name_it(&temporary, &self.dir.join(&name))?;
+            self.rename_durably(&temporary, &self.dir.join(&name))?;
             Ok(bytes)
         });
         if written.is_err() {
@@ -115,7 +116,7 @@ impl Snapshots {
         written
     }
 
-    fn name_it(&self, temporary: &Path, path: &Path) -> Result<(), SnapshotError> {
+    fn rename_durably(&self, temporary: &Path, path: &Path) -> Result<(), SnapshotError> {
         self.disk.rename(temporary, path)?;
         self.disk.sync_dir(&self.dir)?;
         Ok(())
@@ -127,7 +128,8 @@ impl Snapshots {
         meta: &SnapshotMeta,
         chunks: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<u64, SnapshotError> {
-        let mut out = Appender { file: self.disk.create(path, 0)?, buffer: Vec::with_capacity(WRITE), offset: 0 };
+        let mut out =
+            Appender { file: self.disk.create(path, 0)?, buffer: Vec::with_capacity(WRITE_BUFFER_BYTES), offset: 0 };
         let head = encode_head(meta);
         let head_crc = crc32fast::hash(&head);
         out.put(&head)?;
@@ -199,7 +201,7 @@ impl Snapshots {
     pub fn receive(&self, tag: u64) -> Result<Incoming, SnapshotError> {
         let path = self.dir.join(format!("incoming-{tag:016x}.tmp"));
         let file = self.disk.create(&path, 0)?;
-        let out = Appender { file, buffer: Vec::with_capacity(WRITE), offset: 0 };
+        let out = Appender { file, buffer: Vec::with_capacity(WRITE_BUFFER_BYTES), offset: 0 };
         Ok(Incoming { snapshots: self.clone(), path, out })
     }
 
@@ -275,7 +277,7 @@ struct Appender {
 impl Appender {
     fn put(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
         self.buffer.extend_from_slice(bytes);
-        if self.buffer.len() >= WRITE { self.flush() } else { Ok(()) }
+        if self.buffer.len() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> Result<(), DiskError> {
@@ -322,15 +324,15 @@ impl Incoming {
     /// When the disk fails, or when the file is damaged or belongs to another cluster. The file is removed then.
     pub fn finish(self) -> Result<SnapshotMeta, SnapshotError> {
         let Self { snapshots, path, out } = self;
-        let done = out.finish().and_then(|_| {
+        let result = out.finish().and_then(|_| {
             let meta = snapshots.open_path(&path)?.verify()?;
-            snapshots.name_it(&path, &snapshots.dir.join(file_name(meta.index, meta.term)))?;
+            snapshots.rename_durably(&path, &snapshots.dir.join(file_name(meta.index, meta.term)))?;
             Ok(meta)
         });
-        if done.is_err() {
+        if result.is_err() {
             let _ = snapshots.disk.remove(&path);
         }
-        done
+        result
     }
 }
 
@@ -364,25 +366,25 @@ impl Reader {
             bytes: 0,
             ended: false,
         };
-        let fixed = reader.bytes(16)?;
-        let version = number(&fixed, 8);
+        let fixed = reader.read_bytes(16)?;
+        let version = u32_at(&fixed, 8);
         if !fixed.starts_with(&MAGIC) {
             return Err(reader.damaged("it does not begin as a snapshot does"));
         }
         if version != VERSION {
             return Err(SnapshotError::Version { file: path.to_owned(), found: version });
         }
-        let len = usize::try_from(number(&fixed, 12)).unwrap_or(usize::MAX);
+        let len = usize::try_from(u32_at(&fixed, 12)).unwrap_or(usize::MAX);
         if len > MAX_META {
             return Err(reader.damaged("the head is too long"));
         }
-        let meta = reader.bytes(len)?;
+        let meta = reader.read_bytes(len)?;
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&fixed);
         hasher.update(&meta);
         reader.head_crc = hasher.finalize();
-        let crc = reader.bytes(4)?;
-        if number(&crc, 0) != reader.head_crc {
+        let crc = reader.read_bytes(4)?;
+        if u32_at(&crc, 0) != reader.head_crc {
             return Err(reader.damaged("the head's checksum is wrong"));
         }
         reader.meta =
@@ -400,7 +402,7 @@ impl Reader {
         SnapshotError::Damaged { file: self.path.clone(), offset: self.offset, what }
     }
 
-    fn bytes(&mut self, len: usize) -> Result<Vec<u8>, SnapshotError> {
+    fn read_bytes(&mut self, len: usize) -> Result<Vec<u8>, SnapshotError> {
         let mut bytes = vec![0; len];
         if self.file.read_at(self.offset, &mut bytes)? < len {
             return Err(self.damaged("the file ends here"));
@@ -410,12 +412,12 @@ impl Reader {
     }
 
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        let frame = self.bytes(8)?;
-        let (len, crc) = (usize::try_from(number(&frame, 0)).unwrap_or(usize::MAX), number(&frame, 4));
+        let frame = self.read_bytes(8)?;
+        let (len, crc) = (usize::try_from(u32_at(&frame, 0)).unwrap_or(usize::MAX), u32_at(&frame, 4));
         if len == 0 {
             let mut numbers = self.count.to_le_bytes().to_vec();
             numbers.extend_from_slice(&self.bytes.to_le_bytes());
-            if self.bytes(16)? != numbers || crc != end_crc(self.count, self.bytes, self.head_crc) {
+            if self.read_bytes(16)? != numbers || crc != end_crc(self.count, self.bytes, self.head_crc) {
                 return Err(self.damaged("the end does not fit what was before it"));
             }
             return Ok(None);
@@ -423,7 +425,7 @@ impl Reader {
         if len > MAX_CHUNK {
             return Err(self.damaged("a chunk is too long"));
         }
-        let data = self.bytes(len)?;
+        let data = self.read_bytes(len)?;
         if crc != chunk_crc(self.count, &data) {
             return Err(self.damaged("a chunk's checksum is wrong"));
         }
@@ -442,7 +444,7 @@ impl Reader {
     }
 }
 
-fn number(bytes: &[u8], at: usize) -> u32 {
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
     bytes.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_le_bytes)
 }
 

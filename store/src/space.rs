@@ -1,4 +1,5 @@
-//! Clears the alarm of the quota when there is room again, or when its member was removed. [`to_clear`] decides, and
+//! Clears the "no space" alarm. A member raises it when the state reaches the quota, and the store then refuses to add
+//! data. The alarm is cleared when there is room again, or when its member was removed. [`to_clear`] decides, and
 //! [`keep_space`] does it. (In etcd an operator has to run `alarm disarm`, which works here too.)
 
 use crate::machine::{ProposeError, Replicator};
@@ -11,8 +12,8 @@ pub const NO_SPACE: i32 = 1;
 
 /// The time between two checks of the alarms.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// A member's alarm is cleared when a twentieth of the quota is free again. With less room, it could come and go with
-/// every write.
+/// A member's alarm is cleared when 1/20 of the quota is free again. Without this margin, the alarm could come and go
+/// with every write.
 const FREE_PART: u64 = 20;
 
 /// The input of [`to_clear`].
@@ -38,11 +39,11 @@ pub struct SpaceState<'a> {
 pub fn to_clear(state: &SpaceState<'_>) -> Vec<u64> {
     let has_room =
         state.quota_bytes == 0 || state.bytes <= state.quota_bytes.saturating_sub(state.quota_bytes / FREE_PART);
-    let is_over = |member: u64| {
+    let can_clear = |member: u64| {
         if member == state.me { has_room } else { state.is_leader && !state.members.contains(&member) }
     };
     let raised = state.alarms.iter().filter(|(_, kind)| *kind == NO_SPACE);
-    raised.map(|(member, _)| *member).filter(|member| is_over(*member)).collect()
+    raised.map(|(member, _)| *member).filter(|member| can_clear(*member)).collect()
 }
 
 /// Clears alarms until the replica stops.

@@ -1,4 +1,5 @@
-//! The state machine that consensus drives, and the shared view of its state for all readers.
+//! The state machine, which applies the commands of the raft log to the keys and leases, and [`Shared`], through which
+//! other threads read them. One of those threads is the *watch hub*, which sends changes to watching clients.
 
 use crate::lease::{Lease, MAX_TTL_S, MIN_TTL_S};
 use crate::machine::{Machine, Outcome, RestoreError};
@@ -32,7 +33,8 @@ pub enum Kind {
     LeaseRevoke = 6,
     /// A lease's id.
     LeaseRenew = 7,
-    /// Ids of expired leases, each with the epoch that has expired.
+    /// Ids of expired leases, each with its epoch. A renewal changes the epoch, so the command spares a lease that was
+    /// renewed in the meantime.
     LeaseExpire = 8,
     /// Ids of leases, each with its remaining seconds.
     LeaseCheckpoint = 9,
@@ -71,7 +73,7 @@ fn numbers<const N: usize>(body: &[u8]) -> Result<impl Iterator<Item = [i64; N]>
 #[derive(Debug, Default)]
 pub struct Shared {
     store: RwLock<Store>,
-    /// The watch hub's thread. It wakes after every batch.
+    /// The watch hub's thread. The state machine wakes it after each group of applied commands.
     hub: OnceLock<Thread>,
     /// How often a snapshot has replaced the state.
     restores: AtomicU64,
@@ -128,7 +130,8 @@ impl Shared {
     }
 
     /// Compresses at least `min_bytes` of versions that are no longer current, or none if there are fewer. Returns
-    /// whether it has compressed any. Only the thread that sweeps may do this.
+    /// whether it has compressed any. Only the thread that calls [`Self::sweep`] may do this, because no version may be
+    /// freed meanwhile.
     pub fn compress(&self, min_bytes: usize) -> bool {
         let restores = self.restores();
         let Some(chosen) = self.read().to_compress(min_bytes) else { return false };
@@ -217,8 +220,8 @@ impl Machine for StateMachine {
         let mut state = self.shared.write();
         let old = std::mem::replace(&mut *state, store);
         self.shared.note_bytes(&state);
-        // The counter rises before anybody can read the new state. Otherwise the watch hub would take it for a
-        // continuation of the old one.
+        // The counter rises while the lock is still held. Otherwise the watch hub could take the new state for a
+        // continuation of the old state.
         self.shared.restores.fetch_add(1, Ordering::Release);
         drop(state);
         self.shared.wake();
@@ -240,6 +243,7 @@ fn apply(store: &mut Store, command: &[u8], out: &mut Vec<u8>) -> Result<(), Ref
     }
 }
 
+/// `kind` is the number of a [`Kind`]. The outer error means an unreadable command, the inner one a refused request.
 fn apply_kind(store: &mut Store, kind: u8, body: &[u8], out: &mut Vec<u8>) -> Result<Result<(), Refused>, Malformed> {
     Ok(match kind {
         1 => {
@@ -318,10 +322,10 @@ fn revoke(store: &mut Store, id: i64) -> Result<(), Refused> {
 fn expire(store: &mut Store, leases: impl Iterator<Item = [i64; 2]>) {
     let mut keys = std::collections::BTreeSet::new();
     for [id, epoch] in leases {
-        let is_over = store.leases.get(id).is_some_and(|lease| lease.epoch == epoch as u64);
+        let is_expired = store.leases.get(id).is_some_and(|lease| lease.epoch == epoch as u64);
         #[cfg(feature = "injected-bugs")]
-        let is_over = is_over || store.expires_early;
-        if is_over && let Some(mut lease) = store.leases.remove(id) {
+        let is_expired = is_expired || store.expires_early;
+        if is_expired && let Some(mut lease) = store.leases.remove(id) {
             keys.append(&mut lease.keys);
         }
     }

@@ -44,10 +44,10 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn varint(&mut self) -> Result<u64, Malformed> {
         let mut value = 0u64;
-        for (at, &byte) in self.rest.iter().enumerate().take(10) {
-            value |= u64::from(byte & 0x7f) << (7 * at);
+        for (index, &byte) in self.rest.iter().enumerate().take(10) {
+            value |= u64::from(byte & 0x7f) << (7 * index);
             if byte < 0x80 {
-                self.rest = self.rest.get(at + 1..).unwrap_or_default();
+                self.rest = self.rest.get(index + 1..).unwrap_or_default();
                 return Ok(value);
             }
         }
@@ -168,7 +168,7 @@ pub enum Target<'a> {
     /// Not set, which counts as 0 or empty.
     #[default]
     Unset,
-    /// The field's number (version, create revision, mod revision or lease), and the number to compare with.
+    /// The protobuf field that was set (4 version, 5 create revision, 6 mod revision, 8 lease), and its value.
     Number(u64, i64),
     /// The value.
     Value(&'a [u8]),
@@ -368,8 +368,8 @@ impl<'a> Txn<'a> {
         })
     }
 
-    /// Whether the member may answer all reads from its own state, because each of them allows that. A transaction that
-    /// only compares has no such read, so it needs the latest state.
+    /// Whether the member may answer from its own state, which can be stale. All operations must be reads that allow
+    /// this. A transaction that only compares needs the latest state.
     pub fn is_serializable(&self) -> bool {
         let mut ops = self.success.iter().chain(&self.failure).peekable();
         ops.peek().is_some() && ops.all(|op| matches!(op, Op::Range(range) if range.serializable))
@@ -626,10 +626,11 @@ pub fn put_message(out: &mut Vec<u8>, field: u64, message: &[u8]) {
 /// Appends a message field whose bytes `fill` appends, even if it is empty.
 pub fn put_nested(out: &mut Vec<u8>, field: u64, fill: impl FnOnce(&mut Vec<u8>)) {
     put_varint(out, field << 3 | 2);
-    let at = out.len();
+    let start = out.len();
     fill(out);
-    let len = out.len() - at;
-    // The length stands before the message. To move a short message costs less than to compute its length first.
+    let len = out.len() - start;
+    // The length must precede the message. Inserting it afterwards moves the message, but for short messages that costs
+    // less than computing the length first.
     let mut prefix = [0u8; 10];
     let used = varint_len(len as u64);
     let mut value = len as u64;
@@ -640,7 +641,7 @@ pub fn put_nested(out: &mut Vec<u8>, field: u64, fill: impl FnOnce(&mut Vec<u8>)
     if let Some(last) = prefix.get_mut(used - 1) {
         *last &= 0x7f;
     }
-    out.splice(at..at, prefix.iter().take(used).copied());
+    out.splice(start..start, prefix.iter().take(used).copied());
 }
 
 #[cfg(test)]

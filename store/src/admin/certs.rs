@@ -1,8 +1,8 @@
 //! Creates the files for TLS between the members of a store: a certificate authority, and a certificate and a key for
 //! each member. Also creates the keys that API servers share.
 //!
-//! The members' authority is not the cluster's CA. The store accepts every certificate of its authority, and a node's
-//! certificate must not open the store.
+//! The members' authority is separate from the CA that issues the certificates of nodes. The store accepts every
+//! certificate of its authority, so with a common CA every node could read and write the store.
 
 use crate::members::{Members, host_and_port};
 use minipod_identity::{cluster_keys, tls::TlsError};
@@ -75,18 +75,18 @@ pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> 
         }
     }
     std::fs::create_dir_all(dir).map_err(|source| file_error("make", dir, source))?;
-    let issuer = authority(dir)?;
+    let issuer = load_or_create_authority(dir)?;
     for (name, urls) in members {
         let failed = |source| CertsError::Make { whom: format!("member {name}"), source };
         let hosts: Vec<String> =
             urls.iter().filter_map(|url| host_and_port(url)).map(|(host, _)| host.to_owned()).collect();
         let mut params = CertificateParams::new(hosts).map_err(failed)?;
-        params.distinguished_name = named(name);
+        params.distinguished_name = distinguished_name(name);
         // Members connect to each other, so each is a server and a client.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        limit(&mut params, days);
+        set_validity(&mut params, days);
         let key = KeyPair::generate().map_err(failed)?;
         let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
         write(&dir.join(format!("{name}-key.pem")), &key.serialize_pem(), 0o600)?;
@@ -96,20 +96,20 @@ pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> 
 }
 
 /// The authority in a directory. Creates one if there is none.
-fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, CertsError> {
+fn load_or_create_authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, CertsError> {
     let failed = |source| CertsError::Make { whom: "the authority".to_owned(), source };
     let mut params = CertificateParams::default();
-    params.distinguished_name = named(AUTHORITY);
+    params.distinguished_name = distinguished_name(AUTHORITY);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    limit(&mut params, AUTHORITY_DAYS);
+    set_validity(&mut params, AUTHORITY_DAYS);
     let key_file = dir.join("ca-key.pem");
     match std::fs::read_to_string(&key_file) {
         Ok(pem) => Ok(Issuer::new(params, KeyPair::from_pem(&pem).map_err(failed)?)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let key = KeyPair::generate().map_err(failed)?;
             let certificate = params.self_signed(&key).map_err(failed)?;
-            // The certificate comes first. If only the key existed, it would later count as a complete authority.
+            // The certificate is written first, because the next run takes an existing key for a complete authority.
             write(&dir.join("ca.pem"), &certificate.pem(), 0o644)?;
             write(&key_file, &key.serialize_pem(), 0o600)?;
             make_cluster_keys(&dir.join(CLUSTER_KEYS))?;
@@ -129,7 +129,7 @@ fn make_cluster_keys(dir: &Path) -> Result<(), CertsError> {
     cluster_keys::files(&keys).into_iter().try_for_each(|(name, text)| write(&dir.join(name), text, 0o600))
 }
 
-fn named(name: &str) -> DistinguishedName {
+fn distinguished_name(name: &str) -> DistinguishedName {
     let mut distinguished = DistinguishedName::new();
     distinguished.push(DnType::CommonName, name);
     distinguished
@@ -137,7 +137,7 @@ fn named(name: &str) -> DistinguishedName {
 
 /// Sets the validity: from two days ago, because clocks differ, to `days` from now. A certificate for 0 days expired
 /// yesterday.
-fn limit(params: &mut CertificateParams, days: u32) {
+fn set_validity(params: &mut CertificateParams, days: u32) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     params.not_before = epoch + now.saturating_sub(DAY * 2);

@@ -40,7 +40,8 @@ impl SnapshotDownload {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(".part");
         let part = file.with_file_name(name);
-        // An interrupted save may have left a file that others can read. This one will contain Secrets as plain text.
+        // The snapshot contains Secrets, so it needs a new file with mode 0600. A file that an interrupted save has
+        // left may be readable by others.
         let _ = std::fs::remove_file(&part);
         let created = File::options().write(true).create_new(true).mode(0o600).open(&part);
         let out = created.map_err(file_error("create", &part))?;
@@ -53,7 +54,7 @@ impl SnapshotDownload {
     /// When it cannot be written.
     pub fn take(&mut self, piece: &[u8]) -> Result<(), RemoteError> {
         self.out.write_all(piece).map_err(file_error("write", &self.part))?;
-        self.check.take(piece);
+        self.check.update(piece);
         self.bytes += piece.len() as u64;
         Ok(())
     }
@@ -91,11 +92,11 @@ struct DigestCheck {
 }
 
 impl DigestCheck {
-    fn take(&mut self, piece: &[u8]) {
+    fn update(&mut self, piece: &[u8]) {
         self.tail.extend_from_slice(piece);
-        let settled = self.tail.len().saturating_sub(32);
-        self.hasher.update(self.tail.get(..settled).unwrap_or_default());
-        self.tail.drain(..settled);
+        let content_len = self.tail.len().saturating_sub(32);
+        self.hasher.update(self.tail.get(..content_len).unwrap_or_default());
+        self.tail.drain(..content_len);
     }
 
     fn fits(self) -> bool {
@@ -115,7 +116,7 @@ mod tests {
         for piece in [1, 7, 31, 32, 33, 1_000, whole.len()] {
             let fits = |bytes: &[u8]| {
                 let mut tail = DigestCheck::default();
-                bytes.chunks(piece).for_each(|piece| tail.take(piece));
+                bytes.chunks(piece).for_each(|piece| tail.update(piece));
                 tail.fits()
             };
             assert!(fits(&whole), "pieces of {piece}");

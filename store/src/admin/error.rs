@@ -1,4 +1,4 @@
-//! Why a check or a restore failed.
+//! The errors of the operator's tools, which check, print and restore data directories and saved snapshots.
 
 use crate::disk::DiskError;
 use crate::machine::RestoreError;

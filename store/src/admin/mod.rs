@@ -1,7 +1,7 @@
 //! For operators: checks and restores data directories, asks running members, and makes certificates.
 //!
-//! `verify`, `dump` and `saved` work on files. [`verify`](verify()) and [`restore`] refuse a directory that a running store
-//! uses. [`remote`] is a client for a running member, and `download` saves its snapshot.
+//! `verify`, `dump` and `saved` work on files. [`verify`](verify()) and [`restore`] refuse a directory that a running
+//! store uses. [`remote`] is a client for a running member, and `download` saves that member's snapshot.
 
 pub mod certs;
 mod download;

@@ -18,7 +18,8 @@ use std::sync::Arc;
 /// The content of a saved snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedReport {
-    /// Whether it is a file from a data directory's `snap`, and not in etcd's format.
+    /// Whether the file has this store's own format, like the files in a data directory's `snap/`. Otherwise it has
+    /// etcd's format.
     pub is_own: bool,
     /// Whether a checksum covers its content. A copy of an etcd's database has none.
     pub is_checked: bool,
@@ -71,12 +72,13 @@ pub fn verify_saved(file: &Path) -> Result<SavedReport, ToolError> {
 /// Creates a data directory for a member of a new cluster from a saved snapshot. The snapshot comes from `etcdctl
 /// snapshot save`, with this store or a real etcd, or is a file from a data directory's `snap`. Returns the revision.
 ///
-/// Members that are restored from the same snapshot with the same list of members form one cluster. It is not the
-/// cluster that was saved: its members refuse a member that still has its old directory.
+/// Members that are restored from the same snapshot with the same list of members form one cluster. That cluster has a
+/// new id, so it refuses a member that still has its old directory.
 ///
-/// The revision is raised by `bump_revision`, and everything before it counts as compacted. Clients may have seen
-/// revisions after the snapshot, which are lost now. Because of the compaction they list again, and do not wait for
-/// revisions above the lost ones. With 0, the revision and the history stay as they are.
+/// Clients may have seen revisions after the snapshot, which are lost now. So this function raises the revision by
+/// `bump_revision` and compacts everything before. Such clients then get the error "compacted" and list their keys
+/// again, instead of waiting for the store to reach their revision. With 0, the revision and the history stay as they
+/// are.
 ///
 /// # Errors
 /// When the directory already has a store, or when the snapshot is damaged.

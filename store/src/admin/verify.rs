@@ -1,4 +1,5 @@
-//! Checks a data directory.
+//! Checks a data directory by starting a replica from it. The replica runs on an [`Overlay`], which reads the real
+//! files but keeps all writes in memory.
 
 use super::error::{ReplayedState, ToolError};
 use crate::disk::Disk;
@@ -53,7 +54,7 @@ impl std::fmt::Display for Report {
     }
 }
 
-/// Takes the messages and answers of a replica that nobody uses.
+/// Drops the messages and answers of the replica: a check has no other members and no clients.
 struct NoCallers;
 
 impl Outbox<()> for NoCallers {
@@ -80,16 +81,16 @@ pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
     let mut snapshots = Vec::new();
     let dir = snapshot_dir(data_dir);
     for name in disk.list(&dir)? {
-        if let Some(place) = parse_name(&name) {
+        if let Some(index_and_term) = parse_name(&name) {
             Reader::open(&*disk, &dir.join(&name))?.verify()?;
-            snapshots.push(place);
+            snapshots.push(index_and_term);
         }
     }
     let newest = restore_in_memory(&disk, data_dir, identity)?;
     // A start uses the older snapshot if the newer one is damaged. Together with the log after it, it must lead to the
     // same state.
-    let is_there = |index: &&u64| snapshots.iter().any(|(there, _)| there == *index);
-    let older = newest.starts.iter().rev().filter(is_there).find(|index| **index < newest.from);
+    let is_on_disk = |index: &&u64| snapshots.iter().any(|(on_disk, _)| on_disk == *index);
+    let older = newest.usable_snapshots.iter().rev().filter(is_on_disk).find(|index| **index < newest.snapshot_index);
     let newer = snapshots.iter().filter(|(index, _)| older.is_some_and(|older| older < index));
     let newer: Vec<PathBuf> = newer.map(|(index, term)| dir.join(file_name(*index, *term))).collect();
     if older.is_some() {
@@ -97,20 +98,29 @@ pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
         newer.iter().try_for_each(|file| disk.remove(file))?;
         let older = restore_in_memory(&disk, data_dir, identity)?;
         if (older.revision, older.hash) != (newest.revision, newest.hash) {
-            let came = |of: &Restored| ReplayedState { index: of.from, revision: of.revision, hash: of.hash };
-            return Err(ToolError::Contradicts { dir: data_dir.to_owned(), older: came(&older), newer: came(&newest) });
+            let replayed_state = |restored: &Restored| ReplayedState {
+                index: restored.snapshot_index,
+                revision: restored.revision,
+                hash: restored.hash,
+            };
+            return Err(ToolError::Contradicts {
+                dir: data_dir.to_owned(),
+                older: replayed_state(&older),
+                newer: replayed_state(&newest),
+            });
         }
     }
-    let Restored { from: _, starts: _, applied, last, term, revision, compacted, keys, hash } = newest;
+    let Restored { snapshot_index: _, usable_snapshots: _, applied, last, term, revision, compacted, keys, hash } =
+        newest;
     Ok(Report { identity, records, snapshots, applied, last, term, revision, compacted, keys, hash })
 }
 
 /// The state after a start in memory.
 struct Restored {
     /// The index of the snapshot that the start has used.
-    from: u64,
+    snapshot_index: u64,
     /// The indexes of the snapshots that it could have used, oldest first.
-    starts: Vec<u64>,
+    usable_snapshots: Vec<u64>,
     applied: u64,
     last: u64,
     term: u64,
@@ -124,13 +134,13 @@ fn restore_in_memory(disk: &Arc<dyn Disk>, data_dir: &Path, identity: Identity) 
     let machine = StateMachine::new();
     let shared = machine.shared();
     let mut core = Core::<_, ()>::open(disk, data_dir, Settings::new(identity), &Boot::Join, machine)?;
-    let (from, starts) = (core.applied(), core.snapshot_starts());
+    let (snapshot_index, usable_snapshots) = (core.applied(), core.snapshot_starts());
     core.advance(&mut NoCallers)?;
     let store = shared.read();
     let (hash, revision) = store.hash(0).unwrap_or((0, store.revision()));
     Ok(Restored {
-        from,
-        starts,
+        snapshot_index,
+        usable_snapshots,
         applied: core.applied(),
         last: core.raft().raft_log.last_index(),
         term: core.raft().term,

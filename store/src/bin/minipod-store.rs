@@ -176,27 +176,27 @@ struct Serve {
 }
 
 fn parse_retention(mode: &str, text: &str) -> Result<Retention, String> {
-    let wrong = |right: &str| {
-        format!("--auto-compaction-retention {text:?}: with --auto-compaction-mode {mode} it must be {right}")
+    let invalid = |expected: &str| {
+        format!("--auto-compaction-retention {text:?}: with --auto-compaction-mode {mode} it must be {expected}")
     };
     if text == "0" {
         return Ok(Retention::All);
     }
     if mode == "revision" {
         let revisions = text.parse::<i64>().ok().filter(|revisions| *revisions > 0);
-        return revisions.map(Retention::Revisions).ok_or_else(|| wrong("a number of revisions, such as 1000"));
+        return revisions.map(Retention::Revisions).ok_or_else(|| invalid("a number of revisions, such as 1000"));
     }
     // As in etcd, a number without a unit means hours.
     let has_unit = text.ends_with(|letter: char| letter.is_ascii_alphabetic());
     let time = if has_unit { parse_interval(text) } else { parse_interval(&format!("{text}h")) };
-    time.map(Retention::Time).map_err(|_| wrong("a time, such as 10m or 1h"))
+    time.map(Retention::Time).map_err(|_| invalid("a time, such as 10m or 1h"))
 }
 
 /// Reads a time of at least one second: a number with `s`, `m` or `h`.
 fn parse_interval(text: &str) -> Result<Duration, String> {
     let units = [("s", 1), ("m", 60), ("h", 3_600)];
-    let given = units.iter().find_map(|(unit, seconds)| Some((text.strip_suffix(unit)?, seconds)));
-    let seconds = given.and_then(|(number, seconds)| number.parse::<u64>().ok()?.checked_mul(*seconds));
+    let number_and_unit = units.iter().find_map(|(unit, seconds)| Some((text.strip_suffix(unit)?, seconds)));
+    let seconds = number_and_unit.and_then(|(number, seconds)| number.parse::<u64>().ok()?.checked_mul(*seconds));
     seconds
         .filter(|seconds| *seconds > 0)
         .map(Duration::from_secs)
@@ -292,7 +292,7 @@ impl Serve {
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    let done = match cli.command {
+    let result = match cli.command {
         None => serve(&cli.serve),
         Some(Command::Verify { snapshot: Some(file), .. }) => {
             admin::verify_saved(&file).map(|report| println!("{report}")).map_err(|error| with_causes(&error))
@@ -318,7 +318,7 @@ fn main() -> ExitCode {
             })
         }
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
             eprintln!("minipod-store: {problem}");

@@ -1,4 +1,7 @@
 //! The checks of a request that do not need the store's state.
+//!
+//! A transaction has two *branches*: the operations for the case that all its comparisons are true (`success`), and
+//! those for the other case (`failure`).
 
 use crate::refused::Refused;
 use crate::wire::{Op, Put, Range, Txn};
@@ -100,9 +103,8 @@ impl<'a> Intervals<'a> {
     }
 }
 
-/// Refuses a branch that puts a key twice, or that puts and deletes the same key. A branch is one of the two lists of
-/// operations in a transaction: one for true comparisons, one for the other case. Only one of them is executed, so both
-/// may change the same key.
+/// Returns the keys that a branch changes. Refuses a branch that puts a key twice, or that puts and deletes the same
+/// key. The two branches of a nested transaction may change the same key, because only one of them is executed.
 ///
 /// As in etcd, puts are not compared with a delete that has no upper end (`range_end` is a zero byte). The transaction
 /// executes such a delete and the puts in their order.

@@ -16,9 +16,9 @@ use tonic::{Code, Status};
 pub struct Reply {
     /// The part that is different in every response: the header.
     pub head: Vec<u8>,
-    /// The rest.
+    /// The fields after the header.
     pub body: Bytes,
-    /// Fields that several responses share: events.
+    /// Encoded watch events. The responses to several watchers share their bytes.
     pub shared: Vec<Bytes>,
 }
 
@@ -103,7 +103,7 @@ where
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         self.0.call(request).map_ok(|answer| {
-            // An error has its status in the headers. A normal response has it at the end.
+            // Only a call that fails at once has its status in the headers. Other responses have it in the trailers.
             if !answer.headers().contains_key("grpc-status") {
                 return answer;
             }

@@ -73,9 +73,10 @@ pub struct EtcdApi<R> {
     replicator: R,
     shared: Arc<Shared>,
     watches: Arc<Watches>,
+    /// This member's countdowns of the leases.
     clock: Mutex<Clock>,
     config: EtcdApiConfig,
-    /// Becomes true when long calls must end.
+    /// Becomes true when the server stops. Watches and other streams must end then.
     stopping: tokio::sync::watch::Sender<bool>,
 }
 
@@ -211,8 +212,8 @@ impl<R: Replicator> EtcdApi<R> {
         head
     }
 
-    /// Refuses a call that this member cannot serve now: because it is a learner, or because the client requires a
-    /// leader and there is none.
+    /// Refuses a call that this member cannot serve now: because the member is a learner (it has no vote yet), or
+    /// because the client requires a leader and there is none.
     fn admit(&self, metadata: &MetadataMap) -> Result<(), Status> {
         let status = self.replicator.status();
         if status.is_learner {
@@ -242,6 +243,7 @@ impl<R: Replicator> EtcdApi<R> {
             return Ok(());
         }
         let member = self.replicator.status().member_id;
+        // Alarm kind 1 is "no space".
         let is_raised = self.shared.read().alarms().any(|alarm| alarm == (member, 1));
         if !is_raised {
             tracing::warn!(

@@ -43,7 +43,7 @@ impl<R: Replicator, B> Service<Request<B>> for ProbeService<R> {
                 refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
                 return Ok(refused);
             }
-            Ok(api.probed(uri.path(), uri.query().unwrap_or_default()).await)
+            Ok(api.answer_probe(uri.path(), uri.query().unwrap_or_default()).await)
         })
     }
 }
@@ -94,7 +94,7 @@ impl Probe {
 }
 
 impl<R: Replicator> EtcdApi<R> {
-    async fn probed(&self, path: &str, query: &str) -> Response<String> {
+    async fn answer_probe(&self, path: &str, query: &str) -> Response<String> {
         if path == "/version" {
             let versions = format!("{{\"etcdserver\":\"{VERSION}\",\"etcdcluster\":\"3.5.0\"}}");
             let mut answer = answer(StatusCode::OK, versions);

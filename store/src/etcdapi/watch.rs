@@ -1,4 +1,7 @@
 //! The etcd service Watch. It passes a client's requests to [`crate::watch`], and encodes the events for the client.
+//!
+//! A [`Frame`] is one response before it is encoded. The field numbers are those of `WatchResponse` in etcd's
+//! rpc.proto.
 
 use super::codec::{RawCodec, Reply, with_etcds_code};
 use super::kv::malformed;
@@ -82,10 +85,10 @@ impl<R: Replicator> EtcdApi<R> {
         let wants_leader = wants_leader(request.metadata());
         let stream = self.watches.open();
         let api = Arc::clone(self);
-        let frames = stream.frames().map(move |frame| Ok(api.frame(frame)));
+        let frames = stream.frames().map(move |frame| Ok(api.encode_frame(frame)));
         let (end, ended) = oneshot::channel();
-        // The task owns the stream and its watches. It ends with the call: when the responses are dropped, `closed`
-        // returns.
+        // The task owns the stream and its watches. When the call ends, tonic drops the responses and with them
+        // `ended`. The task notices that through `end.closed()`, and ends too.
         let reader = Reader { api: Arc::clone(self), stream, requests: request.into_inner(), end };
         tokio::spawn(reader.run(wants_leader));
         // If the reader ends the stream, the reason follows the last frame.
@@ -93,7 +96,7 @@ impl<R: Replicator> EtcdApi<R> {
         Ok(Box::pin(frames.chain(last)))
     }
 
-    fn frame(&self, frame: Frame) -> Reply {
+    fn encode_frame(&self, frame: Frame) -> Reply {
         let mut head = self.encoded_header(frame.revision);
         wire::put_int(&mut head, 2, frame.watch_id);
         let mut shared = Vec::new();
@@ -129,10 +132,10 @@ struct Reader<R> {
 impl<R: Replicator> Reader<R> {
     async fn run(mut self, wants_leader: bool) {
         let mut leader_check = tokio::time::interval(LEADER_CHECK);
-        let (mut checks_in_vain, mut has_more_requests) = (0, true);
+        let (mut checks_without_leader, mut has_more_requests) = (0, true);
         let mut stopping = std::pin::pin!(self.api.stopping());
         let reason = loop {
-            // A client that sends many requests but reads no responses may be gone, so its next requests have to wait.
+            // Reads no request while the client has too many unread responses, because each request adds one.
             // Cancel safe: all branches only wait.
             tokio::select! {
                 () = self.stream.readable() => {}
@@ -145,14 +148,14 @@ impl<R: Replicator> Reader<R> {
                 () = self.end.closed() => return,
                 () = &mut stopping => break Refused::Stopped.into(),
                 _ = leader_check.tick(), if wants_leader => {
-                    let leads = self.api.replicator.status().leader_id != 0;
-                    checks_in_vain = if leads { 0 } else { checks_in_vain + 1 };
-                    if checks_in_vain >= 2 {
+                    let has_leader = self.api.replicator.status().leader_id != 0;
+                    checks_without_leader = if has_leader { 0 } else { checks_without_leader + 1 };
+                    if checks_without_leader >= 2 {
                         break Refused::NoLeader.into();
                     }
                 }
                 message = self.requests.message(), if has_more_requests => match message {
-                    Ok(Some(request)) => if let Err(reason) = self.request(&request) {
+                    Ok(Some(request)) => if let Err(reason) = self.handle_request(&request) {
                         break reason;
                     },
                     // The client sends no more requests. As in etcd, its watches continue until it ends the call.
@@ -169,7 +172,7 @@ impl<R: Replicator> Reader<R> {
         let _ = self.end.send(reason);
     }
 
-    fn request(&self, request: &Bytes) -> Result<(), Status> {
+    fn handle_request(&self, request: &Bytes) -> Result<(), Status> {
         match WatchRequest::decode(request).map_err(malformed)? {
             WatchRequest::Create(create) => self.stream.create(&create),
             WatchRequest::Cancel(id) => self.stream.cancel(id),

@@ -1,5 +1,8 @@
-//! Compressed versions. Only late watchers, snapshots and reads of old revisions need a version that is no longer
-//! current. So a read of it may take some microseconds, and it should take little memory.
+//! Compressed versions. A *version* is the value of a key after one write, and a *tombstone* is the version that
+//! records a key's removal. Only lagging watchers, snapshots and reads of old revisions need a version that is no
+//! longer current. So such a version may be slow to read (some microseconds), but should take little memory.
+//!
+//! A version is *dead* when a compaction of the history has made it unreadable. Its memory can then be freed.
 
 use super::version::{Revision, Version};
 use crate::wire::{Fields, KeyValue, put_varint};
@@ -17,7 +20,8 @@ pub struct Block {
     /// varints.
     compressed: Box<[u8]>,
     decompressed_len: usize,
-    /// See [`Entry::dead_from`], of the first version.
+    /// The [`Entry::dead_from`] of the first version. It shows without decompression whether the block has dead
+    /// versions.
     pub(super) first_dead_from: i64,
 }
 
@@ -85,7 +89,7 @@ pub struct Decompressor {
 }
 
 impl Decompressor {
-    /// The number of bytes that this decompressor has made so far.
+    /// The number of bytes decompressed so far. Callers use it to limit their work.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -115,9 +119,9 @@ pub enum Stored {
     Compressed {
         /// The position at which the version was written.
         at: Revision,
-        /// Twice the offset in the decompressed block, plus 1 for a tombstone. In one number they need no more memory
-        /// than a [`Version`].
-        place: u32,
+        /// The lowest bit is set for a tombstone. The other bits are the offset in the decompressed block. They share
+        /// one number so that this variant is no larger than a [`Version`].
+        offset_and_tombstone: u32,
         /// The block.
         block: Arc<Block>,
     },
@@ -126,7 +130,11 @@ pub enum Stored {
 impl Stored {
     /// The compressed form of a version, which is at `offset` in the decompressed block.
     pub fn compressed(version: &Version, offset: u32, block: Arc<Block>) -> Self {
-        Stored::Compressed { at: version.at, place: offset << 1 | u32::from(version.is_tombstone), block }
+        Stored::Compressed {
+            at: version.at,
+            offset_and_tombstone: offset << 1 | u32::from(version.is_tombstone),
+            block,
+        }
     }
 
     /// The position at which the version was written.
@@ -141,11 +149,11 @@ impl Stored {
     pub fn is_tombstone(&self) -> bool {
         match self {
             Stored::Plain(version) => version.is_tombstone,
-            Stored::Compressed { place, .. } => place & 1 == 1,
+            Stored::Compressed { offset_and_tombstone, .. } => offset_and_tombstone & 1 == 1,
         }
     }
 
-    /// The version, decompressed if necessary.
+    /// A copy of the version, decompressed if necessary.
     pub fn open(&self, blocks: &mut Decompressor) -> Version {
         self.clone().into_version(blocks)
     }
@@ -154,9 +162,9 @@ impl Stored {
     pub fn into_version(self, blocks: &mut Decompressor) -> Version {
         match self {
             Stored::Plain(version) => version,
-            Stored::Compressed { at, place, block } => {
-                let entry = Entry::read(blocks.read(&block), (place >> 1) as usize);
-                Version::from_encoded(at, place & 1 == 1, entry.map_or(&[], |entry| entry.encoded))
+            Stored::Compressed { at, offset_and_tombstone, block } => {
+                let entry = Entry::read(blocks.read(&block), (offset_and_tombstone >> 1) as usize);
+                Version::from_encoded(at, offset_and_tombstone & 1 == 1, entry.map_or(&[], |entry| entry.encoded))
             }
         }
     }

@@ -1,11 +1,15 @@
 //! Reads and writes etcd's snapshot file, a bbolt database. `etcdctl snapshot save` writes such a file, and this store
 //! sends the same format.
 //!
-//! So an etcd can be restored from this store's snapshots, and this store from those of an etcd. The database is
-//! written once and in order: two meta pages, an empty freelist, the leaves of the bucket `key` (one entry per
-//! version), the branches above them, the small buckets, and the root, which lists the buckets. The format is that of
-//! bbolt's `page.go`, `bucket.go` and `db.go`, and the buckets are those of etcd's `mvcc/kvstore.go` and
-//! `lease/lessor.go`.
+//! So an etcd can be restored from this store's snapshots, and this store from those of an etcd.
+//!
+//! A bbolt database consists of *buckets*, which are named B+ trees. Their *leaf* pages have the entries, and their
+//! *branch* pages point to other pages. The bucket `key` has one entry for each version of each key. A *tombstone* is
+//! the version that records a key's removal.
+//!
+//! The database is written once and in order: two meta pages, an empty freelist, the leaves of the bucket `key`, the
+//! branches above them, the small buckets, and the root, which lists the buckets. The format is that of bbolt's
+//! `page.go`, `bucket.go` and `db.go`, and the buckets are those of etcd's `mvcc/kvstore.go` and `lease/lessor.go`.
 
 use super::{Log, Revision, Store, Version};
 use crate::lease::Lease;
@@ -27,12 +31,12 @@ const ELEMENT_BYTES: usize = 16;
 const IS_BUCKET: u32 = 1;
 /// A tree with more levels is damaged: 2^64 pages need far fewer.
 const MAX_DEPTH: usize = 32;
-/// Leaves are combined into pieces of about this size.
+/// The file is sent in pieces. Leaves are added to a piece until it has this many bytes.
 const PIECE_BYTES: usize = 256 << 10;
 /// The maximum length of a piece. Each piece is a message, and clients accept 4 MiB by default.
 const MAX_PIECE_BYTES: usize = 1 << 20;
 
-/// One page with its overflow pages.
+/// Encodes a page. A body that does not fit continues in the following pages, which bbolt calls overflow pages.
 fn page(id: u64, flags: u16, count: usize, body: &[u8]) -> Vec<u8> {
     let pages = (HEADER_BYTES + body.len()).div_ceil(PAGE);
     let mut out = Vec::with_capacity(pages * PAGE);
@@ -45,11 +49,12 @@ fn page(id: u64, flags: u16, count: usize, body: &[u8]) -> Vec<u8> {
     out
 }
 
+/// Encodes a leaf page. Each entry has flags, a key and a value.
 fn leaf(id: u64, entries: &[(u32, Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let (mut body, mut data) = (Vec::new(), Vec::new());
     for (index, (flags, key, value)) in entries.iter().enumerate() {
-        let at = (entries.len() - index) * ELEMENT_BYTES + data.len();
-        for number in [*flags, at as u32, key.len() as u32, value.len() as u32] {
+        let offset = (entries.len() - index) * ELEMENT_BYTES + data.len();
+        for number in [*flags, offset as u32, key.len() as u32, value.len() as u32] {
             body.extend(number.to_le_bytes());
         }
         data.extend_from_slice(key);
@@ -121,10 +126,12 @@ struct Leaf {
 pub struct Export {
     log: Log,
     leaves: std::vec::IntoIter<Leaf>,
+    /// The pages before the leaves, until they are returned.
     head: Option<Vec<u8>>,
+    /// The pages after the leaves, until they are returned.
     tail: Option<Vec<u8>>,
-    /// The part that exists but was not returned yet.
-    made: Bytes,
+    /// Encoded bytes that the iterator has not returned yet.
+    buffer: Bytes,
     bytes: u64,
 }
 
@@ -170,13 +177,13 @@ impl Exporting {
     /// Plans the pages of the file. Each piece is made when the caller asks for it.
     pub fn start(self) -> Export {
         let mut next_page = 3;
-        let leaves = plan(&self.log, &mut next_page);
+        let leaves = plan_leaves(&self.log, &mut next_page);
         let (tail, root) = self.tail(&leaves, &mut next_page);
         let mut head = [meta(0, root, next_page, 0), meta(1, root, next_page, 1)].concat();
         head.append(&mut page(2, FREELIST, 0, &[]));
         let bytes = next_page * PAGE as u64;
-        let (head, tail, made) = (Some(head), Some(tail), Bytes::new());
-        Export { log: self.log, leaves: leaves.into_iter(), head, tail, made, bytes }
+        let (head, tail, buffer) = (Some(head), Some(tail), Bytes::new());
+        Export { log: self.log, leaves: leaves.into_iter(), head, tail, buffer, bytes }
     }
 
     /// Everything after the leaves of the bucket `key`, and the page of the root.
@@ -213,7 +220,7 @@ impl Exporting {
             let mut value = root.unwrap_or(0).to_le_bytes().to_vec();
             value.extend(0u64.to_le_bytes());
             if root.is_none() {
-                // The entry itself contains an empty bucket: the header of a leaf without elements.
+                // An empty bucket has no page. bbolt stores it inline, as the header of a leaf without elements.
                 value.extend([0, 0, 0, 0, 0, 0, 0, 0, LEAF as u8, 0, 0, 0, 0, 0, 0, 0]);
             }
             buckets.push((IS_BUCKET, name.as_bytes().to_vec(), value));
@@ -227,7 +234,7 @@ impl Exporting {
 }
 
 /// Plans the leaves of the bucket `key`.
-fn plan(log: &Log, next_page: &mut u64) -> Vec<Leaf> {
+fn plan_leaves(log: &Log, next_page: &mut u64) -> Vec<Leaf> {
     let mut leaves: Vec<Leaf> = Vec::new();
     let mut len = 0;
     for version in log.from(i64::MIN) {
@@ -253,19 +260,19 @@ fn branches(nodes: &[(Vec<u8>, u64)], next_page: &mut u64, out: &mut Vec<u8>) ->
     // No key in a branch is longer than 18 bytes.
     let per_page = (PAGE - HEADER_BYTES) / (ELEMENT_BYTES + 18);
     let mut level = Vec::new();
-    for some in nodes.chunks(per_page) {
+    for chunk in nodes.chunks(per_page) {
         let (mut body, mut keys) = (Vec::new(), Vec::new());
-        for (index, (key, child)) in some.iter().enumerate() {
-            let at = (some.len() - index) * ELEMENT_BYTES + keys.len();
-            body.extend((at as u32).to_le_bytes());
+        for (index, (key, child)) in chunk.iter().enumerate() {
+            let offset = (chunk.len() - index) * ELEMENT_BYTES + keys.len();
+            body.extend((offset as u32).to_le_bytes());
             body.extend((key.len() as u32).to_le_bytes());
             body.extend(child.to_le_bytes());
             keys.extend_from_slice(key);
         }
-        let count = some.len();
+        let count = chunk.len();
         body.append(&mut keys);
         out.append(&mut page(*next_page, BRANCH, count, &body));
-        if let Some((key, _)) = some.first() {
+        if let Some((key, _)) = chunk.first() {
             level.push((key.clone(), *next_page));
         }
         *next_page += 1;
@@ -277,9 +284,9 @@ fn branches(nodes: &[(Vec<u8>, u64)], next_page: &mut u64, out: &mut Vec<u8>) ->
 fn bucket(entries: &[(u32, Vec<u8>, Vec<u8>)], next_page: &mut u64, out: &mut Vec<u8>) -> Option<u64> {
     // A page has space for 64 entries, because each is short: an id and at most three numbers.
     let mut nodes = Vec::new();
-    for some in entries.chunks(64) {
-        let mut leaf = leaf(*next_page, some);
-        nodes.push((some.first()?.1.clone(), *next_page));
+    for chunk in entries.chunks(64) {
+        let mut leaf = leaf(*next_page, chunk);
+        nodes.push((chunk.first()?.1.clone(), *next_page));
         *next_page += (leaf.len() / PAGE) as u64;
         out.append(&mut leaf);
     }
@@ -296,7 +303,7 @@ impl Export {
     }
 
     /// The next part of the file, of any length.
-    fn make(&mut self) -> Option<Bytes> {
+    fn encode_next_part(&mut self) -> Option<Bytes> {
         if let Some(head) = self.head.take() {
             return Some(head.into());
         }
@@ -319,10 +326,10 @@ impl Iterator for Export {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        if self.made.is_empty() {
-            self.made = self.make()?;
+        if self.buffer.is_empty() {
+            self.buffer = self.encode_next_part()?;
         }
-        Some(self.made.split_to(self.made.len().min(MAX_PIECE_BYTES)))
+        Some(self.buffer.split_to(self.buffer.len().min(MAX_PIECE_BYTES)))
     }
 }
 
@@ -331,28 +338,29 @@ impl Iterator for Export {
 #[error("etcd snapshot: {0}")]
 pub struct ImportError(String);
 
-fn wrong<T>(what: impl Into<String>) -> Result<T, ImportError> {
+fn invalid<T>(what: impl Into<String>) -> Result<T, ImportError> {
     Err(ImportError(what.into()))
 }
 
 struct File<'a> {
     bytes: &'a [u8],
     page: usize,
-    /// The number of pages that may still be visited. A tree visits every page once, so more visits mean a ring.
+    /// The number of pages that may still be visited. A walk of a tree visits every page once, so more visits mean a
+    /// cycle in a damaged file.
     pages_left: Cell<usize>,
 }
 
-fn number<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], ImportError> {
-    let found = bytes.get(at..).and_then(|rest| rest.first_chunk::<N>());
-    found.copied().ok_or_else(|| ImportError(format!("a page ends at byte {at} where {N} more are needed")))
+fn number<const N: usize>(bytes: &[u8], offset: usize) -> Result<[u8; N], ImportError> {
+    let found = bytes.get(offset..).and_then(|rest| rest.first_chunk::<N>());
+    found.copied().ok_or_else(|| ImportError(format!("a page ends at byte {offset} where {N} more are needed")))
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> Result<u32, ImportError> {
-    number(bytes, at).map(u32::from_le_bytes)
+fn u32_at(bytes: &[u8], offset: usize) -> Result<u32, ImportError> {
+    number(bytes, offset).map(u32::from_le_bytes)
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> Result<u64, ImportError> {
-    number(bytes, at).map(u64::from_le_bytes)
+fn u64_at(bytes: &[u8], offset: usize) -> Result<u64, ImportError> {
+    number(bytes, offset).map(u64::from_le_bytes)
 }
 
 /// The transaction, the root and the page size from an undamaged meta page.
@@ -360,10 +368,10 @@ fn read_meta(page: &[u8]) -> Result<(u64, u64, usize), ImportError> {
     let body =
         page.get(HEADER_BYTES..HEADER_BYTES + 64).ok_or(ImportError("it is too short for a meta page".into()))?;
     if u32_at(body, 0)? != MAGIC || u32_at(body, 4)? != VERSION {
-        return wrong("it does not begin as a bbolt database of version 2");
+        return invalid("it does not begin as a bbolt database of version 2");
     }
     if fnv(body.get(..56).unwrap_or_default()) != u64_at(body, 56)? {
-        return wrong("the checksum of a meta page is wrong");
+        return invalid("the checksum of a meta page is wrong");
     }
     Ok((u64_at(body, 48)?, u64_at(body, 16)?, u32_at(body, 8)? as usize))
 }
@@ -372,14 +380,14 @@ impl<'a> File<'a> {
     fn open(bytes: &'a [u8]) -> Result<(Self, u64), ImportError> {
         let first = read_meta(bytes);
         let size = first.as_ref().map_or(PAGE, |(_, _, size)| *size);
-        let second = bytes.get(size..).map_or_else(|| wrong("it has one page"), read_meta);
+        let second = bytes.get(size..).map_or_else(|| invalid("it has one page"), read_meta);
         let (_, root, page) = match (first, second) {
             (Ok(a), Ok(b)) => a.max(b),
             (Ok(meta), Err(_)) | (Err(_), Ok(meta)) => meta,
             (Err(error), Err(_)) => return Err(error),
         };
         if !page.is_power_of_two() || !(512..=1 << 20).contains(&page) {
-            return wrong(format!("its pages have {page} bytes"));
+            return invalid(format!("its pages have {page} bytes"));
         }
         Ok((Self { bytes, page, pages_left: Cell::new(bytes.len() / page) }, root))
     }
@@ -389,22 +397,22 @@ impl<'a> File<'a> {
         id.saturating_mul(self.page as u64)
     }
 
-    /// Calls `with` for every element below a page, in order.
+    /// Calls `visit` for every element below a page, in order.
     fn walk(
         &self,
         id: u64,
         depth: usize,
-        with: &mut dyn FnMut(&'a [u8], &'a [u8]) -> Result<(), ImportError>,
+        visit: &mut dyn FnMut(&'a [u8], &'a [u8]) -> Result<(), ImportError>,
     ) -> Result<(), ImportError> {
         match self.pages_left.get().checked_sub(1) {
             Some(left) => self.pages_left.set(left),
-            None => return wrong("its pages form a ring"),
+            None => return invalid("its pages form a ring"),
         }
         let start = usize::try_from(id).ok().and_then(|id| id.checked_mul(self.page));
         match start.and_then(|start| self.bytes.get(start..)) {
-            Some(page) if depth < MAX_DEPTH => self.walk_page(page, id, depth, with),
-            Some(_) => wrong("its pages are nested too deep"),
-            None => wrong(format!("page {id}, at offset {}, is missing: the file was cut off", self.offset(id))),
+            Some(page) if depth < MAX_DEPTH => self.walk_page(page, id, depth, visit),
+            Some(_) => invalid("its pages are nested too deep"),
+            None => invalid(format!("page {id}, at offset {}, is missing: the file was cut off", self.offset(id))),
         }
     }
 
@@ -413,11 +421,11 @@ impl<'a> File<'a> {
         page: &'a [u8],
         id: u64,
         depth: usize,
-        with: &mut dyn FnMut(&'a [u8], &'a [u8]) -> Result<(), ImportError>,
+        visit: &mut dyn FnMut(&'a [u8], &'a [u8]) -> Result<(), ImportError>,
     ) -> Result<(), ImportError> {
         let (flags, count) = (u16::from_le_bytes(number(page, 8)?), u16::from_le_bytes(number(page, 10)?));
         for index in 0..usize::from(count) {
-            let at = HEADER_BYTES + index * ELEMENT_BYTES;
+            let element_offset = HEADER_BYTES + index * ELEMENT_BYTES;
             let slice = |from: usize, len: usize| {
                 let end = from.checked_add(len);
                 let found = end.and_then(|end| page.get(from..end));
@@ -427,27 +435,32 @@ impl<'a> File<'a> {
                 })
             };
             if flags & LEAF != 0 {
-                let (pos, key, value) = (u32_at(page, at + 4)?, u32_at(page, at + 8)? as usize, u32_at(page, at + 12)?);
-                let from = at + pos as usize;
-                with(slice(from, key)?, slice(from.saturating_add(key), value as usize)?)?;
+                let (pos, key, value) = (
+                    u32_at(page, element_offset + 4)?,
+                    u32_at(page, element_offset + 8)? as usize,
+                    u32_at(page, element_offset + 12)?,
+                );
+                let from = element_offset + pos as usize;
+                visit(slice(from, key)?, slice(from.saturating_add(key), value as usize)?)?;
             } else if flags & BRANCH != 0 {
-                self.walk(u64_at(page, at + 8)?, depth + 1, with)?;
+                self.walk(u64_at(page, element_offset + 8)?, depth + 1, visit)?;
             } else {
-                return wrong(format!("page {id}, at offset {}, is neither leaf nor branch", self.offset(id)));
+                return invalid(format!("page {id}, at offset {}, is neither leaf nor branch", self.offset(id)));
             }
         }
         Ok(())
     }
 
-    /// Calls `with` for every entry of a bucket. `value` is the bucket's description.
+    /// Calls `visit` for every entry of a bucket. `value` is the bucket's entry in the root: the number of its root
+    /// page, or 0 if its only leaf follows inline.
     fn bucket(
         &self,
         value: &'a [u8],
-        with: &mut dyn FnMut(&'a [u8], &'a [u8]) -> Result<(), ImportError>,
+        visit: &mut dyn FnMut(&'a [u8], &'a [u8]) -> Result<(), ImportError>,
     ) -> Result<(), ImportError> {
         match u64_at(value, 0)? {
-            0 => self.walk_page(value.get(16..).unwrap_or_default(), 0, 0, with),
-            root => self.walk(root, 0, with),
+            0 => self.walk_page(value.get(16..).unwrap_or_default(), 0, 0, visit),
+            root => self.walk(root, 0, visit),
         }
     }
 }
@@ -468,7 +481,7 @@ pub fn import(file: &[u8]) -> Result<Store, ImportError> {
     let content = match file.split_last_chunk::<32>() {
         Some((content, digest)) if has_digest(file) => {
             if Sha256::digest(content).as_slice() != digest {
-                return wrong(format!(
+                return invalid(format!(
                     "the digest at offset {} does not fit the {0} bytes before it: they were damaged or the file was cut off",
                     content.len()
                 ));
@@ -502,7 +515,7 @@ pub fn import(file: &[u8]) -> Result<Store, ImportError> {
             Ok(())
         })?;
     }
-    let Some(bucket) = find(b"key") else { return wrong("it has no bucket \"key\": it is not an etcd's") };
+    let Some(bucket) = find(b"key") else { return invalid("it has no bucket \"key\": it is not an etcd's") };
     file.bucket(bucket, &mut |key, value| import_version(&mut store, key, value))?;
     // If all versions of the last revisions were compacted, only the compacted revision shows how far the etcd was.
     store.revision = store.revision.max(store.compacted);
@@ -516,7 +529,7 @@ fn import_version(store: &mut Store, key: &[u8], value: &[u8]) -> Result<(), Imp
     let at = Revision { main, sub: u32::try_from(sub).unwrap_or(u32::MAX) };
     let kv = KeyValue::decode(value).map_err(|error| ImportError(format!("the version at {main}.{sub}: {error}")))?;
     if main < 1 || kv.key.is_empty() || store.log.last().is_some_and(|last| last >= at) {
-        return wrong(format!("the version at {main}.{sub} has no key or is out of order"));
+        return invalid(format!("the version at {main}.{sub} has no key or is out of order"));
     }
     // etcd's tombstones have no revision in their value.
     let kv = KeyValue { mod_revision: main, ..kv };

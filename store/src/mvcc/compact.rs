@@ -1,4 +1,6 @@
-//! Compaction, and the hash that members compare.
+//! Compaction, which removes old versions of keys, and the hash that shows whether two members have the same state.
+//!
+//! A compaction only makes versions unreadable, or *dead*. The *sweep* frees their memory later, in small steps.
 
 use super::block::{Block, Decompressor, Entry};
 use super::{Log, Revision, Store};
@@ -32,8 +34,8 @@ impl Store {
 
     /// Frees up to `max_versions` versions that compaction has made unreadable. Returns whether there are more.
     ///
-    /// The caller must have read every version that it needs. The watch hub calls this when all its watchers are up to
-    /// date.
+    /// Watchers cannot get the event of a freed version. So the thread of the watches calls this, after it has
+    /// delivered those events.
     pub fn sweep(&mut self, max_versions: usize) -> bool {
         let (mut dead, mut blocks) = (Vec::new(), Decompressor::default());
         for queue in [&mut self.replaced, &mut self.short_lived] {
@@ -79,7 +81,7 @@ impl Store {
         if revision > self.revision {
             return Err(Refused::FutureRevision);
         }
-        // Versions that are compacted but not yet swept must not count.
+        // The hash skips dead versions, because each member sweeps them at a different time.
         let queues = [&self.replaced, &self.short_lived];
         Ok(Hashing {
             log: self.log.clone(),

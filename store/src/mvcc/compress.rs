@@ -9,8 +9,9 @@ use std::sync::Arc;
 /// Versions that were chosen to be compressed.
 #[derive(Debug)]
 pub struct ToCompress {
-    /// The queue that has them: 0 for `replaced`, 1 for `short_lived`.
+    /// The queue of the [`Store`] that has the versions: 0 for `replaced`, 1 for `short_lived`.
     queue: usize,
+    /// Each version with the first revision at which a compaction makes it unreadable.
     versions: Vec<(i64, Version)>,
 }
 
@@ -49,11 +50,12 @@ impl Store {
         })
     }
 
-    /// Replaces the chosen versions with their compressed form. No version may have been swept since they were chosen.
+    /// Replaces the chosen versions with their compressed form. [`Store::sweep`] must not have run since they were
+    /// chosen, because they must still be the first uncompressed versions of their queue.
     pub fn put_compressed(&mut self, compressed: Compressed) {
         let Compressed { queue, versions, block } = compressed;
         let queue = if queue == 0 { &mut self.replaced } else { &mut self.short_lived };
-        queue.compressed(versions.len(), block);
+        queue.replace_with_block(versions.len(), block);
         for stored in versions {
             self.log.replace(stored);
         }

@@ -1,4 +1,7 @@
 //! The index: all keys in order, each with its versions.
+//!
+//! A *version* is the value of a key after one write, and a *tombstone* is the version that records a key's removal. A
+//! version's *position* is its [`Revision`]: the store's revision (`main`) and the order within that revision.
 
 use super::version::{Revision, Version};
 use std::collections::BTreeMap;
@@ -18,10 +21,10 @@ impl History {
         &self.latest
     }
 
-    /// The position of the version that was valid at revision `main`, if that is not the last one. The version may be a
-    /// tombstone.
+    /// The position of the newest older version that was written at or before revision `main`. It may be a tombstone.
+    /// The caller checks [`Self::latest`] first.
     pub fn older_at(&self, main: i64) -> Option<Revision> {
-        let newer = self.older.partition_point(|at| at.main <= main);
+        let newer = self.older.partition_point(|position| position.main <= main);
         newer.checked_sub(1).and_then(|index| self.older.get(index)).copied()
     }
 }
@@ -72,14 +75,14 @@ impl Index {
     }
 
     /// Removes one version. The last version of a key must be removed after all others, and the key goes with it.
-    pub fn forget(&mut self, key: &[u8], at: Revision) {
+    pub fn forget(&mut self, key: &[u8], position: Revision) {
         let Some(history) = self.keys.get_mut(key) else { return };
-        if history.latest.at == at {
+        if history.latest.at == position {
             debug_assert!(history.older.is_empty(), "the key would lose versions that are still needed");
             self.keys.remove(key);
             return;
         }
-        if let Ok(index) = history.older.binary_search(&at) {
+        if let Ok(index) = history.older.binary_search(&position) {
             history.older.remove(index);
             if history.older.capacity() > 2 * history.older.len() + 4 {
                 history.older.shrink_to_fit();

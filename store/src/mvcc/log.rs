@@ -1,11 +1,12 @@
-//! The revision log: all kept versions in the order of their revisions.
+//! The revision log: the versions of all keys, in the order in which they were written. A *version* is the value of a
+//! key after one write. Its *position* is the store's revision (`main`) and the order within that revision.
 
 use super::block::{Decompressor, Stored};
 use super::version::{Revision, Version};
 use std::sync::Arc;
 
-/// Maximum number of versions in a segment, which then takes 16 KiB. While a snapshot is taken, a write copies at most
-/// one segment.
+/// Maximum number of versions in a segment, which then takes 16 KiB. Segments are small because a write has to copy the
+/// last segment if a snapshot shares it.
 const SEGMENT: usize = 512;
 
 /// Versions in the order of their revisions, in shared segments. A clone serves as a snapshot and costs one pointer per
@@ -92,13 +93,16 @@ impl Log {
         self.segments.partition_point(|segment| segment.last().is_some_and(|last| last.at() < at))
     }
 
-    /// The memory of the plain versions, and that of the log itself, in bytes.
+    /// Two sizes in bytes: the content of the uncompressed versions, and the segments.
     pub fn memory(&self) -> (usize, usize) {
         let plain = |stored: &Stored| if let Stored::Plain(version) = stored { version.encoded().len() } else { 0 };
-        let of = |segment: &Arc<Vec<Stored>>| {
+        let segment_bytes = |segment: &Arc<Vec<Stored>>| {
             (segment.iter().map(plain).sum::<usize>(), segment.capacity() * size_of::<Stored>())
         };
-        self.segments.iter().map(of).fold((0, 0), |(plain, own), (more, own_more)| (plain + more, own + own_more))
+        self.segments
+            .iter()
+            .map(segment_bytes)
+            .fold((0, 0), |(plain, own), (more, own_more)| (plain + more, own + own_more))
     }
 
     /// Removes the versions at `dead`, which must be sorted. Joins segments that have become sparse.
@@ -109,13 +113,13 @@ impl Log {
             let index = self.segment_of(first);
             let Some(segment) = self.segments.get_mut(index) else { break };
             let Some(last) = segment.last().map(Stored::at) else { break };
-            let (here, later) = rest.split_at(rest.partition_point(|at| *at <= last));
+            let (in_segment, later) = rest.split_at(rest.partition_point(|at| *at <= last));
             let segment = Arc::make_mut(segment);
             let before = segment.len();
-            let mut here = here.iter().peekable();
+            let mut in_segment = in_segment.iter().peekable();
             segment.retain(|stored| {
-                while here.next_if(|at| **at < stored.at()).is_some() {}
-                here.next_if(|at| **at == stored.at()).is_none()
+                while in_segment.next_if(|at| **at < stored.at()).is_some() {}
+                in_segment.next_if(|at| **at == stored.at()).is_none()
             });
             self.len -= before - segment.len();
             touched = Some((touched.map_or(index, |(first, _)| first), index));
@@ -133,9 +137,9 @@ impl Log {
     /// Joins neighbours among the segments `first..end` that together fill at most half a segment. Otherwise sparse
     /// segments would accumulate.
     fn join(&mut self, first: usize, end: usize) {
-        let some: Vec<_> = self.segments.drain(first.min(end)..end).collect();
-        let mut joined: Vec<Arc<Vec<Stored>>> = Vec::with_capacity(some.len());
-        for mut segment in some {
+        let candidates: Vec<_> = self.segments.drain(first.min(end)..end).collect();
+        let mut joined: Vec<Arc<Vec<Stored>>> = Vec::with_capacity(candidates.len());
+        for mut segment in candidates {
             match joined.last_mut() {
                 Some(last) if last.len() + segment.len() <= SEGMENT / 2 => {
                     Arc::make_mut(last).extend(segment.iter().cloned());

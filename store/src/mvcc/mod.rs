@@ -1,5 +1,8 @@
 //! The multi-version store: keys with their history, and leases. No clock, no I/O, no threads.
 //!
+//! Each write of a key adds a *version*. A removal adds a version too, the *tombstone*. Each transaction that writes
+//! gets the next *revision*. A *compaction* drops the history before a revision.
+//!
 //! [`Store`] has two views of all versions: the revision log (`log`) in the order of revisions, and an index by key
 //! (`index`). Both share the encoded bytes. Watches and snapshots read the log, ranges read the index. `txn` has the
 //! writing functions and `range` the reading ones. Compaction has two steps: it refuses older revisions at once, and
@@ -48,8 +51,8 @@ pub struct Store {
     log: Log,
     /// Versions that a later one has replaced, each with the revision of the replacement.
     replaced: Superseded,
-    /// Versions that are dead one revision after their own: tombstones, and versions that were replaced or removed in
-    /// their own transaction.
+    /// Versions that a compaction at the revision after their own makes unreadable: tombstones, and versions that were
+    /// replaced or removed in their own transaction.
     short_lived: Superseded,
     pub(crate) leases: Leases,
     /// Raised alarms: member and kind (1 is no space, 2 is corrupt).
@@ -57,9 +60,11 @@ pub struct Store {
     revision: i64,
     compacted: i64,
     applied: u64,
+    /// The encoded size of all versions in `log`.
     bytes: u64,
     /// The number of existing keys.
     keys: usize,
+    /// A reused buffer for encoding versions.
     scratch: Vec<u8>,
     /// A deliberate bug, which the tests must find: a lease that was renewed in time expires all the same.
     #[cfg(feature = "injected-bugs")]
@@ -98,7 +103,7 @@ impl Store {
         self.compacted
     }
 
-    /// The index of the last log entry that is part of the state.
+    /// The index of the last raft entry that is part of the state.
     pub fn applied(&self) -> u64 {
         self.applied
     }
@@ -188,7 +193,7 @@ impl Store {
             let len = u32::try_from(version.encoded().len()).unwrap_or(u32::MAX);
             Garbage { dead_from, at: version.at, len }
         };
-        let if_tombstone = garbage(at.main + 1, &version);
+        let tombstone_garbage = garbage(at.main + 1, &version);
         self.bytes += version.encoded().len() as u64;
         let is_tombstone = version.is_tombstone;
         self.log.push(version.clone());
@@ -212,7 +217,7 @@ impl Store {
         // The tombstone comes after the version that it replaces, because the sweep frees in this order. If it freed
         // the tombstone first, the key would exist again.
         if is_tombstone {
-            self.short_lived.push(if_tombstone);
+            self.short_lived.push(tombstone_garbage);
         }
         if old_lease != kv.lease {
             self.leases.detach(old_lease, kv.key);

@@ -1,4 +1,7 @@
 //! Reads keys: etcd's Range with all its options.
+//!
+//! The *bounds* of a request are its filters for the revisions of keys, such as `min_mod_revision`. [`Range`] explains
+//! the numbers for sort orders and sort targets.
 
 use super::block::{Decompressor, Stored};
 use super::index::Keys;
@@ -12,6 +15,7 @@ use std::cmp::Ordering;
 pub struct Scan {
     /// The revision that is read, and the store's revision when the read began; `None` before the first step.
     revisions: Option<(i64, i64)>,
+    /// The key after which the next step continues.
     last_key: Option<Box<[u8]>>,
     found: Vec<Stored>,
     count: i64,
@@ -83,7 +87,7 @@ impl Store {
             return Err(Refused::Compacted);
         }
         let keys = Keys::of(request.key, request.range_end);
-        let wanted = wanted(request);
+        let max_found = keys_to_collect(request);
         let last_key = scan.last_key.take();
         for (walked, (key, history)) in self.index.range(keys, last_key.as_deref()).enumerate() {
             if walked >= max_keys {
@@ -94,9 +98,9 @@ impl Store {
             }
             let latest = history.latest();
             if latest.at.main <= revision {
-                scan.add(latest.is_tombstone, wanted, || Stored::Plain(latest.clone()));
+                scan.add(latest.is_tombstone, max_found, || Stored::Plain(latest.clone()));
             } else if let Some(older) = history.older_at(revision).and_then(|at| self.log.get(at)) {
-                scan.add(older.is_tombstone(), wanted, || older.clone());
+                scan.add(older.is_tombstone(), max_found, || older.clone());
             }
         }
         Ok(true)
@@ -105,7 +109,7 @@ impl Store {
 
 /// How many keys the read must collect before the limit applies. Sorting and bounds need all of them. Otherwise one
 /// more than the limit is enough to know that there are more.
-fn wanted(request: &Range<'_>) -> usize {
+fn keys_to_collect(request: &Range<'_>) -> usize {
     if request.count_only {
         return 0;
     }
@@ -125,12 +129,12 @@ fn within_bounds(version: &Version, bounds: &[i64; 4]) -> bool {
 
 impl Scan {
     /// Adds the version of a key that was valid at the revision.
-    fn add(&mut self, is_tombstone: bool, wanted: usize, version: impl FnOnce() -> Stored) {
+    fn add(&mut self, is_tombstone: bool, max_found: usize, version: impl FnOnce() -> Stored) {
         if is_tombstone {
             return;
         }
         self.count += 1;
-        if self.found.len() < wanted {
+        if self.found.len() < max_found {
             self.found.push(version());
         }
     }
@@ -145,7 +149,7 @@ impl Scan {
         // A sort target without an order means ascending. The keys themselves are in ascending order already.
         let order = if request.sort_order == 0 && request.sort_target != 0 { 1 } else { request.sort_order };
         let revision = |version: &Version| version.at.main;
-        let by = |a: &Version, b: &Version| match request.sort_target {
+        let compare = |a: &Version, b: &Version| match request.sort_target {
             1 => a.kv().version.cmp(&b.kv().version),
             2 => a.kv().create_revision.cmp(&b.kv().create_revision),
             3 => revision(a).cmp(&revision(b)),
@@ -153,8 +157,8 @@ impl Scan {
             _ => a.key().cmp(b.key()),
         };
         match order {
-            1 if request.sort_target != 0 => versions.sort_by(by),
-            2 => versions.sort_by(|a, b| Ordering::reverse(by(a, b))),
+            1 if request.sort_target != 0 => versions.sort_by(compare),
+            2 => versions.sort_by(|a, b| Ordering::reverse(compare(a, b))),
             _ => {}
         }
         let limit = if request.limit > 0 { usize::try_from(request.limit).unwrap_or(usize::MAX) } else { usize::MAX };

@@ -1,6 +1,7 @@
 //! Converts the whole state to chunks and back.
 //!
-//! A snapshot is the revision log with leases and alarms. A restore builds the index from it. The chunks:
+//! A snapshot has the leases, the alarms, and all versions of all keys in the order of their revisions. A restore
+//! builds the index by key from the versions. The chunks:
 //!
 //! ```text
 //! first   magic "minipod-store-1\n", then applied, revision, compacted, last lease epoch (8 bytes each, big endian)
@@ -31,8 +32,8 @@ impl Store {
         let mut head = vec![Bytes::from(first)];
         let leases = self.leases.iter();
         let leases: Vec<_> = leases.map(|(id, lease)| [id, lease.ttl, lease.remaining, lease.epoch as i64]).collect();
-        for some in leases.chunks(MAX_CHUNK_BYTES / LEASE_BYTES - 1) {
-            let numbers = some.iter().flatten().flat_map(|number| number.to_be_bytes());
+        for group in leases.chunks(MAX_CHUNK_BYTES / LEASE_BYTES - 1) {
+            let numbers = group.iter().flatten().flat_map(|number| number.to_be_bytes());
             head.push(std::iter::once(b'L').chain(numbers).collect());
         }
         let alarms = self
@@ -57,6 +58,7 @@ impl Iterator for Versions {
         let next = self.next.take()?;
         let mut chunk = vec![b'V'];
         for version in self.log.from(next.main).skip_while(|version| version.at < next) {
+            // 17 bytes precede each version: main, sub, tombstone and length.
             if chunk.len() > 1 && chunk.len() + version.encoded().len() + 17 > MAX_CHUNK_BYTES {
                 self.next = Some(version.at);
                 return Some(chunk.into());
@@ -101,7 +103,7 @@ impl Restore {
             self.store.applied = rest.u64()?;
             self.store.revision = rest.u64()? as i64;
             self.store.compacted = rest.u64()? as i64;
-            self.store.leases.restart(rest.u64()?);
+            self.store.leases.set_last_epoch(rest.u64()?);
             self.begun = true;
             return rest.end();
         }
@@ -123,13 +125,13 @@ impl Restore {
             }
             b'V' => {
                 while !rest.0.is_empty() {
-                    self.version(&mut rest)?;
+                    self.add_version(&mut rest)?;
                 }
             }
             b'E' => {
-                let (said, had) = (rest.u64()?, self.store.log.len() as u64);
-                if said != had {
-                    return Err(format!("it ends after {had} versions where {said} were written"));
+                let (expected, actual) = (rest.u64()?, self.store.log.len() as u64);
+                if expected != actual {
+                    return Err(format!("it ends after {actual} versions where {expected} were written"));
                 }
                 self.ended = true;
             }
@@ -138,7 +140,7 @@ impl Restore {
         rest.end()
     }
 
-    fn version(&mut self, rest: &mut Reader<'_>) -> Result<(), String> {
+    fn add_version(&mut self, rest: &mut Reader<'_>) -> Result<(), String> {
         let at = Revision { main: rest.u64()? as i64, sub: rest.u32()? };
         let is_tombstone = rest.take(1)? == [1];
         let len = rest.u32()? as usize;

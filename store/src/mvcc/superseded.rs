@@ -1,4 +1,8 @@
-//! The versions that are no longer current, in the order in which compactions free them.
+//! The versions of keys that are no longer current, in the order in which compactions free them.
+//!
+//! A version is *dead* when a compaction has made it unreadable. Example: a key is written at revisions 5 and 9. The
+//! first version has `dead_from` 9, because reads of the revisions 5 to 8 still need it. `compacted` is always the
+//! revision of the last compaction.
 
 use super::block::{Block, Decompressor, Entry};
 use super::version::Revision;
@@ -9,13 +13,14 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Copy)]
 pub struct Garbage {
     pub dead_from: i64,
+    /// The revision at which the version was written.
     pub at: Revision,
     /// The length of the encoded version in bytes.
     pub len: u32,
 }
 
-/// A queue of versions. `dead_from` never decreases in it. The oldest versions are compressed, and their blocks are the
-/// only record of when they are dead.
+/// A queue of versions, sorted by `dead_from`. Its older part is compressed (`blocks`), its newer part is not
+/// (`plain`). The `dead_from` of a compressed version is stored only in its block.
 #[derive(Debug, Default)]
 pub struct Superseded {
     blocks: VecDeque<Arc<Block>>,
@@ -86,7 +91,7 @@ impl Superseded {
     }
 
     /// Replaces the first `count` versions that are not compressed with the block that contains them.
-    pub fn compressed(&mut self, count: usize, block: Arc<Block>) {
+    pub fn replace_with_block(&mut self, count: usize, block: Arc<Block>) {
         self.plain_bytes -=
             self.plain.drain(..count.min(self.plain.len())).map(|garbage| garbage.len as usize).sum::<usize>();
         if self.blocks.is_empty() {

@@ -1,5 +1,8 @@
 //! Changes keys: put, delete and transactions. Everything is checked before anything is written, so no transaction has
 //! to be undone.
+//!
+//! A transaction has comparisons and two branches, `success` and `failure`. Its *path* says for the transaction and
+//! each nested one whether `success` is executed. Responses use the field numbers of etcd's rpc.proto.
 
 use super::index::Keys;
 use super::{Revision, Store};
@@ -11,7 +14,7 @@ use std::cmp::Ordering;
 struct Execution<'s> {
     store: Access<'s>,
     /// The revision before the transaction. Its writes get the next one.
-    begin: i64,
+    start_revision: i64,
     /// The number of changes so far.
     changes: u32,
 }
@@ -29,7 +32,7 @@ impl Store {
     /// does not exist.
     pub fn apply_put(&mut self, put: &Put<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         self.check_lease(put)?;
-        self.check_kept(put)?;
+        self.check_key_exists_if_needed(put)?;
         let mut execution = Execution::write(self);
         execution.put(put, out)?;
         execution.end();
@@ -65,7 +68,7 @@ impl Store {
     /// The error of an operation.
     pub fn read_txn(&self, txn: &Txn<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let path = self.check_txn(txn)?;
-        let mut execution = Execution { begin: self.revision, store: Access::Read(self), changes: 0 };
+        let mut execution = Execution { start_revision: self.revision, store: Access::Read(self), changes: 0 };
         execution.txn(txn, &mut path.iter().copied(), out)
     }
 
@@ -91,7 +94,7 @@ impl Store {
         self.decide(txn, &mut path);
         // Like etcd, this reports a problem with a put before one with a range.
         self.check_ops(txn, &mut path.iter().copied(), &|op| match op {
-            Op::Put(put) => self.check_kept(put).and_then(|()| self.check_lease(put)),
+            Op::Put(put) => self.check_key_exists_if_needed(put).and_then(|()| self.check_lease(put)),
             _ => Ok(()),
         })?;
         self.check_ops(txn, &mut path.iter().copied(), &|op| match op {
@@ -141,7 +144,7 @@ impl Store {
         Ok(())
     }
 
-    fn check_kept(&self, put: &Put<'_>) -> Result<(), Refused> {
+    fn check_key_exists_if_needed(&self, put: &Put<'_>) -> Result<(), Refused> {
         if (put.ignore_value || put.ignore_lease) && self.current(put.key).is_none() {
             return Err(Refused::KeyNotFound);
         }
@@ -161,12 +164,15 @@ impl Store {
                 return false;
             }
         }
-        // If no key exists, numbers count as 0. A comparison with a value is false then, even with an empty one.
+        // If no key exists, the version, the revisions and the lease count as 0. A comparison of the value (target 3)
+        // is false then, even with an empty value.
         any || compare.target != 3 && holds_for(compare, &wire::KeyValue::default())
     }
 }
 
+/// Evaluates a comparison for one key. [`Compare`] explains the numbers of `target` and `result`.
 fn holds_for(compare: &Compare<'_>, kv: &wire::KeyValue<'_>) -> bool {
+    // Each target has its own field for the operand. An operand in a different field counts as 0.
     let number = |field: u64, actual: i64| match compare.against {
         Target::Number(given, value) if given == field => actual.cmp(&value),
         _ => actual.cmp(&0),
@@ -190,7 +196,7 @@ fn holds_for(compare: &Compare<'_>, kv: &wire::KeyValue<'_>) -> bool {
 
 impl<'s> Execution<'s> {
     fn write(store: &'s mut Store) -> Self {
-        Self { begin: store.revision, store: Access::Write(store), changes: 0 }
+        Self { start_revision: store.revision, store: Access::Write(store), changes: 0 }
     }
 
     fn end(self) {
@@ -211,18 +217,18 @@ impl<'s> Execution<'s> {
     fn writer(&mut self) -> Result<&mut Store, Refused> {
         match &mut self.store {
             Access::Write(store) => Ok(store),
-            // Transactions without writes are recognised earlier, so this does not happen.
+            // Only a transaction without writes gets read access, so this does not happen.
             Access::Read(_) => Err(Refused::Corrupt),
         }
     }
 
     /// The revision for the header of the next response.
     fn revision(&self) -> i64 {
-        self.begin + i64::from(self.changes > 0)
+        self.start_revision + i64::from(self.changes > 0)
     }
 
-    fn next(&mut self) -> Revision {
-        let at = Revision { main: self.begin + 1, sub: self.changes };
+    fn next_position(&mut self) -> Revision {
+        let at = Revision { main: self.start_revision + 1, sub: self.changes };
         self.changes += 1;
         at
     }
@@ -233,10 +239,10 @@ impl<'s> Execution<'s> {
         } else {
             None
         };
-        let kept = previous.as_ref().map(|previous| previous.kv()).unwrap_or_default();
-        let value = if put.ignore_value { kept.value } else { put.value };
-        let lease = if put.ignore_lease { kept.lease } else { put.lease };
-        let at = self.next();
+        let previous_kv = previous.as_ref().map(|previous| previous.kv()).unwrap_or_default();
+        let value = if put.ignore_value { previous_kv.value } else { put.value };
+        let lease = if put.ignore_lease { previous_kv.lease } else { put.lease };
+        let at = self.next_position();
         self.writer()?.put(at, put.key, value, lease);
         if put.prev_kv
             && let Some(previous) = &previous
@@ -249,15 +255,15 @@ impl<'s> Execution<'s> {
     fn delete(&mut self, delete: &DeleteRange<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let keys = Keys::of(delete.key, delete.range_end);
         let histories = self.store().index.range(keys, None);
-        let doomed: Vec<_> =
+        let to_remove: Vec<_> =
             histories.map(|(_, history)| history.latest()).filter(|v| !v.is_tombstone).cloned().collect();
-        for version in &doomed {
-            let at = self.next();
+        for version in &to_remove {
+            let at = self.next_position();
             self.writer()?.remove(at, version.key());
         }
-        wire::put_int(out, 2, doomed.len() as i64);
+        wire::put_int(out, 2, to_remove.len() as i64);
         if delete.prev_kv {
-            for version in &doomed {
+            for version in &to_remove {
                 version.put_field(out, 3, false);
             }
         }

@@ -4,8 +4,8 @@ use crate::wire::{KeyValue, put_varint, varint_len};
 use std::fmt;
 use std::sync::Arc;
 
-/// A position in the history: a revision, and the order within it. Without padding, because each version in the history
-/// has several.
+/// A position in the history: a revision, and the order within it. The struct is packed to save memory, because the
+/// store keeps several positions for each version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[repr(C, packed(4))]
 pub struct Revision {
@@ -24,8 +24,8 @@ impl fmt::Display for Revision {
 
 /// One version of one key; etcd calls it a revision of the key. Clones share the bytes.
 ///
-/// The bytes are the encoded `KeyValue`, so that ranges and watches copy them without encoding them again. A tombstone
-/// has only the key and the revision of the removal.
+/// The bytes are the encoded `KeyValue`, so that ranges and watches copy them without encoding them again. A tombstone,
+/// which records the key's removal, has only the key and the revision of the removal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
     /// The position at which the version was written.
@@ -59,13 +59,13 @@ impl Version {
         KeyValue::decode(&self.encoded).unwrap_or_default() // It was encoded or checked above.
     }
 
-    /// The key. It is always the first field.
+    /// The key, read without decoding the rest. It is always the first field: a tag byte, a varint length, the bytes.
     pub fn key(&self) -> &[u8] {
         let mut len = 0usize;
-        for (at, &byte) in self.encoded.iter().enumerate().skip(1).take(5) {
-            len |= usize::from(byte & 0x7f) << (7 * (at - 1));
+        for (index, &byte) in self.encoded.iter().enumerate().skip(1).take(5) {
+            len |= usize::from(byte & 0x7f) << (7 * (index - 1));
             if byte < 0x80 {
-                return self.encoded.get(at + 1..at + 1 + len).unwrap_or_default();
+                return self.encoded.get(index + 1..index + 1 + len).unwrap_or_default();
             }
         }
         &[]
@@ -99,11 +99,12 @@ impl Version {
 
     /// Appends this version as an `Event`, with the previous version if it is given.
     pub fn put_event(&self, out: &mut Vec<u8>, field: u64, previous: Option<&Version>) {
-        let kind = usize::from(self.is_tombstone) * 2;
-        let len = kind + self.field_len() + previous.map_or(0, Version::field_len);
+        let type_len = usize::from(self.is_tombstone) * 2;
+        let len = type_len + self.field_len() + previous.map_or(0, Version::field_len);
         put_varint(out, field << 3 | 2);
         put_varint(out, len as u64);
         if self.is_tombstone {
+            // Field 1, the event's type, is 1 for DELETE. PUT is the default and needs no field.
             out.extend_from_slice(&[1 << 3, 1]);
         }
         self.put_field(out, 2, false);

@@ -1,4 +1,5 @@
-//! The connection to one member: connects, streams the queued messages, and reconnects after an error.
+//! The *link* to another member of the raft cluster: connects, streams the queued raft messages, and reconnects after
+//! an error. A *frame* is one gRPC message with several raft messages.
 
 use super::proto::{Frames, Piece};
 use super::tls::PeerTls;
@@ -28,8 +29,8 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// would otherwise get the whole snapshot again and again.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(2);
 
-/// A link that lasts this long counts as accepted, so the next attempts to connect are frequent again. A member that
-/// refuses the link, because of a certificate or a cluster id, does so at once.
+/// After a link has lasted this long, the back-off for reconnecting starts anew. A successful connect is not enough:
+/// the member may still refuse the certificate or the cluster id, which it does at once.
 const ACCEPTED_AFTER: Duration = Duration::from_secs(2);
 
 /// Sends messages to one member.
@@ -46,7 +47,7 @@ impl Sender {
     /// Runs until the link is dropped.
     pub(super) async fn run(self, mut messages: mpsc::Receiver<Message>) {
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
-        // The reasons that were logged last, by address: why nobody could be reached there, and why the link broke.
+        // The last logged error for each address, so that a retry does not log the same error again.
         let mut unreachable: HashMap<&String, String> = HashMap::new();
         let mut broken: HashMap<&String, String> = HashMap::new();
         loop {
@@ -83,13 +84,13 @@ impl Sender {
             }
             // The messages that were queued for a broken link are old. Raft repeats the necessary ones.
             while let Ok(message) = messages.try_recv() {
-                self.lost(&message);
+                self.report_lost(&message);
             }
             tokio::time::sleep(backoff.next_wait()).await;
         }
     }
 
-    fn lost(&self, message: &Message) {
+    fn report_lost(&self, message: &Message) {
         self.inbox.tell(if message.get_msg_type() == MessageType::MsgSnapshot {
             Input::SnapshotSent(self.to, false)
         } else {
@@ -113,11 +114,11 @@ impl Sender {
                 message = messages.recv() => message,
             };
             let Some(first) = first else { return Ok(()) };
-            let frame = self.gather(first, messages, &channel);
+            let frame = self.next_frame(first, messages, &channel);
             if frame.messages.is_empty() {
                 continue;
             }
-            // If `send` is cancelled here, the frame is lost. The link is lost then too.
+            // If the call ends first, the frame is dropped. That is harmless: raft repeats lost messages.
             tokio::select! {
                 ended = &mut call => return Err(ended.map_or_else(|status| reason_of(&status), |_| "the other side ended it".to_owned())),
                 sent = frames.send(frame) => if sent.is_err() { return Err("the stream ended".to_owned()) },
@@ -126,7 +127,7 @@ impl Sender {
     }
 
     /// Combines waiting messages into one frame. Snapshots are sent separately.
-    fn gather(&self, first: Message, messages: &mut mpsc::Receiver<Message>, channel: &Channel) -> Frames {
+    fn next_frame(&self, first: Message, messages: &mut mpsc::Receiver<Message>, channel: &Channel) -> Frames {
         let mut frame = Frames::default();
         let mut bytes = 0;
         let mut next = Some(first);

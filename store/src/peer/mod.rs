@@ -40,8 +40,8 @@ pub const VERSION: &str = "1";
 /// The length of the queue to one member. Raft has at most 256 appends in progress for a member, and about as many
 /// small messages.
 const QUEUE_LEN: usize = 512;
-/// The maximum size of a message between members, in bytes. A frame can be a little longer than raft's limit for a
-/// message, and a single command can have 16 MiB.
+/// The maximum size of a frame, which is one gRPC message with several raft messages, in bytes. A frame can be a little
+/// longer than raft's limit for a message, and a single command can have 16 MiB.
 const MAX_FRAME_BYTES: usize = 64 << 20;
 /// Timeout for a new connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -186,7 +186,7 @@ async fn connect(url: &str, tls: Option<&PeerTls>) -> Result<Channel, tonic::tra
         .await
 }
 
-/// The error text of a failed call. Only the causes say that the other side refuses a certificate.
+/// The error text of a failed call, with its causes. The message alone does not show a refused certificate.
 fn reason_of(status: &Status) -> String {
     match std::error::Error::source(status) {
         Some(cause) => format!("{}: {}", status.message(), with_causes(cause)),
@@ -203,11 +203,11 @@ pub struct Introduction {
     pub members: Vec<Member>,
     /// The id of the answering member.
     pub member_id: u64,
-    /// The cluster id that follows from the answering member's list of members. It differs from `cluster_id` if the
-    /// cluster was restored from a snapshot. 0 without a list.
+    /// The cluster id that is computed from the answering member's `--initial-cluster`; 0 without that flag. It differs
+    /// from `cluster_id` if the cluster was restored from a snapshot.
     pub listed_cluster_id: u64,
-    /// The number of the answering member's data directory, while the directory is empty and the member waits for the
-    /// others; otherwise 0.
+    /// The random number that identifies the answering member's data directory, while the directory is empty and the
+    /// member waits for the others (see [`crate::first_start`]); otherwise 0.
     pub waiting_directory: u64,
     /// The data directories with which the cluster began, as far as the answering member knows them.
     pub initial: Directories,
@@ -316,7 +316,7 @@ pub async fn ask_to_replace(introduction: &Introduction, tls: Option<&PeerTls>, 
                 return Replaced::Done;
             }
             Ok(refused) if refused == Refused::MemberExists.to_string() => return Replaced::Runs,
-            // This member does not lead. The leader may be the one that does not know the request.
+            // A follower always refuses. That must not hide an earlier `Unsupported`, which may be the leader's answer.
             Ok(_) if last == Replaced::Unsupported => {}
             Ok(refused) => last = Replaced::No(format!("{url}: {refused}")),
             Err(status) if status.code() == Code::Unimplemented => last = Replaced::Unsupported,

@@ -1,4 +1,5 @@
-//! Receives the calls of the other members.
+//! Serves the calls of the other members of the raft cluster: raft messages, snapshots, and requests to join or to
+//! change the membership.
 
 use super::proto::peer_server::{Peer, PeerServer};
 use super::proto::{
@@ -23,18 +24,18 @@ use tonic::{Request, Response, Status, Streaming};
 /// Whether this member's replica runs already, with the data for answers to the other members.
 #[derive(Debug, Clone)]
 pub enum MemberState {
-    /// Its data directory is empty, and it waits for the others.
+    /// The data directory is empty, and the member waits to learn from the others whether the cluster is new.
     Waits {
-        /// The cluster and the member that follow from the list of members.
+        /// The cluster id and member id that are computed from `--initial-cluster`.
         listed: Identity,
-        /// The number of its directory.
+        /// The random number that identifies its data directory.
         directory: u64,
     },
     /// Its replica runs.
     Runs {
         /// Its snapshots.
         snapshots: Snapshots,
-        /// See [`super::Introduction`].
+        /// The cluster id that is computed from `--initial-cluster`; 0 without that flag.
         listed_cluster_id: u64,
         /// The data directories with which the cluster began, as far as this member knows them.
         initial: Directories,
@@ -151,7 +152,7 @@ impl Peer for PeerService {
         let mut incoming = self.snapshots()?.receive(self.arrivals.fetch_add(1, Ordering::Relaxed)).map_err(failed)?;
         // Four pieces of half a MiB are enough to keep the disk busy.
         let (data, mut arriving) = mpsc::channel::<Vec<u8>>(4);
-        let (whole, is_whole) = tokio::sync::oneshot::channel::<()>();
+        let (complete_sender, complete_receiver) = tokio::sync::oneshot::channel::<()>();
         let writing = tokio::task::spawn_blocking(move || {
             while let Some(data) = arriving.blocking_recv() {
                 if let Err(error) = incoming.put(&data) {
@@ -159,14 +160,14 @@ impl Peer for PeerService {
                     return Err(error);
                 }
             }
-            // The channel also closes if the stream breaks. Only `whole` says that the file is complete.
-            if is_whole.blocking_recv().is_err() {
+            // The channel also closes if the stream breaks. Only `complete_sender` says that the file is complete.
+            if complete_receiver.blocking_recv().is_err() {
                 incoming.discard();
                 return Ok(None);
             }
             incoming.finish().map(Some)
         });
-        let mut broken = Ok(());
+        let mut stream_result = Ok(());
         loop {
             match pieces.message().await {
                 Ok(Some(piece)) => {
@@ -176,19 +177,19 @@ impl Peer for PeerService {
                     }
                 }
                 Ok(None) => {
-                    let _ = whole.send(());
+                    let _ = complete_sender.send(());
                     break;
                 }
                 Err(status) => {
-                    drop(whole);
-                    broken = Err(status);
+                    drop(complete_sender);
+                    stream_result = Err(status);
                     break;
                 }
             }
         }
         drop(data);
         let written = writing.await.map_err(|error| Status::internal(error.to_string()))?;
-        broken?;
+        stream_result?;
         let meta = written.map_err(failed)?.ok_or_else(|| Status::aborted("the stream broke"))?;
         let announced = message.get_snapshot().get_metadata();
         if (meta.index, meta.term) != (announced.index, announced.term) {
@@ -215,7 +216,8 @@ impl Peer for PeerService {
             }
         };
         if !request.get_ref().as_known_here {
-            // This makes sure that a newly added member is in the list.
+            // Waits until this member has applied all committed changes, so that the reply includes a newly added
+            // member.
             self.replica.read_index().await.map_err(|error| Status::unavailable(error.to_string()))?;
         }
         let members = self.replica.members().into_iter().map(|member| MemberRecord::from(member).encode_to_vec());

@@ -215,8 +215,8 @@ mod tests {
             (some(), None, some(), "--peer-key-file is"),
             (some(), some(), None, "--peer-trusted-ca-file is"),
         ] {
-            let said = TlsFiles::from_flags(cert, key, ca).expect_err("refused").to_string();
-            assert!(said.starts_with(missing), "{said}");
+            let message = TlsFiles::from_flags(cert, key, ca).expect_err("refused").to_string();
+            assert!(message.starts_with(missing), "{message}");
         }
     }
 
@@ -225,8 +225,8 @@ mod tests {
         let urls = |text: &str| vec![text.to_owned()];
         assert!(check_urls(&urls("http://127.0.0.1:1"), false).is_ok());
         assert!(check_urls(&urls("https://a:1"), true).is_ok());
-        let said = check_urls(&urls("https://a:1"), false).expect_err("refused").to_string();
-        assert!(said.contains("https://a:1") && said.contains("must begin with http://"), "{said}");
+        let message = check_urls(&urls("https://a:1"), false).expect_err("refused").to_string();
+        assert!(message.contains("https://a:1") && message.contains("must begin with http://"), "{message}");
         assert!(check_urls(&urls("http://a:1"), true).is_err());
         assert!(is_loopback("[::1]:5") && is_loopback("127.0.0.9:5") && !is_loopback("10.0.0.1:5"));
     }

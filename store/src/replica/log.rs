@@ -18,7 +18,7 @@ pub struct Log {
     /// The newest snapshot on disk, for followers.
     snapshot: Option<Snapshot>,
     /// Whether raft asked for a snapshot that does not exist.
-    wanted: Cell<bool>,
+    snapshot_wanted: Cell<bool>,
 }
 
 /// Bytes of an entry's data and context.
@@ -27,7 +27,7 @@ pub(super) fn content(entry: &Entry) -> u64 {
 }
 
 /// Bytes that an entry takes in memory, with its overhead.
-fn weight(entry: &Entry) -> u64 {
+fn memory_bytes(entry: &Entry) -> u64 {
     content(entry) + size_of::<Entry>() as u64
 }
 
@@ -35,8 +35,8 @@ impl Log {
     /// A log that begins after the entry `start` = (index, term), with the configuration as of that entry.
     #[must_use]
     pub fn new(start: (u64, u64), hard: HardState, conf: ConfState, entries: VecDeque<Entry>) -> Self {
-        let bytes = entries.iter().map(weight).sum();
-        Self { hard, conf, entries, start, bytes, snapshot: None, wanted: Cell::new(false) }
+        let bytes = entries.iter().map(memory_bytes).sum();
+        Self { hard, conf, entries, start, bytes, snapshot: None, snapshot_wanted: Cell::new(false) }
     }
 
     /// The index of the last entry.
@@ -57,8 +57,8 @@ impl Log {
         if index == self.start.0 {
             return Some(self.start.1);
         }
-        let at = usize::try_from(index.checked_sub(self.start.0 + 1)?).ok()?;
-        self.entries.get(at).map(|entry| entry.term)
+        let offset = usize::try_from(index.checked_sub(self.start.0 + 1)?).ok()?;
+        self.entries.get(offset).map(|entry| entry.term)
     }
 
     /// Appends entries. They replace the existing entries from the first one's index on.
@@ -67,13 +67,13 @@ impl Log {
         // Raft never replaces committed entries, and all entries up to `start` are committed.
         let keep = usize::try_from(first.index.saturating_sub(self.start.0 + 1)).unwrap_or(usize::MAX);
         for replaced in self.entries.drain(keep.min(self.entries.len())..) {
-            self.bytes -= weight(&replaced);
+            self.bytes -= memory_bytes(&replaced);
         }
-        self.bytes += entries.iter().map(weight).sum::<u64>();
+        self.bytes += entries.iter().map(memory_bytes).sum::<u64>();
         self.entries.extend(entries);
     }
 
-    /// Sets the hard state, which is durable now.
+    /// Sets raft's hard state: term, vote and commit index.
     pub fn set_hard(&mut self, hard: &HardState) {
         self.hard.clone_from(hard);
     }
@@ -92,7 +92,7 @@ impl Log {
     pub fn trim(&mut self, limit: u64, keep_bytes: u64) {
         while self.bytes > keep_bytes && self.start.0 < limit {
             let Some(entry) = self.entries.pop_front() else { return };
-            self.bytes -= weight(&entry);
+            self.bytes -= memory_bytes(&entry);
             self.start = (entry.index, entry.term);
         }
     }
@@ -100,13 +100,13 @@ impl Log {
     /// Sets the snapshot that followers can get.
     pub fn offer(&mut self, snapshot: Snapshot) {
         self.snapshot = Some(snapshot);
-        self.wanted.set(false);
+        self.snapshot_wanted.set(false);
     }
 
     /// Whether raft asked for a snapshot that does not exist.
     #[must_use]
     pub fn snapshot_wanted(&self) -> bool {
-        self.wanted.get()
+        self.snapshot_wanted.get()
     }
 }
 
@@ -128,12 +128,12 @@ impl Storage for Log {
         if high > self.last() + 1 {
             return Err(StorageError::Unavailable.into());
         }
-        let at = |index: u64| usize::try_from(index - self.start.0 - 1).unwrap_or(usize::MAX);
+        let offset = |index: u64| usize::try_from(index - self.start.0 - 1).unwrap_or(usize::MAX);
         let limit = max_size.into().unwrap_or(u64::MAX);
         let mut size = 0;
         let mut entries = Vec::new();
-        for entry in self.entries.range(at(low)..at(high)) {
-            size += weight(entry);
+        for entry in self.entries.range(offset(low)..offset(high)) {
+            size += memory_bytes(entry);
             if size > limit && !entries.is_empty() {
                 break;
             }
@@ -159,8 +159,8 @@ impl Storage for Log {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // A snapshot that ends before the first entry here would leave a gap. A receiver ignores a snapshot whose
-        // configuration does not contain it.
+        // The snapshot must reach the first entry here, or the receiver would have a gap. It must also list the
+        // receiver as a member, or the receiver ignores it.
         let fits = |snapshot: &&Snapshot| {
             let metadata = snapshot.get_metadata();
             let conf = metadata.get_conf_state();
@@ -170,7 +170,7 @@ impl Storage for Log {
         if let Some(snapshot) = self.snapshot.as_ref().filter(fits) {
             return Ok(snapshot.clone());
         }
-        self.wanted.set(true);
+        self.snapshot_wanted.set(true);
         Err(StorageError::SnapshotTemporarilyUnavailable.into())
     }
 }
@@ -211,7 +211,7 @@ mod tests {
         let mut log = log();
         log.append(vec![entry(3, 9)]);
         assert_eq!((log.last(), log.term(9)), (9, Ok(3)));
-        assert_eq!(log.bytes, log.entries.iter().map(weight).sum::<u64>());
+        assert_eq!(log.bytes, log.entries.iter().map(memory_bytes).sum::<u64>());
     }
 
     #[test]

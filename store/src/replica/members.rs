@@ -1,4 +1,6 @@
 //! The members of the cluster as of the last applied change. No I/O, and the same result on every member.
+//!
+//! A *learner* receives the log but has no vote. A member counts as *started* once it has published its name.
 
 use crate::machine::Member;
 use crate::records::{ChangeKind, ChangeRecord, MemberRecord};
@@ -53,48 +55,48 @@ impl Membership {
     /// # Errors
     /// The reason for the refusal, from etcd's error table.
     pub fn check(&self, change: &ChangeRecord) -> Result<(), Refused> {
-        let Some(wanted) = &change.member else { return Err(Refused::MemberNotFound) };
-        let known = self.members.get(&wanted.id);
+        let Some(requested) = &change.member else { return Err(Refused::MemberNotFound) };
+        let existing = self.members.get(&requested.id);
         match ChangeKind::try_from(change.kind).unwrap_or(ChangeKind::Unset) {
             ChangeKind::Unset => Err(Refused::MemberNotFound),
             ChangeKind::Add => {
-                if known.is_some() || self.was_removed(wanted.id) {
+                if existing.is_some() || self.was_removed(requested.id) {
                     return Err(Refused::MemberExists);
                 }
-                self.check_urls(wanted)?;
-                if wanted.is_learner {
+                self.check_urls(requested)?;
+                if requested.is_learner {
                     let learners = self.members.values().filter(|member| member.is_learner).count();
                     return if learners < MAX_LEARNERS { Ok(()) } else { Err(Refused::TooManyLearners) };
                 }
                 self.check_quorum(1, None)
             }
             ChangeKind::Remove => {
-                let known = known.ok_or(Refused::MemberNotFound)?;
-                if known.is_learner { Ok(()) } else { self.check_quorum(0, Some(wanted.id)) }
+                let existing = existing.ok_or(Refused::MemberNotFound)?;
+                if existing.is_learner { Ok(()) } else { self.check_quorum(0, Some(requested.id)) }
             }
             ChangeKind::Update => {
-                known.ok_or(Refused::MemberNotFound)?;
-                self.check_urls(wanted)
+                existing.ok_or(Refused::MemberNotFound)?;
+                self.check_urls(requested)
             }
             ChangeKind::Promote => {
-                if known.ok_or(Refused::MemberNotFound)?.is_learner {
+                if existing.ok_or(Refused::MemberNotFound)?.is_learner {
                     Ok(())
                 } else {
                     Err(Refused::MemberNotLearner)
                 }
             }
-            ChangeKind::Publish => known.map(|_| ()).ok_or(Refused::MemberNotFound),
+            ChangeKind::Publish => existing.map(|_| ()).ok_or(Refused::MemberNotFound),
         }
     }
 
-    fn check_urls(&self, wanted: &MemberRecord) -> Result<(), Refused> {
-        let others = || self.members.values().filter(|member| member.id != wanted.id);
-        let taken = wanted.peer_urls.iter().any(|url| others().any(|member| member.peer_urls.contains(url)));
-        if taken { Err(Refused::PeerUrlExists) } else { Ok(()) }
+    fn check_urls(&self, requested: &MemberRecord) -> Result<(), Refused> {
+        let others = || self.members.values().filter(|member| member.id != requested.id);
+        let is_in_use = requested.peer_urls.iter().any(|url| others().any(|member| member.peer_urls.contains(url)));
+        if is_in_use { Err(Refused::PeerUrlExists) } else { Ok(()) }
     }
 
-    /// Checks that the started voters are a quorum after a change that adds `added` voters, which have not started, and
-    /// removes `removed`.
+    /// Checks that the started voters are still a quorum after a change. `added` is the number of new voters, which
+    /// have not started yet. `removed` is the id of a voter that leaves.
     fn check_quorum(&self, added: usize, removed: Option<u64>) -> Result<(), Refused> {
         let voters = || self.members.values().filter(|member| !member.is_learner && Some(member.id) != removed);
         let started = voters().filter(|member| !member.name.is_empty()).count();
@@ -107,27 +109,27 @@ impl Membership {
 
     /// Applies a change that [`Self::check`] has allowed.
     pub fn apply(&mut self, change: &ChangeRecord) {
-        let Some(wanted) = change.member.clone() else { return };
-        let id = wanted.id;
+        let Some(requested) = change.member.clone() else { return };
+        let id = requested.id;
         match ChangeKind::try_from(change.kind).unwrap_or(ChangeKind::Unset) {
             ChangeKind::Unset => {}
-            ChangeKind::Add => drop(self.members.insert(id, wanted.into())),
+            ChangeKind::Add => drop(self.members.insert(id, requested.into())),
             ChangeKind::Remove => {
                 self.members.remove(&id);
                 self.removed.insert(id);
             }
-            ChangeKind::Update => self.change(id, |member| member.peer_urls = wanted.peer_urls),
+            ChangeKind::Update => self.change(id, |member| member.peer_urls = requested.peer_urls),
             ChangeKind::Promote => self.change(id, |member| member.is_learner = false),
             ChangeKind::Publish => self.change(id, |member| {
-                member.name = wanted.name;
-                member.client_urls = wanted.client_urls;
+                member.name = requested.name;
+                member.client_urls = requested.client_urls;
             }),
         }
     }
 
-    fn change(&mut self, id: u64, with: impl FnOnce(&mut Member)) {
+    fn change(&mut self, id: u64, update: impl FnOnce(&mut Member)) {
         if let Some(member) = self.members.get_mut(&id) {
-            with(member);
+            update(member);
         }
     }
 }

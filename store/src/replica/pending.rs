@@ -1,5 +1,9 @@
 //! The work that this member has in progress: proposals until they are applied here, and reads until their index is
 //! applied. No I/O.
+//!
+//! A *proposal* is a command or membership change that this member wants in the raft log. A linearizable read first
+//! needs the leader's commit index. One request for that index is a *round*, and serves many reads. Time is counted in
+//! raft's *ticks*. `W` identifies a caller that waits for an answer.
 
 use crate::records::ChangeRecord;
 use bytes::Bytes;
@@ -29,11 +33,12 @@ pub struct Pending<W> {
     pub age_ticks: u32,
 }
 
-/// Proposals by number, in order. Each one is answered after `timeout_ticks` at the latest.
+/// Proposals by number, in order. The replica gives up a proposal that gets too old, so the queue stays short.
 #[derive(Debug)]
 pub struct Proposals<W> {
     /// The number of the first proposal in `window`. All proposals before it are settled: answered or given up.
     floor: u64,
+    /// `None` is a proposal that was settled while an earlier one is still in progress.
     window: VecDeque<Option<Pending<W>>>,
 }
 
@@ -59,8 +64,8 @@ impl<W> Proposals<W> {
 
     /// Removes a proposal and returns it; `None` if it was settled before.
     pub fn settle(&mut self, number: u64) -> Option<Pending<W>> {
-        let at = usize::try_from(number.checked_sub(self.floor)?).ok()?;
-        let pending = self.window.get_mut(at)?.take();
+        let offset = usize::try_from(number.checked_sub(self.floor)?).ok()?;
+        let pending = self.window.get_mut(offset)?.take();
         while let Some(None) = self.window.front() {
             self.window.pop_front();
             self.floor += 1;
@@ -70,7 +75,7 @@ impl<W> Proposals<W> {
 
     /// The unsettled proposals with their numbers, in order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut Pending<W>)> {
-        (self.floor..).zip(self.window.iter_mut()).filter_map(|(number, place)| Some((number, place.as_mut()?)))
+        (self.floor..).zip(self.window.iter_mut()).filter_map(|(number, slot)| Some((number, slot.as_mut()?)))
     }
 
     /// Settles and returns all proposals for which `choose` is true.
@@ -90,16 +95,16 @@ pub struct Reads<W> {
     /// Reads that arrived after the present round began, each with its age in ticks.
     waiting: Vec<(W, u32)>,
     /// Reads of the present round, each with its age in ticks.
-    asked: Vec<(W, u32)>,
+    in_round: Vec<(W, u32)>,
     /// Ticks since the present round began.
-    asked_ticks: u32,
+    round_ticks: u32,
     /// Confirmed reads by the index that must be applied before they are answered. The indexes never decrease.
     confirmed: VecDeque<(u64, Vec<(W, u32)>)>,
 }
 
 impl<W> Default for Reads<W> {
     fn default() -> Self {
-        Self { round: 0, waiting: Vec::new(), asked: Vec::new(), asked_ticks: 0, confirmed: VecDeque::new() }
+        Self { round: 0, waiting: Vec::new(), in_round: Vec::new(), round_ticks: 0, confirmed: VecDeque::new() }
     }
 }
 
@@ -111,30 +116,30 @@ impl<W> Reads<W> {
 
     /// Begins a round if reads wait and no round is in progress. Returns its number.
     pub fn begin_round(&mut self) -> Option<u64> {
-        if self.waiting.is_empty() || !self.asked.is_empty() {
+        if self.waiting.is_empty() || !self.in_round.is_empty() {
             return None;
         }
-        std::mem::swap(&mut self.waiting, &mut self.asked);
-        self.asked_ticks = 0;
+        std::mem::swap(&mut self.waiting, &mut self.in_round);
+        self.round_ticks = 0;
         self.round += 1;
         Some(self.round)
     }
 
-    /// Moves the reads of the present round into the next one. This is necessary after `timeout_ticks` and when the
-    /// leader changes, because raft drops reads silently while there is no leader or the leader has committed nothing
-    /// yet.
+    /// Moves the reads of the present round into the next one. This is necessary when a round gets no answer or the
+    /// leader changes. Raft drops reads silently while there is no leader, or the leader has committed nothing yet.
     pub fn give_up_round(&mut self) {
-        self.waiting.append(&mut self.asked);
+        self.waiting.append(&mut self.in_round);
     }
 
-    /// Advances the clock by one tick. Returns the reads that have waited `limit_ticks`, which are given up.
-    pub fn tick(&mut self, timeout_ticks: u32, limit_ticks: u32) -> Vec<W> {
-        self.asked_ticks += 1;
+    /// Advances the clock by one tick. Repeats a round that has had no answer for `retry_ticks`. Removes and returns
+    /// the reads that have waited `limit_ticks`.
+    pub fn tick(&mut self, retry_ticks: u32, limit_ticks: u32) -> Vec<W> {
+        self.round_ticks += 1;
         let confirmed = self.confirmed.iter_mut().flat_map(|(_, reads)| reads.iter_mut());
-        for (_, age) in self.waiting.iter_mut().chain(self.asked.iter_mut()).chain(confirmed) {
+        for (_, age) in self.waiting.iter_mut().chain(self.in_round.iter_mut()).chain(confirmed) {
             *age += 1;
         }
-        if self.asked_ticks >= timeout_ticks {
+        if self.round_ticks >= retry_ticks {
             self.give_up_round();
         }
         let old = |(_, age): &mut (W, u32)| *age >= limit_ticks;
@@ -148,8 +153,8 @@ impl<W> Reads<W> {
     /// Takes the answer of a round: everything that was committed when the round began is at or before `index`. Answers
     /// of abandoned rounds are ignored.
     pub fn confirm(&mut self, round: u64, index: u64) {
-        if round == self.round && !self.asked.is_empty() {
-            self.confirmed.push_back((index, std::mem::take(&mut self.asked)));
+        if round == self.round && !self.in_round.is_empty() {
+            self.confirmed.push_back((index, std::mem::take(&mut self.in_round)));
         }
     }
 

@@ -1,4 +1,6 @@
-//! Passes the waiting work to raft: proposals until the present leader has them, and rounds of reads.
+//! Passes waiting proposals and reads to raft. A *proposal* is a command or membership change for the log. Each new
+//! leader gets the unanswered proposals again. A *round* of reads is one request for the leader's commit index, which
+//! serves all linearizable reads that wait.
 
 use super::core::Core;
 use super::members;
@@ -14,15 +16,15 @@ impl<M: Machine, W> Core<M, W> {
     /// Passes waiting work to raft: the proposals that the present leader has not got yet, and a round of reads.
     pub(super) fn submit_to_raft(&mut self) {
         let leader = self.node.raft.leader_id;
-        let target = (self.node.raft.term, leader);
-        if target != self.leader_seen {
-            self.leader_seen = target;
+        let term_and_leader = (self.node.raft.term, leader);
+        if term_and_leader != self.leader_seen {
+            self.leader_seen = term_and_leader;
             self.reads.give_up_round();
         }
         if leader == 0 || self.is_removed() {
             return;
         }
-        self.submit_proposals(target);
+        self.submit_proposals(term_and_leader);
         if let Some(round) = self.reads.begin_round() {
             #[cfg(feature = "injected-bugs")]
             if self.settings.injected_bug == Some(super::InjectedBug::StaleRead) {
@@ -33,13 +35,13 @@ impl<M: Machine, W> Core<M, W> {
         }
     }
 
-    /// `target` is the present term and leader.
-    fn submit_proposals(&mut self, target: (u64, u64)) {
+    /// Submits the proposals that this leader has not got in this term. The commands go in one message.
+    fn submit_proposals(&mut self, term_and_leader: (u64, u64)) {
         let (member_id, epoch, floor) = (self.id(), self.state.epoch, self.proposals.floor());
         let mut batch = Vec::new();
         let mut bytes = 0;
         for (number, pending) in self.proposals.iter_mut() {
-            if pending.submitted_to.is_some_and(|before| before == target) {
+            if pending.submitted_to.is_some_and(|before| before == term_and_leader) {
                 continue;
             }
             let id = ProposalId { member_id, epoch, number, floor };
@@ -54,16 +56,16 @@ impl<M: Machine, W> Core<M, W> {
                 }
                 Proposal::Change(change) => {
                     let context = id.encode(Payload::Change);
-                    let taken = match members::conf_change(change) {
+                    let result = match members::conf_change(change) {
                         Some(conf_change) => self.node.propose_conf_change(context, conf_change),
                         None => self.node.propose(context, change.to_bytes()),
                     };
-                    if taken.is_err() {
+                    if result.is_err() {
                         continue;
                     }
                 }
             }
-            (pending.submitted_to, pending.submitted_ticks) = (Some(target), 0);
+            (pending.submitted_to, pending.submitted_ticks) = (Some(term_and_leader), 0);
         }
         if batch.is_empty() {
             return;
@@ -71,11 +73,11 @@ impl<M: Machine, W> Core<M, W> {
         let mut message = Message { from: member_id, entries: batch, ..Message::default() };
         message.set_msg_type(MessageType::MsgPropose);
         if self.node.step(message).is_err() {
-            // Raft refuses the proposals if too much is uncommitted or the leadership is being transferred. The next
-            // round proposes them again.
+            // Raft refuses the proposals if too much is uncommitted or the leadership is being transferred. Clearing
+            // `submitted_to` makes the next call submit them again.
             for (_, pending) in self.proposals.iter_mut() {
                 if matches!(pending.proposal, Proposal::Command(_))
-                    && pending.submitted_to == Some(target)
+                    && pending.submitted_to == Some(term_and_leader)
                     && pending.submitted_ticks == 0
                 {
                     pending.submitted_to = None;

@@ -1,4 +1,5 @@
-//! One round of a replica: write what raft wants to keep, send messages, apply committed entries, answer.
+//! Handles raft's output (its `Ready`): writes entries to the log, sends messages, applies committed entries, and
+//! answers the callers.
 //!
 //! The order matters. A leader sends its messages before the sync, so that the followers write at the same time. All
 //! other messages promise that something is durable, so they leave after the sync. Only committed entries are applied,
@@ -39,7 +40,7 @@ impl<M: Machine, W> Core<M, W> {
         self.submit_to_raft();
         while self.node.has_ready() {
             let ready = self.node.ready();
-            self.round(ready, out)?;
+            self.handle_ready(ready, out)?;
             self.submit_to_raft();
         }
         if self.ticks - self.written_at >= QUIET_TICKS {
@@ -49,10 +50,10 @@ impl<M: Machine, W> Core<M, W> {
         Ok(())
     }
 
-    /// Writes to the log how far this member has applied it. The commit index normally comes with the next entries, but
-    /// after the last write before a quiet time there are none. If all other members are lost, this member can then
-    /// still show and save everything that it knows to be committed. The only voter needs no such record, because it
-    /// commits its whole log at a start.
+    /// Writes the applied index to the log, as the commit index. Normally the commit index is written with the next
+    /// entries, but an idle cluster has none. Without this record, a member that survives all others could not show or
+    /// save the last writes after a restart. A member that is the only voter needs no record, because it commits its
+    /// whole log at a start.
     ///
     /// # Errors
     /// When the disk fails.
@@ -65,7 +66,7 @@ impl<M: Machine, W> Core<M, W> {
         Ok(self.wal.append(&state, &[], &[])?)
     }
 
-    fn round(&mut self, mut ready: Ready, out: &mut impl Outbox<W>) -> Result<(), ReplicaError> {
+    fn handle_ready(&mut self, mut ready: Ready, out: &mut impl Outbox<W>) -> Result<(), ReplicaError> {
         let committed = ready.take_committed_entries();
         self.persist_commit_of_change(&committed)?;
         let messages = ready.take_messages();
@@ -74,9 +75,9 @@ impl<M: Machine, W> Core<M, W> {
         }
         self.confirm_reads(ready.take_read_states());
         let installed = self.persist(&mut ready)?;
-        let promises = ready.take_persisted_messages();
-        if !promises.is_empty() {
-            out.send(promises);
+        let persisted_messages = ready.take_persisted_messages();
+        if !persisted_messages.is_empty() {
+            out.send(persisted_messages);
         }
         if let Some(meta) = installed {
             self.install(&meta, out)?;
@@ -108,8 +109,8 @@ impl<M: Machine, W> Core<M, W> {
     fn persist_commit_of_change(&mut self, committed: &[Entry]) -> Result<(), ReplicaError> {
         let change = committed.iter().rev().find(|entry| entry.get_entry_type() != EntryType::EntryNormal);
         let Some(change) = change else { return Ok(()) };
-        // The record repeats the last written state, because raft may already have a newer term, vote and commit index.
-        // The next record writes those.
+        // Starts from the last written state, and changes only the commit index. Raft may already have a newer term,
+        // vote and commit index, but those belong in the next record.
         let mut state = self.wal.state().clone();
         state.hard.commit = state.hard.commit.max(change.index);
         Ok(self.wal.append(&state, &[], &[])?)
@@ -178,7 +179,8 @@ impl<M: Machine, W> Core<M, W> {
         self.snapshots.remove_old(self.wal.snapshots())?;
         self.node.mut_store().offer(raft_snapshot(meta));
         tracing::info!(index = meta.index, term = meta.term, "took over a snapshot from the leader");
-        // The snapshot contains the effects of some of this member's own proposals, but not their outcomes.
+        // The snapshot may include proposals for which callers on this member still wait. It does not have their
+        // results, so these callers get an error.
         let (me, epoch) = (self.id(), self.state.epoch);
         let sessions = &self.sessions;
         for lost in self.proposals.settle_where(|number, _| sessions.was_admitted(me, epoch, number)) {
@@ -208,8 +210,8 @@ impl<M: Machine, W> Core<M, W> {
 
     /// Applies one entry. Returns the answer if a caller on this member waits for it.
     fn apply_entry(&mut self, entry: &Entry) -> Result<Option<(W, Reply)>, ReplicaError> {
-        let known = ProposalId::decode(&entry.context);
-        let Some((payload, id)) = known else {
+        let decoded = ProposalId::decode(&entry.context);
+        let Some((payload, id)) = decoded else {
             // An entry without a proposal id is raft's own, such as the first entry of a new leader.
             if entry.get_entry_type() != EntryType::EntryNormal {
                 self.switch_configuration(entry)?;
@@ -217,9 +219,9 @@ impl<M: Machine, W> Core<M, W> {
             let _ = self.machine.apply(entry.index, &[]);
             return Ok(None);
         };
-        let mine = id.member_id == self.id() && id.epoch == self.state.epoch;
-        // Proposals of removed members are void, because their sessions are gone. `admit` is false for a proposal that
-        // was applied before or given up.
+        let is_own = id.member_id == self.id() && id.epoch == self.state.epoch;
+        // `sessions` records each member's applied proposals, so `admit` is false for a duplicate and for a proposal
+        // that was given up. A removed member has no such record any more, so all its proposals are skipped.
         if self.members.was_removed(id.member_id) || !self.sessions.admit(&id) {
             let _ = self.machine.apply(entry.index, &[]);
             return Ok(None);
@@ -232,7 +234,7 @@ impl<M: Machine, W> Core<M, W> {
                 reply
             }
         };
-        let pending = if mine { self.proposals.settle(id.number) } else { None };
+        let pending = if is_own { self.proposals.settle(id.number) } else { None };
         Ok(pending.map(|pending| (pending.waiter, reply)))
     }
 
@@ -288,7 +290,7 @@ impl<M: Machine, W> Core<M, W> {
 
     /// Removes applied entries from memory that no follower is likely to need.
     fn trim(&mut self) {
-        let receiving = self
+        let snapshot_in_transfer = self
             .node
             .raft
             .prs()
@@ -299,11 +301,11 @@ impl<M: Machine, W> Core<M, W> {
         let alone = self.conf.voters == [self.id()] && self.conf.learners.is_empty();
         // A cluster of one has no followers. A follower that lags by more than the size of the state is better served
         // with a snapshot.
-        let useful = if alone { KEEP_ALONE_BYTES } else { self.snapshot_bytes.max(KEEP_TOGETHER_BYTES) };
-        let keep = self.settings.keep_bytes.min(useful);
+        let useful_bytes = if alone { KEEP_ALONE_BYTES } else { self.snapshot_bytes.max(KEEP_TOGETHER_BYTES) };
+        let keep = self.settings.keep_bytes.min(useful_bytes);
         let applied = self.applied;
         let log = self.node.mut_store();
-        match receiving {
+        match snapshot_in_transfer {
             // The follower continues with the entries after its snapshot. If they exceed the limit, it needs another
             // snapshot.
             Some(snapshot) => {

@@ -13,7 +13,7 @@ pub struct Settings {
     /// Ticks without a message from the leader after which a member starts an election. With `random_elections` it can
     /// be up to twice as many.
     pub election_ticks: usize,
-    /// Whether the election timeout is random. The simulation needs no random one, because its members' clocks differ
+    /// Whether the election timeout is random. The simulation in the tests turns this off: its members' clocks differ
     /// already.
     pub random_elections: bool,
     /// A snapshot is due after this many entries.
@@ -43,8 +43,8 @@ pub enum InjectedBug {
     AckBeforeSync,
     /// The leader answers a read without asking the others whether it still leads.
     StaleRead,
-    /// A member that has lost its data starts again under its old id. The simulation does this itself, in place of
-    /// [`crate::first_start`].
+    /// A member that has lost its data starts again under its old id. The simulation in the tests causes this bug by
+    /// skipping [`crate::first_start`].
     VoteWithoutData,
 }
 
@@ -96,9 +96,9 @@ pub(super) fn raft_config(settings: &Settings, applied: u64) -> Config {
         max_committed_size_per_ready: 16 << 20,
         check_quorum: true,
         pre_vote: true,
-        // raft-rs 0.7.0 has a bug here: it may put entries into an empty message that stands for a later index. The
-        // follower then acknowledges entries that it does not have. The simulation finds this bug. One batch is one
-        // message here anyway.
+        // With `true`, raft-rs 0.7.0 has a bug that the simulation in the tests finds: it may add entries to an empty
+        // message for a later index. The follower then acknowledges entries that it does not have. The replica combines
+        // proposals into one message itself, so it does not need the option.
         batch_append: false,
         read_only_option: ReadOnlyOption::Safe,
         ..Config::default()

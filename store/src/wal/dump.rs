@@ -1,4 +1,4 @@
-//! Lists the records of a log, for people who investigate a problem.
+//! Lists the records of a write-ahead log, for people who investigate a problem. A *segment* is one file of the log.
 
 use super::format::{Identity, Record};
 use super::{WalError, recover, segment_name};

@@ -1,4 +1,5 @@
-//! The format of a log's segments and records. No I/O.
+//! The format of the write-ahead log. No I/O. A *segment* is one file of the log. A *record* is one write to it, with
+//! raft's state and any number of raft entries. A *marker* says that a snapshot is durable.
 //!
 //! ```text
 //! segment  header (64 bytes, alone in the first 512) · records from byte 512 · zeros
@@ -132,6 +133,7 @@ impl Header {
 /// Length of a record with these parts in a segment, in bytes.
 #[must_use]
 pub fn record_len(markers: usize, entries: &[Entry]) -> u64 {
+    // The fixed fields take 25 bytes in an entry, 40 in a payload and 17 in a marker.
     let entries: usize = entries.iter().map(|entry| 25 + entry.context.len() + entry.data.len()).sum();
     aligned((RECORD_HEADER + 40 + markers * 17 + entries) as u64)
 }
@@ -150,8 +152,8 @@ pub fn encode_record(out: &mut Vec<u8>, nonce: u64, offset: u64, state: &State, 
     for number in [state.hard.term, state.hard.vote, state.hard.commit, state.epoch] {
         out.extend_from_slice(&number.to_le_bytes());
     }
-    out.extend_from_slice(&count(markers.len()).to_le_bytes());
-    out.extend_from_slice(&count(entries.len()).to_le_bytes());
+    out.extend_from_slice(&len_u32(markers.len()).to_le_bytes());
+    out.extend_from_slice(&len_u32(entries.len()).to_le_bytes());
     for marker in markers {
         out.extend_from_slice(&marker.index.to_le_bytes());
         out.extend_from_slice(&marker.term.to_le_bytes());
@@ -161,12 +163,12 @@ pub fn encode_record(out: &mut Vec<u8>, nonce: u64, offset: u64, state: &State, 
         out.push(u8::try_from(entry.entry_type).unwrap_or(u8::MAX));
         out.extend_from_slice(&entry.term.to_le_bytes());
         out.extend_from_slice(&entry.index.to_le_bytes());
-        out.extend_from_slice(&count(entry.context.len()).to_le_bytes());
-        out.extend_from_slice(&count(entry.data.len()).to_le_bytes());
+        out.extend_from_slice(&len_u32(entry.context.len()).to_le_bytes());
+        out.extend_from_slice(&len_u32(entry.data.len()).to_le_bytes());
         out.extend_from_slice(&entry.context);
         out.extend_from_slice(&entry.data);
     }
-    let length = count(out.len() - RECORD_HEADER);
+    let length = len_u32(out.len() - RECORD_HEADER);
     let crc = record_crc(nonce, offset, length, &out[RECORD_HEADER..]);
     out[..4].copy_from_slice(&RECORD_MAGIC);
     out[4..8].copy_from_slice(&length.to_le_bytes());
@@ -174,8 +176,8 @@ pub fn encode_record(out: &mut Vec<u8>, nonce: u64, offset: u64, state: &State, 
     out.resize(usize::try_from(aligned(out.len() as u64)).unwrap_or(usize::MAX), 0);
 }
 
-/// All lengths are far below 4 GiB, because the size of a batch is limited.
-fn count(len: usize) -> u32 {
+/// No length reaches 4 GiB, because the replica limits the size of the entries that it writes at once.
+fn len_u32(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }
 
@@ -208,12 +210,12 @@ pub fn record_at(segment: &[u8], nonce: u64, offset: u64) -> Option<(&[u8], u64)
 #[must_use]
 pub fn next_valid_record(segment: &[u8], nonce: u64, offset: u64) -> Option<u64> {
     let end = segment.len() as u64;
-    let mut at = offset + ALIGNMENT;
-    while at < end {
-        if record_at(segment, nonce, at).is_some() {
-            return Some(at);
+    let mut candidate = offset + ALIGNMENT;
+    while candidate < end {
+        if record_at(segment, nonce, candidate).is_some() {
+            return Some(candidate);
         }
-        at += ALIGNMENT;
+        candidate += ALIGNMENT;
     }
     None
 }
@@ -245,9 +247,9 @@ struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
     fn take(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(len)?;
+        let (field, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
-        Some(taken)
+        Some(field)
     }
 
     fn u8(&mut self) -> Option<u8> {

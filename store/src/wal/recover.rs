@@ -1,4 +1,8 @@
-//! Reads a log at a start, and removes the record at its end that a crash has torn.
+//! Reads the write-ahead log at a start. The log consists of numbered files, the *segments*, which are filled with
+//! zeros before use. Each write adds one *record* with a checksum.
+//!
+//! A crash can leave the last record half written, or *torn*. Recovery removes that record. An invalid record anywhere
+//! else is damage, and an error.
 
 use super::format::{self, FIRST_RECORD, Header, HeaderProblem, Record, VERSION};
 use super::{Identity, Marker, Options, SNAPSHOTS, Sealed, State, Wal, WalError, segment_name, segment_sequence};
@@ -36,7 +40,7 @@ pub struct Repair {
 #[derive(Debug, Default)]
 pub(super) struct Replay {
     pub(super) log: Recovered,
-    begun: bool,
+    has_start: bool,
     /// The index of the last snapshot from the leader. No entry up to it can be replaced.
     installed: u64,
     pub(super) last_index: u64,
@@ -47,13 +51,13 @@ impl Replay {
     ///
     /// # Errors
     /// The reason why the record does not continue the log.
-    pub(super) fn take(&mut self, record: Record) -> Result<(), String> {
+    pub(super) fn add_record(&mut self, record: Record) -> Result<(), String> {
         self.log.state = record.state;
         for marker in record.markers {
             if marker.installed {
                 self.log.markers.clear();
                 self.log.entries.clear();
-                (self.log.start, self.begun) = (marker.index, true);
+                (self.log.start, self.has_start) = (marker.index, true);
                 (self.installed, self.last_index) = (marker.index, marker.index);
             }
             if !self.log.markers.iter().any(|known| known.index == marker.index) {
@@ -63,15 +67,15 @@ impl Replay {
         let surplus = self.log.markers.len().saturating_sub(SNAPSHOTS);
         self.log.markers.drain(..surplus);
         for entry in record.entries {
-            self.take_entry(entry)?;
+            self.add_entry(entry)?;
         }
         Ok(())
     }
 
-    fn take_entry(&mut self, entry: Entry) -> Result<(), String> {
-        if !self.begun {
+    fn add_entry(&mut self, entry: Entry) -> Result<(), String> {
+        if !self.has_start {
             // The log is new, or its older segments were removed.
-            (self.log.start, self.begun) = (entry.index.saturating_sub(1), true);
+            (self.log.start, self.has_start) = (entry.index.saturating_sub(1), true);
         }
         let next = self.log.start + self.log.entries.len() as u64 + 1;
         if entry.index > next {
@@ -98,7 +102,7 @@ impl Replay {
 }
 
 /// The records of a segment, and where they end.
-struct Scanned {
+struct ScannedSegment {
     header: Header,
     records: Vec<Record>,
     /// The offset after the last valid record.
@@ -143,7 +147,7 @@ fn begun(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
 
 /// Reads a segment; `None` if a crash interrupted its creation. Only in the `last` segment can a crash explain a torn
 /// end.
-fn scan(path: &Path, bytes: &[u8], last: bool) -> Result<Option<Scanned>, WalError> {
+fn scan(path: &Path, bytes: &[u8], last: bool) -> Result<Option<ScannedSegment>, WalError> {
     let damaged = |offset, what: String| WalError::Damaged { file: path.to_owned(), offset, what };
     let header = match Header::decode(bytes) {
         Ok(header) => header,
@@ -160,7 +164,8 @@ fn scan(path: &Path, bytes: &[u8], last: bool) -> Result<Option<Scanned>, WalErr
             return Err(damaged(0, "the header's checksum is wrong".to_owned()));
         }
     };
-    let mut scanned = Scanned { header, records: Vec::new(), end: FIRST_RECORD, torn: false, len: bytes.len() as u64 };
+    let mut scanned =
+        ScannedSegment { header, records: Vec::new(), end: FIRST_RECORD, torn: false, len: bytes.len() as u64 };
     while let Some((payload, next)) = format::record_at(bytes, header.nonce, scanned.end) {
         let record = format::decode_record(payload)
             .ok_or_else(|| damaged(scanned.end, "a record with a right checksum has a wrong form".to_owned()))?;
@@ -204,7 +209,7 @@ impl Wal {
         let mut sequences = segments(&*disk, dir)?;
         let mut replay = Replay::default();
         let mut sealed = VecDeque::new();
-        let mut current: Option<(Scanned, Box<dyn DiskFile>)> = None;
+        let mut current: Option<(ScannedSegment, Box<dyn DiskFile>)> = None;
         let last = sequences.last().copied();
         let mut unfinished = None;
         for sequence in sequences.drain(..) {
@@ -215,12 +220,12 @@ impl Wal {
                 unfinished = Some(path);
                 break;
             };
-            check_place(&path, &scanned.header, sequence, current.as_ref().map(|(before, _)| before.header.identity))?;
+            check_header(&path, &scanned.header, sequence, current.as_ref().map(|(before, _)| before.header.identity))?;
             if let Some((before, _)) = current.take() {
                 sealed.push_back(Sealed { sequence: before.header.sequence, last_index: replay.last_index });
             }
             for record in std::mem::take(&mut scanned.records) {
-                replay.take(record).map_err(|what| WalError::Damaged {
+                replay.add_record(record).map_err(|what| WalError::Damaged {
                     file: path.clone(),
                     offset: scanned.end,
                     what,
@@ -271,7 +276,7 @@ impl Wal {
 }
 
 /// Refuses a segment that was copied from another log or renamed.
-fn check_place(path: &Path, header: &Header, sequence: u64, before: Option<Identity>) -> Result<(), WalError> {
+fn check_header(path: &Path, header: &Header, sequence: u64, before: Option<Identity>) -> Result<(), WalError> {
     let what = if header.sequence != sequence {
         format!("its header says that it is segment {:016x}", header.sequence)
     } else if before.is_some_and(|before| before != header.identity) {
@@ -282,8 +287,8 @@ fn check_place(path: &Path, header: &Header, sequence: u64, before: Option<Ident
     Err(WalError::Damaged { file: path.to_owned(), offset: 0, what })
 }
 
-/// Overwrites a torn record with zeros, durably. Otherwise its rest could later stand behind new records and look like
-/// damage.
+/// Overwrites a torn record with zeros, durably. Otherwise a shorter new record would leave some of its bytes behind,
+/// and they would look like damage.
 fn erase(file: &dyn DiskFile, from: u64, len: u64) -> Result<(), DiskError> {
     let mut offset = from;
     let zeros = vec![0; 1 << 20];

@@ -4,6 +4,10 @@
 //! up to the position. A *lagging* watcher has not, because it started at an older revision or its client reads too
 //! slowly. Both get their events from the revision log, in [`Batch`]es that never split a revision. Events that do not
 //! fit into an outbox wait only in the log.
+//!
+//! The *revision log* is the store's history of all changes. A *stream* is one gRPC call of a client, with any number
+//! of watchers. Its *outbox* is the bounded queue of its responses, the *frames*. A *replay* delivers old events to
+//! lagging watchers. A *progress response* tells a client that it has all events up to a revision.
 
 use super::outbox::{Content, Frame, Outbox};
 use crate::mvcc::{Decompressor, Store, Version};
@@ -26,6 +30,7 @@ pub struct Batch {
     from: i64,
     /// The last revision of the batch.
     through: i64,
+    /// The oldest readable revision when the batch was read.
     compacted: i64,
     events: Vec<Event>,
 }
@@ -71,11 +76,11 @@ impl Batch {
             }
             last = version.at.main;
             bytes += version.encoded().len();
-            // As in etcd, an event has no previous version if the revision before it is compacted, even if the sweep
-            // has not freed that version yet.
+            // As in etcd, an event has no previous version if the revision before it is compacted, even if that version
+            // is still in memory.
             let before = last - 1;
-            let known = with_previous && before >= store.compacted() && !version.is_creation();
-            let previous = if known { store.at(version.key(), before, &mut blocks) } else { None };
+            let has_previous = with_previous && before >= store.compacted() && !version.is_creation();
+            let previous = if has_previous { store.at(version.key(), before, &mut blocks) } else { None };
             batch.events.push(Event { version, previous, encoded: [None, None] });
         }
         batch
@@ -94,7 +99,8 @@ struct Watcher {
     keys: KeyRange,
     /// The revision at which it started.
     start: i64,
-    /// The next revision that it needs. For a synced watcher this matters only if it is beyond the hub's position.
+    /// The next revision that the watcher needs. The hub does not update it while the watcher is synced. It then only
+    /// holds back the events before it.
     next: i64,
     is_lagging: bool,
     progress_notify: bool,
@@ -105,13 +111,13 @@ struct Watcher {
     /// Whether it got events since the last round of progress responses.
     was_active: bool,
     /// Events for its next frame. Empty between batches.
-    gathered: Vec<(i64, Bytes)>,
+    pending_events: Vec<(i64, Bytes)>,
 }
 
 #[derive(Debug)]
 struct Stream {
     outbox: Arc<Outbox>,
-    /// The handles of its watchers, by the ids that the client knows.
+    /// The keys of its watchers in `Hub::watchers`, by the ids that the client knows.
     watches: HashMap<i64, u64>,
     next_id: i64,
     wants_progress: bool,
@@ -182,14 +188,14 @@ impl Hub {
         (self.watchers.len(), self.lagging.len())
     }
 
-    fn handle(&mut self) -> u64 {
+    fn new_handle(&mut self) -> u64 {
         self.last_handle += 1;
         self.last_handle
     }
 
     /// Opens a client stream and returns its handle.
     pub fn open(&mut self, outbox: Arc<Outbox>) -> u64 {
-        let handle = self.handle();
+        let handle = self.new_handle();
         self.streams.insert(handle, Stream { outbox, watches: HashMap::new(), next_id: 0, wants_progress: false });
         handle
     }
@@ -198,7 +204,7 @@ impl Hub {
     pub fn close(&mut self, stream: u64) {
         if let Some(stream) = self.streams.remove(&stream) {
             for handle in stream.watches.into_values() {
-                self.forget(handle);
+                self.remove_watcher(handle);
             }
             stream.outbox.close();
         }
@@ -206,7 +212,7 @@ impl Hub {
 
     /// Creates a watch while the store is at `revision`. The response is queued before any event of the watch.
     pub fn create(&mut self, stream_handle: u64, create: &WatchCreate<'_>, revision: i64) {
-        let handle = self.handle();
+        let handle = self.new_handle();
         let Some(stream) = self.streams.get_mut(&stream_handle) else { return };
         let key: &[u8] = if create.key.is_empty() { &[0] } else { create.key };
         let created = |watch_id, refused| Frame { watch_id, revision, content: Content::Created { refused } };
@@ -264,7 +270,7 @@ impl Hub {
             prev_kv: create.prev_kv,
             fragment: create.fragment,
             was_active: false,
-            gathered: Vec::new(),
+            pending_events: Vec::new(),
         };
         self.watchers.insert(handle, watcher);
     }
@@ -275,7 +281,7 @@ impl Hub {
         let Some(handle) = stream.watches.remove(&id) else { return };
         let content = Content::Canceled { compact_revision: 0 };
         stream.outbox.push(Frame { watch_id: id, revision, content });
-        self.forget(handle);
+        self.remove_watcher(handle);
     }
 
     /// Notes that the client has asked for progress. It gets the response when all its watches are synced.
@@ -285,7 +291,7 @@ impl Hub {
         }
     }
 
-    fn forget(&mut self, handle: u64) {
+    fn remove_watcher(&mut self, handle: u64) {
         let Some(watcher) = self.watchers.remove(&handle) else { return };
         self.lagging.remove(&handle);
         self.with_previous -= usize::from(watcher.prev_kv);
@@ -325,9 +331,9 @@ impl Hub {
 
     /// Delivers a batch to all synced watchers.
     pub fn deliver(&mut self, mut batch: Batch) {
-        let touched = self.gather(&mut batch, false);
+        let with_events = self.collect_events(&mut batch, false);
         self.position = batch.through;
-        for handle in touched {
+        for handle in with_events {
             let sent = self.send(handle, batch.through);
             #[cfg(feature = "injected-bugs")]
             let sent = sent || self.injected_bug == Some(InjectedWatchBug::DropsWhenFull);
@@ -339,7 +345,8 @@ impl Hub {
         }
     }
 
-    /// The next batch for the lagging watchers whose clients read. It begins where the slowest of them is.
+    /// The next batch for the lagging watchers whose outboxes have room. It begins at the oldest revision that one of
+    /// them needs.
     pub fn next_replay(&mut self, store: &Store) -> Option<Batch> {
         let next = self.lagging.iter().filter_map(|handle| self.watchers.get(handle));
         let ready = next.filter(|w| self.streams.get(&w.stream).is_some_and(|stream| stream.outbox.has_room()));
@@ -368,14 +375,14 @@ impl Hub {
                 let content = Content::Canceled { compact_revision: batch.compacted };
                 stream.outbox.push(Frame { watch_id: watcher.id, revision: 0, content });
                 // As in etcd, the id stays in use until the client cancels the watch.
-                self.forget(handle);
+                self.remove_watcher(handle);
             } else if watcher.next >= batch.from && watcher.next <= batch.through {
-                // The other watchers wait for another batch. They may need earlier events than this one has, because
-                // their clients have made room only after it was read.
+                // A watcher outside this range waits for a later batch. It can be before the range if its outbox was
+                // still full when the batch was read.
                 ready.push(handle);
             }
         }
-        self.gather(&mut batch, true);
+        self.collect_events(&mut batch, true);
         for handle in ready {
             let sent = self.send(handle, batch.through);
             let position = self.position;
@@ -392,14 +399,15 @@ impl Hub {
         // Drops the events of watchers whose stream had no room. They get them later from the log.
         for handle in &self.lagging {
             if let Some(watcher) = self.watchers.get_mut(handle) {
-                watcher.gathered.clear();
+                watcher.pending_events.clear();
             }
         }
     }
 
-    /// Collects the batch's events for each synced or each lagging watcher. Returns the watchers that have any.
-    fn gather(&mut self, batch: &mut Batch, lagging: bool) -> Vec<u64> {
-        let mut touched = Vec::new();
+    /// Adds the batch's events to the `pending_events` of the lagging watchers or, if `lagging` is false, of the synced
+    /// ones. Returns the watchers that got any.
+    fn collect_events(&mut self, batch: &mut Batch, lagging: bool) -> Vec<u64> {
+        let mut with_events = Vec::new();
         let Self { watchers, by_key, by_range, .. } = self;
         for event in &mut batch.events {
             let key = event.version.key();
@@ -414,20 +422,20 @@ impl Hub {
                 if watcher.is_lagging != lagging || main < watcher.next || filtered {
                     continue;
                 }
-                if watcher.gathered.is_empty() {
-                    touched.push(handle);
+                if watcher.pending_events.is_empty() {
+                    with_events.push(handle);
                 }
-                watcher.gathered.push((main, event.encoded(watcher.prev_kv)));
+                watcher.pending_events.push((main, event.encoded(watcher.prev_kv)));
             }
         }
-        touched
+        with_events
     }
 
     /// Queues the collected events of a watcher. Returns false and queues nothing if its stream has no room.
     fn send(&mut self, handle: u64, through: i64) -> bool {
         let Some(watcher) = self.watchers.get_mut(&handle) else { return true };
-        let gathered = std::mem::take(&mut watcher.gathered);
-        if gathered.is_empty() {
+        let pending_events = std::mem::take(&mut watcher.pending_events);
+        if pending_events.is_empty() {
             return true;
         }
         let Some(stream) = self.streams.get(&watcher.stream) else { return true };
@@ -437,7 +445,7 @@ impl Hub {
         watcher.was_active = true;
         let mut pieces: Vec<Vec<Bytes>> = vec![Vec::new()];
         let mut bytes = 0;
-        for (_, event) in gathered {
+        for (_, event) in pending_events {
             if watcher.fragment && bytes > 0 && bytes + event.len() > self.max_fragment_bytes {
                 pieces.push(Vec::new());
                 bytes = 0;

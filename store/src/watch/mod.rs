@@ -1,9 +1,12 @@
-//! Watches: sends events from the revision log to the clients' streams.
+//! Watches: sends the changes of keys to the clients' streams. The changes come from the *revision log*, the store's
+//! history of all versions of all keys.
 //!
-//! One thread runs the hub ([`hub`]). It wakes after every applied batch and reads the new versions from the log. It
-//! encodes each event once and adds it to the outboxes ([`outbox`]) of the streams that watch its key. It replays the
-//! log for lagging watchers. It also compresses versions that are no longer current, and frees compacted versions after
-//! it has delivered them.
+//! One thread runs the [`hub`], which knows all watchers. The thread wakes when the store has applied commands, and
+//! reads the new versions from the log. It encodes each event once and adds it to the queue ([`outbox`]) of each stream
+//! that watches the key. Watchers that lag behind get older events from the log, in a *replay*.
+//!
+//! The thread also compresses versions that are no longer current. And it *sweeps*: it frees compacted versions after
+//! it has delivered their events.
 
 pub mod hub;
 pub mod outbox;
@@ -21,18 +24,18 @@ use std::time::{Duration, Instant};
 /// Maximum number of compacted versions that one step of the sweep frees. A step blocks writes for well under a
 /// millisecond.
 const SWEEP_VERSIONS: usize = 256;
-/// Versions that are no longer current are compressed in blocks of this many bytes. In larger blocks they would take
-/// little less memory, and a read of one version has to decompress its whole block, which takes some microseconds.
+/// Versions that are no longer current are compressed in blocks of this many bytes. Larger blocks would save little
+/// memory and make reads slower: to read one version, the store decompresses its whole block (some microseconds).
 const BLOCK_BYTES: usize = 16 << 10;
-/// After this many freed bytes the allocator returns memory to the kernel. That blocks other threads for some
-/// milliseconds, and the store soon needs smaller amounts again anyway.
+/// After this many freed bytes the allocator returns memory to the kernel. Smaller amounts are not worth it: the return
+/// blocks other threads for some milliseconds, and the store soon needs the memory again.
 const GIVE_BACK_BYTES: u64 = 128 << 20;
 
 /// Bytes that sweeps have freed and that the allocator still keeps.
 #[derive(Debug, Default)]
-struct Freed(u64);
+struct FreedBytes(u64);
 
-impl Freed {
+impl FreedBytes {
     /// Adds the bytes that a sweep has freed. `more` says whether the sweep continues. Returns whether the memory
     /// should go back to the kernel now.
     fn note(&mut self, bytes: u64, more: bool) -> bool {
@@ -77,7 +80,7 @@ impl Watches {
         let hub = Hub::new(shared.read().revision(), shared.restores(), config.max_fragment_bytes);
         let hub = Arc::new(Mutex::new(hub));
         let stop = Arc::new(AtomicBool::new(false));
-        let run = Run { shared: Arc::clone(&shared), hub: Arc::clone(&hub), stop: Arc::clone(&stop) };
+        let run = HubThread { shared: Arc::clone(&shared), hub: Arc::clone(&hub), stop: Arc::clone(&stop) };
         let thread = std::thread::Builder::new().name("watch-hub".to_owned()).spawn(move || run.run(config))?;
         shared.wake_with(thread.thread().clone());
         Ok(Self { shared, hub, stop })
@@ -148,7 +151,7 @@ impl WatchStream {
         self.outbox.readable().await;
     }
 
-    /// The stream's frames.
+    /// The responses for the client.
     pub fn frames(&self) -> Frames {
         Frames { shared: Arc::clone(&self.watches.shared), outbox: Arc::clone(&self.outbox) }
     }
@@ -183,17 +186,17 @@ impl futures_util::Stream for Frames {
 }
 
 /// The state of the hub's thread.
-struct Run {
+struct HubThread {
     shared: Arc<Shared>,
     hub: Arc<Mutex<Hub>>,
     stop: Arc<AtomicBool>,
 }
 
-impl Run {
+impl HubThread {
     fn run(&self, config: WatchConfig) {
-        let (mut next_progress, mut freed) = (Instant::now() + config.progress_interval, Freed::default());
+        let (mut next_progress, mut freed) = (Instant::now() + config.progress_interval, FreedBytes::default());
         while !self.stop.load(Ordering::Acquire) {
-            let mut busy = self.turn();
+            let mut busy = self.deliver_and_replay();
             busy |= self.sweep(&mut freed);
             busy |= self.shared.compress(BLOCK_BYTES);
             let now = Instant::now();
@@ -202,7 +205,7 @@ impl Run {
                 next_progress = now + config.progress_interval;
             }
             if !busy {
-                // A wake-up since the beginning of this turn is not lost: `park_timeout` returns at once then.
+                // A wake-up that came during this iteration is not lost: `park_timeout` returns at once then.
                 std::thread::park_timeout(next_progress - now);
             }
         }
@@ -210,7 +213,7 @@ impl Run {
 
     /// Delivers all new events, and replays one batch for lagging watchers. Returns whether there may be more to
     /// replay.
-    fn turn(&self) -> bool {
+    fn deliver_and_replay(&self) -> bool {
         // The hub is unlocked between batches, because streams need it to open and close.
         while self.deliver() {}
         let mut hub = lock(&self.hub);
@@ -233,7 +236,7 @@ impl Run {
     }
 
     /// Frees some compacted versions. Returns whether there are more.
-    fn sweep(&self, freed: &mut Freed) -> bool {
+    fn sweep(&self, freed: &mut FreedBytes) -> bool {
         if !self.shared.read().has_garbage() {
             return false;
         }
@@ -260,11 +263,11 @@ impl Run {
 
 #[cfg(test)]
 mod tests {
-    use super::{Freed, GIVE_BACK_BYTES};
+    use super::{FreedBytes, GIVE_BACK_BYTES};
 
     #[test]
     fn memory_goes_back_when_a_sweep_of_much_is_over() {
-        let mut freed = Freed::default();
+        let mut freed = FreedBytes::default();
         let half = GIVE_BACK_BYTES / 2;
         // Freed bytes, whether the sweep continues, whether the memory should go back to the kernel.
         let sweeps =

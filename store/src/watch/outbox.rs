@@ -1,4 +1,5 @@
-//! The queue between the hub and one client's stream.
+//! The queue of responses (*frames*) for one client's watch stream. The *hub*, the thread that distributes events to
+//! all watchers, fills it. The stream's gRPC task empties it.
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
@@ -7,7 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
 
-/// The limits for unread events of one stream. At these limits its watches fall back to a replay from the log.
+/// The limits for unread events of one stream. At these limits the hub stops adding events, and reads them later from
+/// the store's history.
 const MAX_BYTES: usize = 8 << 20;
 const MAX_FRAMES: usize = 1_024;
 /// At this many unread responses, the server reads no more requests from the client.
@@ -64,7 +66,9 @@ pub struct Outbox {
     max_bytes: usize,
     max_frames: usize,
     queue: Mutex<Queue>,
+    /// Wakes the task that sends frames to the client.
     consumer: AtomicWaker,
+    /// Wakes the task that waits in [`Self::readable`].
     room: Notify,
 }
 

@@ -17,7 +17,7 @@ const WRITERS: usize = 8;
 /// Maximum number of events in a slice. With more events, a thousand watchers would need minutes to read them.
 const MAX_EVENTS: u64 = 400_000;
 /// All events of a slice have to arrive within this time after the last write.
-const PATIENCE: Duration = Duration::from_secs(120);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The watchers of one server, with their open streams.
 pub struct Fanout {
@@ -39,6 +39,7 @@ impl Fanout {
         let received = Rc::new(Cell::new(0));
         let mut tasks = Vec::new();
         let mut create = Vec::new();
+        // A `WatchCreateRequest` for all keys with the prefix `fan/`. The numbers are fields of etcd's rpc.proto.
         put_nested(&mut create, 1, |create| {
             put_bytes(create, 1, b"fan/");
             put_bytes(create, 2, b"fan0");
@@ -64,14 +65,14 @@ impl Fanout {
         let begun = Instant::now();
         let deadline = begun + duration;
         let sent = Rc::new(Cell::new(0));
-        let most = MAX_EVENTS / self.watchers.max(1) as u64;
+        let max_puts = MAX_EVENTS / self.watchers.max(1) as u64;
         let mut writers = Vec::new();
         for number in 0..WRITERS {
             let mut put = Connection::open(self.address).await?.method("/etcdserverpb.KV/Put")?;
             let (sent, message) =
                 (Rc::clone(&sent), put_message(&format!("fan/{number}"), &vec![b'v'; args.value_bytes.min(64)]));
             writers.push(tokio::task::spawn_local(async move {
-                while Instant::now() < deadline && sent.get() < most {
+                while Instant::now() < deadline && sent.get() < max_puts {
                     sent.set(sent.get() + 1);
                     put.call(&message).await?;
                 }
@@ -82,9 +83,9 @@ impl Fanout {
             writer.await??;
         }
         let expected = sent.get() * self.watchers as u64;
-        let patience = Instant::now() + PATIENCE;
+        let delivery_deadline = Instant::now() + DELIVERY_TIMEOUT;
         while self.received.get() < expected {
-            if Instant::now() > patience {
+            if Instant::now() > delivery_deadline {
                 return Err(format!("{} of {expected} events arrived", self.received.get()).into());
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -98,6 +99,7 @@ impl Fanout {
 async fn count(mut stream: Stream, received: Rc<Cell<u64>>) {
     // If a stream breaks, its events are missing, and the slice reports that.
     while let Ok(Some(response)) = stream.message().await {
+        // Field 11 of a `WatchResponse` is an event.
         received.set(received.get() + Fields(&response).filter(|(field, _)| *field == 11).count() as u64);
     }
 }

@@ -67,11 +67,12 @@ impl Method {
         let is_watch = self.request.uri().path().ends_with("/Watch");
         send.send_data(framed(message)?, !is_watch)?;
         let response = response.await?;
-        status(response.headers())?;
+        check_status(response.headers())?;
         Ok(Stream { _send: send, receive: response.into_body(), buffer: BytesMut::new() })
     }
 }
 
+/// Adds gRPC's prefix to a message: a 0 for "not compressed", and the length.
 fn framed(message: &[u8]) -> Result<Bytes, Error> {
     let mut frame = BytesMut::with_capacity(message.len() + 5);
     frame.put_u8(0);
@@ -80,7 +81,7 @@ fn framed(message: &[u8]) -> Result<Bytes, Error> {
     Ok(frame.freeze())
 }
 
-fn status(headers: &http::HeaderMap) -> Result<(), Error> {
+fn check_status(headers: &http::HeaderMap) -> Result<(), Error> {
     match headers.get("grpc-status") {
         Some(status) if status.as_bytes() != b"0" => {
             let message = headers.get("grpc-message").map(|message| String::from_utf8_lossy(message.as_bytes()));
@@ -111,7 +112,7 @@ impl Stream {
             }
             let Some(data) = self.receive.data().await else {
                 let trailers = self.receive.trailers().await?;
-                return trailers.map_or(Ok(()), |trailers| status(&trailers)).map(|()| None);
+                return trailers.map_or(Ok(()), |trailers| check_status(&trailers)).map(|()| None);
             };
             let data = data?;
             self.receive.flow_control().release_capacity(data.len())?;
@@ -145,7 +146,7 @@ impl Fields<'_> {
         None
     }
 
-    /// The first number in the field `number`, or 0.
+    /// The integer value of the field with this number; 0 if the message has no such field.
     pub fn number(self, number: u64) -> u64 {
         self.filter(|(field, _)| *field == number).find_map(|(_, value)| as_number(&value)).unwrap_or(0)
     }

@@ -1,5 +1,7 @@
 //! The clients that send reads and writes. Each has one request in progress. A slice is one short measurement of one
 //! server.
+//!
+//! Messages are encoded by hand, with the field numbers of etcd's rpc.proto.
 
 use super::grpc::{Connection, Fields, Method, Value, header};
 use super::servers::{Cluster, cpu_of};
@@ -15,7 +17,7 @@ const CLIENTS_PER_CONNECTION: usize = 16;
 /// The number of keys that all clients share.
 pub const KEYS: u64 = 10_000;
 /// The number of keys that a range read returns.
-const RANGE: usize = 1_000;
+const RANGE_KEYS: usize = 1_000;
 
 /// The requests that a client sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +74,7 @@ pub struct Load {
     value_bytes: usize,
     /// The revision of each client's own key, for `Workload::Cas`. Empty for other workloads.
     revisions: Rc<Vec<Cell<u64>>>,
+    /// The counter from which all clients choose their next shared key.
     next: Rc<Cell<u64>>,
 }
 
@@ -133,7 +136,7 @@ impl Load {
             latencies.extend(task.await??);
         }
         let took = begun.elapsed();
-        let mut measured = measured(latencies, took);
+        let mut measured = summarize(latencies, took);
         let server = (cluster.cpu()? - server_before).as_secs_f64();
         measured.cpu_us = server * 1e6 / (measured.ops_s * took.as_secs_f64()).max(1.0);
         measured.client_core_percent = (cpu_of("self")? - client_before).as_secs_f64() / took.as_secs_f64() * 100.0;
@@ -154,15 +157,20 @@ fn mod_revision(range_answer: &[u8]) -> u64 {
         .unwrap_or(0)
 }
 
-fn measured(mut latencies: Vec<Duration>, took: Duration) -> Measured {
+fn summarize(mut latencies: Vec<Duration>, took: Duration) -> Measured {
     latencies.sort_unstable();
-    let at = |per_mille: usize| {
-        let place = (latencies.len() * per_mille / 1_000).min(latencies.len().saturating_sub(1));
-        latencies.get(place).map_or(0.0, |latency| latency.as_secs_f64() * 1e3)
+    let percentile_ms = |per_mille: usize| {
+        let index = (latencies.len() * per_mille / 1_000).min(latencies.len().saturating_sub(1));
+        latencies.get(index).map_or(0.0, |latency| latency.as_secs_f64() * 1e3)
     };
     #[expect(clippy::cast_precision_loss, reason = "a count of operations")]
     let count = latencies.len() as f64;
-    Measured { ops_s: count / took.as_secs_f64(), p50_ms: at(500), p99_ms: at(990), ..Measured::default() }
+    Measured {
+        ops_s: count / took.as_secs_f64(),
+        p50_ms: percentile_ms(500),
+        p99_ms: percentile_ms(990),
+        ..Measured::default()
+    }
 }
 
 struct Client {
@@ -179,7 +187,7 @@ impl Client {
     async fn run(mut self, deadline: Instant) -> Result<Vec<Duration>, Error> {
         let mut latencies = Vec::new();
         while Instant::now() < deadline {
-            let message = self.message();
+            let message = self.next_request();
             let sent = Instant::now();
             let answer = self.method.call(&message).await?;
             latencies.push(sent.elapsed());
@@ -188,7 +196,7 @@ impl Client {
         Ok(latencies)
     }
 
-    fn message(&self) -> Vec<u8> {
+    fn next_request(&self) -> Vec<u8> {
         // Successive requests use keys that are far apart. The step has no common divisor with the number of keys, so
         // that every key is used.
         let shared = key(self.next.replace(self.next.get() + 7_919) % KEYS);
@@ -197,6 +205,7 @@ impl Client {
             Workload::Put => message = put_message(&shared, &self.value),
             Workload::Cas => {
                 let revision = self.revisions.get(self.number).map_or(0, Cell::get);
+                // The comparison: the key's mod revision (target 2) equals `revision`.
                 put_nested(&mut message, 1, |compare| {
                     put_int(compare, 2, 2);
                     put_bytes(compare, 3, self.own.as_bytes());
@@ -209,7 +218,7 @@ impl Client {
             Workload::Range => {
                 put_bytes(&mut message, 1, b"key/");
                 put_bytes(&mut message, 2, b"key0");
-                put_int(&mut message, 3, i64::try_from(RANGE).unwrap_or(i64::MAX));
+                put_int(&mut message, 3, i64::try_from(RANGE_KEYS).unwrap_or(i64::MAX));
             }
         }
         message
@@ -228,8 +237,8 @@ impl Client {
                 Ok(())
             }
             Workload::Range => match Fields(answer).filter(|(field, _)| *field == 2).count() {
-                RANGE => Ok(()),
-                found => Err(format!("a range of {RANGE} has {found} keys").into()),
+                RANGE_KEYS => Ok(()),
+                found => Err(format!("a range of {RANGE_KEYS} has {found} keys").into()),
             },
             Workload::Put | Workload::Get => Ok(()),
         }

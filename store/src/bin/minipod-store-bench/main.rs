@@ -77,7 +77,7 @@ fn parse_replicas(text: &str) -> Result<usize, String> {
 }
 
 impl Args {
-    fn made_quick(mut self) -> Self {
+    fn apply_quick(mut self) -> Self {
         if self.quick {
             (self.clients, self.watchers, self.replicas) = (vec![16, 64], vec![100], vec![1]);
             (self.seconds, self.slices, self.memory_keys) = (1.5, 3, 20_000);
@@ -99,16 +99,16 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 /// The values of each figure, one for each slice, in the order of the measurements.
 #[derive(Debug, Default)]
 struct Figures {
-    known: Vec<(String, Vec<f64>)>,
+    samples: Vec<(String, Vec<f64>)>,
     generator_core_percent: f64,
 }
 
 impl Figures {
     fn note(&mut self, kind: Kind, name: &str, value: f64) {
         let key = format!("{}{name}", kind.prefix());
-        match self.known.iter_mut().find(|(known, _)| *known == key) {
+        match self.samples.iter_mut().find(|(existing, _)| *existing == key) {
             Some((_, values)) => values.push(value),
-            None => self.known.push((key, vec![value])),
+            None => self.samples.push((key, vec![value])),
         }
     }
 
@@ -122,7 +122,7 @@ impl Figures {
 
     /// Prints the medians and removes the values.
     fn print(&mut self) {
-        for (key, mut values) in self.known.drain(..) {
+        for (key, mut values) in self.samples.drain(..) {
             values.sort_unstable_by(f64::total_cmp);
             let value = values.get(values.len() / 2).copied().unwrap_or(0.0);
             if value.abs() < 100.0 { println!("{key} {value:.3}") } else { println!("{key} {value:.0}") }
@@ -221,7 +221,7 @@ async fn run(args: &Args) -> Result<(), Error> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let args = Args::parse().made_quick();
+    let args = Args::parse().apply_quick();
     match tokio::task::LocalSet::new().run_until(run(&args)).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

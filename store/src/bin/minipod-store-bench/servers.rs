@@ -28,7 +28,7 @@ impl Kind {
 }
 
 /// A running server. When this is dropped, the server is killed and its directory removed.
-struct Running {
+struct ServerProcess {
     child: Child,
     client: SocketAddr,
     dir: PathBuf,
@@ -47,7 +47,7 @@ fn bytes_below(dir: &Path) -> std::io::Result<u64> {
     Ok(bytes)
 }
 
-impl Drop for Running {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         // Errors are ignored: the server may have ended by itself, and files that could not be removed do no harm.
         let _ = self.child.kill();
@@ -58,13 +58,13 @@ impl Drop for Running {
 
 /// One server, or replicas.
 pub struct Cluster {
-    running: Vec<Running>,
+    running: Vec<ServerProcess>,
     /// The leader's address for clients.
     pub leader: SocketAddr,
 }
 
 /// Maximum time until a started cluster has a leader. It is enough for a server that has to read a gigabyte.
-const START: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn free_address() -> std::io::Result<SocketAddr> {
     TcpListener::bind("127.0.0.1:0")?.local_addr()
@@ -74,10 +74,11 @@ impl Cluster {
     /// Starts `replicas` empty servers and waits until one leads.
     pub async fn start(args: &Args, kind: Kind, replicas: usize) -> Result<Self, Error> {
         let peers = (0..replicas).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
-        let members: Vec<String> = peers.iter().enumerate().map(|(at, peer)| format!("m{at}=http://{peer}")).collect();
+        let members: Vec<String> =
+            peers.iter().enumerate().map(|(index, peer)| format!("m{index}=http://{peer}")).collect();
         let mut running = Vec::new();
-        for (at, peer) in peers.iter().enumerate() {
-            running.push(start(args, kind, at, *peer, &members.join(","))?);
+        for (index, peer) in peers.iter().enumerate() {
+            running.push(start(args, kind, index, *peer, &members.join(","))?);
         }
         let mut cluster = Self { leader: running.first().map(|first| first.client).ok_or("no replicas")?, running };
         cluster.wait_for_leader(Duration::from_millis(50)).await?;
@@ -85,10 +86,10 @@ impl Cluster {
     }
 
     async fn wait_for_leader(&mut self, pause: Duration) -> Result<(), Error> {
-        let deadline = Instant::now() + START;
+        let deadline = Instant::now() + START_TIMEOUT;
         while !self.find_leader().await {
             if Instant::now() > deadline {
-                return Err(format!("{} members have no leader after {START:?}", self.running.len()).into());
+                return Err(format!("{} members have no leader after {START_TIMEOUT:?}", self.running.len()).into());
             }
             tokio::time::sleep(pause).await;
         }
@@ -143,19 +144,19 @@ impl Cluster {
 
     /// The resident memory of all processes, in MiB: first all of it, then only the part that belongs to no file.
     pub fn memory_mib(&self) -> (f64, f64) {
-        let of = |field| self.running.iter().map(|server| status_mib(server.child.id(), field)).sum();
-        (of("VmRSS:"), of("RssAnon:"))
+        let total_mib = |field| self.running.iter().map(|server| status_mib(server.child.id(), field)).sum();
+        (total_mib("VmRSS:"), total_mib("RssAnon:"))
     }
 }
 
-fn start(args: &Args, kind: Kind, at: usize, peer: SocketAddr, members: &str) -> Result<Running, Error> {
-    let dir = args.dir.join(format!("bench-{}{}-{at}", kind.prefix(), peer.port()));
+fn start(args: &Args, kind: Kind, index: usize, peer: SocketAddr, members: &str) -> Result<ServerProcess, Error> {
+    let dir = args.dir.join(format!("bench-{}{}-{index}", kind.prefix(), peer.port()));
     std::fs::create_dir_all(&dir)?;
-    let (client, name) = (free_address()?, format!("m{at}"));
+    let (client, name) = (free_address()?, format!("m{index}"));
     let mut command = match kind {
         Kind::Store => {
-            let beside = std::env::current_exe()?.with_file_name("minipod-store");
-            let mut command = Command::new(args.store.as_ref().unwrap_or(&beside));
+            let default_program = std::env::current_exe()?.with_file_name("minipod-store");
+            let mut command = Command::new(args.store.as_ref().unwrap_or(&default_program));
             command.args(["--quota-bytes", "0", "--listen-client", &client.to_string()]);
             command.args(["--listen-peer", &peer.to_string()]).env("RUST_LOG", "warn");
             command
@@ -170,11 +171,11 @@ fn start(args: &Args, kind: Kind, at: usize, peer: SocketAddr, members: &str) ->
         }
     };
     command.args(["--name", &name, "--initial-cluster", members]).arg("--data-dir").arg(&dir);
-    // etcd writes pages about its elections even at level error.
+    // etcd logs much about its elections even at level error, so its output is dropped.
     let stderr = if kind == Kind::Etcd { Stdio::null() } else { Stdio::inherit() };
     let child = command.stdout(Stdio::null()).stderr(stderr).spawn();
     let child = child.map_err(|error| format!("start {}: {error}", command.get_program().display()))?;
-    Ok(Running { child, client, dir, command })
+    Ok(ServerProcess { child, client, dir, command })
 }
 
 /// The processor time that a process has used. `self` is this process. The kernel counts in hundredths of a second
@@ -182,6 +183,7 @@ fn start(args: &Args, kind: Kind, at: usize, peer: SocketAddr, members: &str) ->
 pub fn cpu_of(process: &str) -> Result<Duration, Error> {
     let stat = std::fs::read_to_string(Path::new("/proc").join(process).join("stat"))?;
     let after_name = stat.rsplit_once(')').ok_or("a stat line without a name")?.1;
+    // These two fields are utime and stime.
     let ticks: u64 = after_name.split_whitespace().skip(11).take(2).map(|field| field.parse().unwrap_or(0)).sum();
     Ok(Duration::from_millis(ticks * 10))
 }

@@ -14,18 +14,18 @@ pub async fn measure(args: &Args, kinds: &[Kind], figures: &mut Figures) -> Resu
     let mut clusters = Vec::new();
     for kind in kinds {
         let cluster = Cluster::start(args, *kind, 1).await?;
-        let (_, empty) = cluster.memory_mib();
+        let (_, empty_mib) = cluster.memory_mib();
         fill(cluster.leader, args.memory_keys, args.value_bytes).await?;
-        settle(&cluster).await;
-        note_memory(args, *kind, "memory", &cluster, empty, figures);
-        clusters.push((*kind, cluster, empty));
+        wait_for_stable_memory(&cluster).await;
+        note_memory(args, *kind, "memory", &cluster, empty_mib, figures);
+        clusters.push((*kind, cluster, empty_mib));
     }
-    serve_meanwhile(args, &clusters, figures).await?;
-    for (kind, cluster, empty) in &clusters {
+    measure_puts_during_snapshot(args, &clusters, figures).await?;
+    for (kind, cluster, empty_mib) in &clusters {
         fill(cluster.leader, args.memory_keys, args.value_bytes).await?;
         compact(cluster).await?;
-        settle(cluster).await;
-        note_memory(args, *kind, "memory_compacted", cluster, *empty, figures);
+        wait_for_stable_memory(cluster).await;
+        note_memory(args, *kind, "memory_compacted", cluster, *empty_mib, figures);
     }
     Ok(())
 }
@@ -50,7 +50,7 @@ pub async fn measure_start(args: &Args, kinds: &[Kind], figures: &mut Figures) -
 const STARTS: usize = 3;
 
 /// Waits until a server's memory shrinks no further, because freed memory goes back to the kernel only after a while.
-async fn settle(cluster: &Cluster) {
+async fn wait_for_stable_memory(cluster: &Cluster) {
     let deadline = Instant::now() + Duration::from_secs(5);
     let mut before = f64::INFINITY;
     loop {
@@ -65,15 +65,19 @@ async fn settle(cluster: &Cluster) {
 
 /// Notes the memory that a million keys need, without the memory of an empty server. One figure has all resident
 /// memory, the other only the part that belongs to no file.
-fn note_memory(args: &Args, kind: Kind, name: &str, cluster: &Cluster, empty: f64, figures: &mut Figures) {
+fn note_memory(args: &Args, kind: Kind, name: &str, cluster: &Cluster, empty_mib: f64, figures: &mut Figures) {
     let (all, anonymous) = cluster.memory_mib();
     #[expect(clippy::cast_precision_loss, reason = "a count of keys")]
     let scale = 1e6 / args.memory_keys as f64;
-    figures.note(kind, &format!("{name}_mib_per_million"), (all - empty) * scale);
-    figures.note(kind, &format!("{name}_anonymous_mib_per_million"), (anonymous - empty) * scale);
+    figures.note(kind, &format!("{name}_mib_per_million"), (all - empty_mib) * scale);
+    figures.note(kind, &format!("{name}_anonymous_mib_per_million"), (anonymous - empty_mib) * scale);
 }
 
-async fn serve_meanwhile(args: &Args, clusters: &[(Kind, Cluster, f64)], figures: &mut Figures) -> Result<(), Error> {
+async fn measure_puts_during_snapshot(
+    args: &Args,
+    clusters: &[(Kind, Cluster, f64)],
+    figures: &mut Figures,
+) -> Result<(), Error> {
     let mut loads = Vec::new();
     for (_, cluster, _) in clusters {
         loads.push(Load::new(cluster.leader, Workload::Put, 64, args).await?);
@@ -81,7 +85,7 @@ async fn serve_meanwhile(args: &Args, clusters: &[(Kind, Cluster, f64)], figures
     for _ in 0..args.slices {
         for ((kind, cluster, _), load) in clusters.iter().zip(&loads) {
             let quiet = load.slice(cluster, args.slice()).await?;
-            let reader = tokio::task::spawn_local(read_snapshots(cluster.leader));
+            let reader = tokio::task::spawn_local(read_snapshot(cluster.leader));
             let busy = load.slice(cluster, args.slice()).await?;
             let was_read = !reader.is_finished() || matches!(reader.await, Ok(Ok(())));
             if !was_read {
@@ -97,7 +101,7 @@ async fn serve_meanwhile(args: &Args, clusters: &[(Kind, Cluster, f64)], figures
 }
 
 /// Reads one snapshot.
-async fn read_snapshots(address: std::net::SocketAddr) -> Result<(), Error> {
+async fn read_snapshot(address: std::net::SocketAddr) -> Result<(), Error> {
     let mut method = Connection::open(address).await?.method("/etcdserverpb.Maintenance/Snapshot")?;
     let mut stream = method.stream(&[]).await?;
     while stream.message().await?.is_some() {}
@@ -107,6 +111,7 @@ async fn read_snapshots(address: std::net::SocketAddr) -> Result<(), Error> {
 /// Compacts the whole history. Returns when the space is free.
 async fn compact(cluster: &Cluster) -> Result<(), Error> {
     let connection = Connection::open(cluster.leader).await?;
+    // Reads the key "-", only to get the current revision from field 3 of the response's header.
     let answer = connection.method("/etcdserverpb.KV/Range")?.call(&[10, 1, b'-']).await?;
     let mut message = Vec::new();
     put_int(&mut message, 1, super::grpc::header(&answer, 3).cast_signed());
