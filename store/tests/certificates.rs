@@ -50,16 +50,17 @@ async fn members_speak_tls_and_strangers_are_refused() {
     let mut other = servers[1].client().await;
     assert_eq!(other.get("k", None).await.expect("get").kvs().len(), 1);
 
-    // The strangers have, in this order: a certificate of another authority, trust in another authority, an expired
-    // certificate. The last stranger, `plain`, has no certificate.
+    // Four processes ("strangers") try to join and must fail. They have, in this order: a certificate of another
+    // authority, trust in another authority, an expired certificate, and (`plain`) no certificate.
     //
-    // Only the joining member's own refusals have a clear error. The server's refusal may be lost when the connection
-    // ends, because in TLS 1.3 a client sends data before the server has checked its certificate (RFC 8446, 4.4.2.4).
+    // The error is specific only if the stranger refuses the server's certificate. A refusal by the server may appear
+    // as a mere "transport error", because in TLS 1.3 a client sends data before the server has checked its certificate
+    // (RFC 8446, 4.4.2.4).
     certs::make(&theirs, &members("x=https://127.0.0.1:1"), 1).expect("certs");
     certs::make(&ours, &members("old=https://127.0.0.1:1"), 0).expect("certs");
     certs::make(&ours, &members("d=https://127.0.0.1:1"), 1).expect("certs");
-    let at = servers[0].peer;
-    for (place, (dir, name, ca, words)) in [
+    let peer_address = servers[0].peer;
+    for (index, (dir, name, ca, words)) in [
         (&theirs, "x", &ours, &["transport error"][..]),
         // Both authorities have the same name, so only the signature shows the difference.
         (&ours, "d", &theirs, &["UnknownIssuer", "BadSignature"]),
@@ -68,17 +69,17 @@ async fn members_speak_tls_and_strangers_are_refused() {
     .into_iter()
     .enumerate()
     {
-        let mut stranger = Server::new(root.path(), &format!("stranger{place}"));
-        stranger.args = vec!["--join".to_owned(), format!("https://{at}")];
+        let mut stranger = Server::new(root.path(), &format!("stranger{index}"));
+        stranger.args = vec!["--join".to_owned(), format!("https://{peer_address}")];
         with_certificate(&mut stranger, dir, name, ca);
-        let said = stranger.start_refused();
+        let message = stranger.start_refused();
         assert!(
-            words.iter().any(|word| said.contains(word)) && said.contains("join"),
-            "{name}: {words:?} not in {said}"
+            words.iter().any(|word| message.contains(word)) && message.contains("join"),
+            "{name}: {words:?} not in {message}"
         );
     }
     let mut plain = Server::new(root.path(), "plain");
-    plain.args = vec!["--join".to_owned(), format!("http://{at}")];
+    plain.args = vec!["--join".to_owned(), format!("http://{peer_address}")];
     assert!(plain.start_refused().contains("join"));
     let names = |list: etcd_client::MemberListResponse| -> Vec<String> {
         list.members().iter().map(|member| member.name().to_owned()).collect()
@@ -89,7 +90,7 @@ async fn members_speak_tls_and_strangers_are_refused() {
 
     // A member with a certificate that the same authority has issued later can join.
     let mut late = Server::new(root.path(), "d");
-    late.args = vec!["--join".to_owned(), format!("https://{at}")];
+    late.args = vec!["--join".to_owned(), format!("https://{peer_address}")];
     with_certificate(&mut late, &ours, "d", &ours);
     late.start();
     // It serves clients once it is a voter.
@@ -152,24 +153,27 @@ fn files_and_addresses_are_checked_before_anything_is_begun() {
     // Existing certificates are not replaced, and a member's name cannot lead to another directory.
     assert!(certs::make(&dir, &members("a=https://127.0.0.1:1"), 1).is_err());
     for name in ["../a", "ca", ".", "a b"] {
-        let said = certs::make(&dir, &members(&format!("{name}=https://h:1")), 1).expect_err("refused").to_string();
-        assert!(said.contains(name), "{said}");
+        let message = certs::make(&dir, &members(&format!("{name}=https://h:1")), 1).expect_err("refused").to_string();
+        assert!(message.contains(name), "{message}");
     }
     let refused = |change: &dyn Fn(&mut Server)| {
         let mut server = cluster(root.path(), &["a"]).remove(0);
         change(&mut server);
-        let said = server.start_refused();
-        assert!(!server.dir.exists(), "{said}");
-        said
+        let message = server.start_refused();
+        assert!(!server.dir.exists(), "{message}");
+        message
     };
-    let said = refused(&|_| {});
-    assert!(said.contains("it must begin with http://") && said.contains("--peer-cert-file is not given"), "{said}");
-    let said = refused(&|server| server.args.extend(["--peer-cert-file", "x"].map(str::to_owned)));
-    assert!(said.contains("--peer-key-file is missing"), "{said}");
-    let said = refused(&|server| with_certificate(server, &dir, "b", &dir));
-    assert!(said.contains("b.pem") && said.contains("No such file"), "{said}");
+    let message = refused(&|_| {});
+    assert!(
+        message.contains("it must begin with http://") && message.contains("--peer-cert-file is not given"),
+        "{message}"
+    );
+    let message = refused(&|server| server.args.extend(["--peer-cert-file", "x"].map(str::to_owned)));
+    assert!(message.contains("--peer-key-file is missing"), "{message}");
+    let message = refused(&|server| with_certificate(server, &dir, "b", &dir));
+    assert!(message.contains("b.pem") && message.contains("No such file"), "{message}");
     std::fs::write(dir.join("c.pem"), "no certificate").expect("written");
     std::fs::write(dir.join("c-key.pem"), "no key").expect("written");
-    let said = refused(&|server| with_certificate(server, &dir, "c", &dir));
-    assert!(said.contains("c.pem") && said.contains("must be a PEM certificate"), "{said}");
+    let message = refused(&|server| with_certificate(server, &dir, "c", &dir));
+    assert!(message.contains("c.pem") && message.contains("must be a PEM certificate"), "{message}");
 }

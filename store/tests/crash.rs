@@ -14,14 +14,14 @@ use std::time::Duration;
 use support::rng::Rng;
 
 /// For each key, the last acknowledged value and the last value that was sent.
-type Told = Arc<Mutex<BTreeMap<String, (u64, u64)>>>;
+type WriteProgress = Arc<Mutex<BTreeMap<String, (u64, u64)>>>;
 
 /// Writes increasing numbers to one key until the server is gone.
-async fn write(mut client: Client, key: String, told: Told) {
+async fn write(mut client: Client, key: String, progress: WriteProgress) {
     loop {
         let next = {
-            let mut told = told.lock().expect("the lock");
-            let entry = told.entry(key.clone()).or_default();
+            let mut progress = progress.lock().expect("the lock");
+            let entry = progress.entry(key.clone()).or_default();
             entry.1 += 1;
             entry.1
         };
@@ -29,7 +29,7 @@ async fn write(mut client: Client, key: String, told: Told) {
         if !matches!(put, Ok(Ok(_))) {
             return;
         }
-        told.lock().expect("the lock").entry(key.clone()).or_default().0 = next;
+        progress.lock().expect("the lock").entry(key.clone()).or_default().0 = next;
     }
 }
 
@@ -40,7 +40,7 @@ async fn every_acknowledged_write_survives_kill_9() {
     let mut server = Server::new(root.path(), "only");
     // Frequent snapshots, so that some kills happen during one.
     server.args = ["--snapshot-count", "40"].map(str::to_owned).to_vec();
-    let told = Told::default();
+    let progress = WriteProgress::default();
     let mut rng = Rng::new(std::process::id().into());
     let mut written = 0;
     for round in 0..rounds {
@@ -54,7 +54,7 @@ async fn every_acknowledged_write_survives_kill_9() {
                 (kv.key_str().expect("a key").to_owned(), kv.value_str().expect("a value").parse().expect("a number"))
             })
             .collect();
-        for (key, (acknowledged, sent)) in told.lock().expect("the lock").iter_mut() {
+        for (key, (acknowledged, sent)) in progress.lock().expect("the lock").iter_mut() {
             let value = found.get(key).copied().unwrap_or(0);
             assert!(
                 (*acknowledged..=*sent).contains(&value),
@@ -66,7 +66,7 @@ async fn every_acknowledged_write_survives_kill_9() {
             written = written.max(value);
         }
         let writers: Vec<_> = (0..16)
-            .map(|number| tokio::spawn(write(client.clone(), format!("k/{number}"), Arc::clone(&told))))
+            .map(|number| tokio::spawn(write(client.clone(), format!("k/{number}"), Arc::clone(&progress))))
             .collect();
         tokio::time::sleep(Duration::from_millis(20 + rng.below(250))).await;
         server.kill();
@@ -79,8 +79,8 @@ async fn every_acknowledged_write_survives_kill_9() {
     assert!(report.snapshots.iter().any(|(index, _)| *index > 1), "no snapshot was written: {report:?}");
 }
 
-/// A store with some keys, which has ended.
-async fn filled(root: &std::path::Path) -> Server {
+/// Starts a store, writes 50 keys, and stops it.
+async fn filled_store(root: &std::path::Path) -> Server {
     let mut server = Server::new(root, "only");
     server.start();
     let mut client = server.client().await;
@@ -94,7 +94,7 @@ async fn filled(root: &std::path::Path) -> Server {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_is_named_and_a_torn_end_repaired() {
     let root = tempfile::tempdir().expect("a directory");
-    let mut server = filled(root.path()).await;
+    let mut server = filled_store(root.path()).await;
     let before = minipod_store::admin::verify(&server.dir).expect("it is whole");
     let segment = server.dir.join("wal").join("0000000000000001.wal");
     let good = std::fs::read(&segment).expect("the segment");
@@ -103,10 +103,10 @@ async fn damage_is_named_and_a_torn_end_repaired() {
     let mut bad = good.clone();
     bad[end / 2] ^= 1;
     std::fs::write(&segment, &bad).expect("write");
-    let said = server.start_refused();
+    let stderr = server.start_refused();
     assert!(
-        said.contains("0000000000000001.wal is damaged at offset") && said.contains("nothing was changed"),
-        "{said}"
+        stderr.contains("0000000000000001.wal is damaged at offset") && stderr.contains("nothing was changed"),
+        "{stderr}"
     );
     assert_eq!(std::fs::read(&segment).expect("the segment"), bad, "a refusal changes nothing");
     assert!(minipod_store::admin::verify(&server.dir).expect_err("damaged").to_string().contains("offset"));
@@ -127,28 +127,28 @@ async fn damage_is_named_and_a_torn_end_repaired() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_directory_is_refused() {
     let root = tempfile::tempdir().expect("a directory");
-    let mut server = filled(root.path()).await;
+    let mut server = filled_store(root.path()).await;
     server.args = vec!["--initial-cluster".to_owned(), format!("only=http://{}", server.peer)];
-    let said = server.start_refused();
-    assert!(said.contains("belongs to member") && said.contains("of cluster"), "{said}");
+    let stderr = server.start_refused();
+    assert!(stderr.contains("belongs to member") && stderr.contains("of cluster"), "{stderr}");
     server.args = vec!["--initial-cluster".to_owned(), "other=http://127.0.0.1:1".to_owned()];
-    let said = server.start_refused();
-    assert!(said.contains("no member \"only\", only other"), "{said}");
+    let stderr = server.start_refused();
+    assert!(stderr.contains("no member \"only\", only other"), "{stderr}");
     server.args = vec!["--join".to_owned(), "http://127.0.0.1:1".to_owned()];
     // The directory already has a member's log, so it starts without an answer from the address.
     server.start();
     server.client().await;
     let mut second = Server::new(root.path(), "only");
     second.dir = server.dir.clone();
-    let said = second.start_refused();
-    assert!(said.contains("is in use by another process"), "{said}");
+    let stderr = second.start_refused();
+    assert!(stderr.contains("is in use by another process"), "{stderr}");
     assert!(minipod_store::admin::verify(&server.dir).expect_err("in use").to_string().contains("in use"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_saved_snapshot_becomes_a_store() {
     let root = tempfile::tempdir().expect("a directory");
-    let mut server = filled(root.path()).await;
+    let mut server = filled_store(root.path()).await;
     server.start();
     server.client().await;
     let saved = root.path().join("saved.db");
@@ -179,7 +179,7 @@ async fn a_saved_snapshot_becomes_a_store() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_version_is_refused_and_left_alone() {
     let root = tempfile::tempdir().expect("a directory");
-    let server = filled(root.path()).await;
+    let server = filled_store(root.path()).await;
     let segment = server.dir.join("wal").join("0000000000000001.wal");
     let mut newer = std::fs::read(&segment).expect("the segment");
     // Changes the version in the header, with a correct checksum, as a later release would write it.
@@ -187,10 +187,11 @@ async fn a_newer_version_is_refused_and_left_alone() {
     let crc = crc32fast::hash(&newer[..60]);
     newer[60..64].copy_from_slice(&crc.to_le_bytes());
     std::fs::write(&segment, &newer).expect("write");
-    let said = server.start_refused();
+    let stderr = server.start_refused();
     assert!(
-        said.contains("0000000000000001.wal has format version 9") && said.contains("use the program that wrote it"),
-        "{said}"
+        stderr.contains("0000000000000001.wal has format version 9")
+            && stderr.contains("use the program that wrote it"),
+        "{stderr}"
     );
     assert_eq!(std::fs::read(&segment).expect("the segment"), newer, "a refusal changes nothing");
 }

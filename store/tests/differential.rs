@@ -21,7 +21,7 @@
 mod common;
 
 use common::requests::Requests;
-use common::{Etcd, Ours, Raw, WatchCreate, Whole, option, watch_cancel};
+use common::{Etcd, EtcdApiServer, FullStore, RawClient, WatchCreate, env_number, watch_cancel};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use std::collections::BTreeMap;
@@ -32,9 +32,9 @@ use tokio::sync::mpsc::Sender;
 use tonic::Status;
 
 /// A result that must be the same on both servers.
-type Told = Result<String, String>;
+type Outcome = Result<String, String>;
 
-fn told<T: Debug>(answer: Result<T, Status>, clean: impl FnOnce(&mut T)) -> Told {
+fn normalize<T: Debug>(answer: Result<T, Status>, clean: impl FnOnce(&mut T)) -> Outcome {
     match answer {
         Ok(mut answer) => {
             clean(&mut answer);
@@ -94,7 +94,7 @@ fn event(event: &PbEvent) -> String {
 }
 
 impl Stream {
-    async fn open(client: &Raw, first: &WatchCreate) -> Self {
+    async fn open(client: &RawClient, first: &WatchCreate) -> Self {
         let received = Arc::new(Mutex::new(Received::default()));
         // etcd sends the headers of the stream only with the first response. So the first request must be sent before
         // the client waits for the headers.
@@ -110,7 +110,7 @@ impl Stream {
     }
 
     async fn read(
-        client: Raw,
+        client: RawClient,
         receiver: tokio::sync::mpsc::Receiver<PbWatchRequest>,
         into: &Mutex<Received>,
     ) -> Result<(), Status> {
@@ -119,8 +119,8 @@ impl Stream {
             let mut received = into.lock().unwrap();
             let (id, revision) = (answer.watch_id, answer.header.as_ref().map_or(0, |header| header.revision));
             if answer.created {
-                let told = format!("{id} at {revision}, refused: {} {:?}", answer.canceled, answer.cancel_reason);
-                received.created.push(told);
+                let line = format!("{id} at {revision}, refused: {} {:?}", answer.canceled, answer.cancel_reason);
+                received.created.push(line);
             } else if answer.canceled {
                 received.canceled.push((id, answer.compact_revision));
             }
@@ -142,88 +142,95 @@ struct Pair {
     ours: Stream,
     etcd: Stream,
     /// Number of requested watches on each server.
-    asked: usize,
+    watches_requested: usize,
     /// Ids of watches that a client may cancel.
     ids: Vec<i64>,
 }
 
 struct Run {
-    make: Requests,
-    ours: Raw,
+    generator: Requests,
+    ours: RawClient,
     /// The number of this store's watches that lag.
     lagging: Box<dyn Fn() -> usize>,
     etcd: Etcd,
     pairs: Vec<Pair>,
     counts: BTreeMap<&'static str, u64>,
-    done: Vec<String>,
+    history: Vec<String>,
 }
 
-/// A key that every stream watches with a separate watch.
+/// The key that `Run::settle` writes to learn that all earlier events have arrived. Every stream has a separate watch
+/// for it.
 const MARK: &[u8] = b"~mark";
 const MARK_ID: i64 = 1_000;
 
 const WAIT: Duration = Duration::from_secs(20);
 
+/// Sends a request to both servers and compares the answers, after `$clean` has removed the known differences.
+/// Evaluates to whether the request succeeded.
 macro_rules! both {
     ($run:ident, $method:ident, $request:expr, $clean:expr) => {{
         let request = $request;
         let (ours, etcd) = tokio::join!($run.ours.$method(&request), $run.etcd.client.$method(&request));
         if let Ok(answer) = &ours {
-            $run.make.revision =
-                answer.header.as_ref().map_or($run.make.revision, |header| header.revision.max($run.make.revision));
+            $run.generator.revision = answer
+                .header
+                .as_ref()
+                .map_or($run.generator.revision, |header| header.revision.max($run.generator.revision));
         }
         let is_ok = ours.is_ok();
-        let (ours, etcd) = (told(ours, $clean), told(etcd, $clean));
+        let (ours, etcd) = (normalize(ours, $clean), normalize(etcd, $clean));
         $run.compare(stringify!($method), &request, ours, etcd);
         is_ok
     }};
 }
 
 impl Run {
-    fn compare(&mut self, method: &'static str, request: &impl Debug, ours: Told, etcd: Told) {
+    fn compare(&mut self, method: &'static str, request: &impl Debug, ours: Outcome, etcd: Outcome) {
         *self.counts.entry(method).or_default() += 1;
-        let told = format!(
+        let line = format!(
             "{method} {request:?}\n   -> {}",
             match &ours {
                 Ok(answer) | Err(answer) => answer,
             }
         );
-        self.done.push(told);
+        self.history.push(line);
         if ours != etcd {
             self.fail(&format!("answers differ\n ours: {ours:?}\n etcd: {etcd:?}"));
         }
     }
 
     fn fail(&self, what: &str) -> ! {
-        let recent = self.done.iter().rev().take(6).rev();
+        let recent = self.history.iter().rev().take(6).rev();
         panic!("{what}\n the last operations:\n{}", recent.map(String::as_str).collect::<Vec<_>>().join("\n"));
     }
 
     async fn step(&mut self) {
-        match self.make.rng.below(1_000) {
+        match self.generator.rng.below(1_000) {
             0..250 => {
-                both!(self, range, self.make.range(), |answer: &mut PbRangeResponse| only_revision(&mut answer.header));
+                both!(self, range, self.generator.range(), |answer: &mut PbRangeResponse| only_revision(
+                    &mut answer.header
+                ));
             }
             250..500 => {
-                both!(self, put, self.make.put(), |answer: &mut PbPutResponse| only_revision(&mut answer.header));
+                both!(self, put, self.generator.put(), |answer: &mut PbPutResponse| only_revision(&mut answer.header));
             }
             500..560 => {
-                both!(self, delete, self.make.delete(), |answer: &mut PbDeleteResponse| only_revision(
+                both!(self, delete, self.generator.delete(), |answer: &mut PbDeleteResponse| only_revision(
                     &mut answer.header
                 ));
             }
             560..890 => {
-                both!(self, txn, self.make.txn(), clean_txn);
+                both!(self, txn, self.generator.txn(), clean_txn);
             }
             890..920 => self.grant().await,
             920..940 => {
-                let id = self.make.lease();
-                self.make.leases.retain(|other| *other != id);
+                let id = self.generator.lease();
+                self.generator.leases.retain(|other| *other != id);
                 both!(self, revoke, PbLeaseRevokeRequest { id }, |answer: &mut PbLeaseRevokeResponse| {
                     only_revision(&mut answer.header);
                 });
             }
-            940..960 => self.look_at_leases().await,
+            940..960 => self.read_leases().await,
             960..965 => self.compact().await,
             965..985 => self.watch().await,
             985..990 => self.cancel().await,
@@ -233,28 +240,28 @@ impl Run {
     }
 
     async fn grant(&mut self) {
-        let id = self.make.rng.below(30) as i64 + 1;
-        let ttl = match self.make.rng.below(10) {
+        let id = self.generator.rng.below(30) as i64 + 1;
+        let ttl = match self.generator.rng.below(10) {
             0 => 9_000_000_001,
             1 => 9_000_000_000,
-            _ => 3_600 + self.make.rng.below(1_000) as i64,
+            _ => 3_600 + self.generator.rng.below(1_000) as i64,
         };
         if both!(self, grant, PbLeaseGrantRequest { ttl, id }, |answer: &mut PbLeaseGrantResponse| only_revision(
             &mut answer.header
         )) {
-            self.make.leases.push(id);
+            self.generator.leases.push(id);
         }
     }
 
-    async fn look_at_leases(&mut self) {
-        if self.make.rng.one_in(4) {
+    async fn read_leases(&mut self) {
+        if self.generator.rng.one_in(4) {
             both!(self, leases, PbLeaseLeasesRequest::default(), |answer: &mut PbLeaseLeasesResponse| {
                 only_revision(&mut answer.header);
                 answer.leases.sort_by_key(|lease| lease.id);
             });
             return;
         }
-        let request = PbLeaseTimeToLiveRequest { id: self.make.lease(), keys: self.make.rng.one_in(2) };
+        let request = PbLeaseTimeToLiveRequest { id: self.generator.lease(), keys: self.generator.rng.one_in(2) };
         let (ours, etcd) = tokio::join!(self.ours.ttl(&request), self.etcd.client.ttl(&request));
         if let (Ok(ours), Ok(etcd)) = (&ours, &etcd) {
             assert!((ours.ttl - etcd.ttl).abs() <= 2, "time to live: ours {}, etcd {}", ours.ttl, etcd.ttl);
@@ -264,12 +271,12 @@ impl Run {
             answer.keys.sort();
             answer.ttl = answer.ttl.signum();
         };
-        self.compare("ttl", &request, told(ours, clean), told(etcd, clean));
+        self.compare("ttl", &request, normalize(ours, clean), normalize(etcd, clean));
     }
 
     async fn compact(&mut self) {
-        // etcd looks up the previous version when it sends an event. If that version is compacted in between, the event
-        // has none.
+        // etcd looks up the previous version only when it sends an event, and finds none after a compaction. So all
+        // events must have arrived first.
         self.settle().await;
         // If etcd has not started a watch yet, the compaction could remove the watch's start revision, and etcd would
         // cancel the watch.
@@ -280,62 +287,66 @@ impl Run {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let revision = if self.make.rng.one_in(3) {
-            self.make.some_revision()
+        let revision = if self.generator.rng.one_in(3) {
+            self.generator.some_revision()
         } else {
-            self.make.compacted.max(0)
-                + self.make.rng.below((self.make.revision - self.make.compacted.max(0) + 1).unsigned_abs()) as i64
+            self.generator.compacted.max(0)
+                + self
+                    .generator
+                    .rng
+                    .below((self.generator.revision - self.generator.compacted.max(0) + 1).unsigned_abs())
+                    as i64
         };
-        let request = PbCompactionRequest { revision, physical: self.make.rng.one_in(3) };
+        let request = PbCompactionRequest { revision, physical: self.generator.rng.one_in(3) };
         if both!(self, compact, request, |answer: &mut PbCompactionResponse| only_revision(&mut answer.header)) {
-            self.make.compacted = revision;
+            self.generator.compacted = revision;
         }
     }
 
     async fn watch(&mut self) {
-        let (key, range_end) = self.make.keys();
+        let (key, range_end) = self.generator.keys();
         let mut create = WatchCreate { key, range_end, ..WatchCreate::default() };
-        create.start_revision = match self.make.rng.below(4) {
+        create.start_revision = match self.generator.rng.below(4) {
             0 => 0,
-            1 => self.make.revision + 1 + self.make.rng.below(20) as i64,
-            _ => self.make.some_revision().max(1),
+            1 => self.generator.revision + 1 + self.generator.rng.below(20) as i64,
+            _ => self.generator.some_revision().max(1),
         };
-        if create.start_revision == self.make.compacted {
+        if create.start_revision == self.generator.compacted {
             create.start_revision += 1;
         }
-        create.prev_kv = self.make.rng.one_in(2);
-        create.fragment = self.make.rng.one_in(4);
-        if self.make.rng.one_in(4) {
-            create.filters = vec![self.make.rng.below(2) as i64];
+        create.prev_kv = self.generator.rng.one_in(2);
+        create.fragment = self.generator.rng.one_in(4);
+        if self.generator.rng.one_in(4) {
+            create.filters = vec![self.generator.rng.below(2) as i64];
         }
-        if self.make.rng.one_in(4) {
-            create.watch_id = self.make.rng.below(6) as i64;
+        if self.generator.rng.one_in(4) {
+            create.watch_id = self.generator.rng.below(6) as i64;
         }
-        if self.pairs.is_empty() || self.pairs.len() < 4 && self.make.rng.one_in(3) {
+        if self.pairs.is_empty() || self.pairs.len() < 4 && self.generator.rng.one_in(3) {
             let mark = WatchCreate { key: MARK.to_vec(), watch_id: MARK_ID, ..WatchCreate::default() };
             let ours = Stream::open(&self.ours, &mark).await;
             let etcd = Stream::open(&self.etcd.client, &mark).await;
             ours.requests.send(create.request()).await.unwrap();
             etcd.requests.send(create.request()).await.unwrap();
-            self.pairs.push(Pair { ours, etcd, asked: 2, ids: Vec::new() });
+            self.pairs.push(Pair { ours, etcd, watches_requested: 2, ids: Vec::new() });
         } else {
-            let index = self.make.rng.below(self.pairs.len() as u64) as usize;
+            let index = self.generator.rng.below(self.pairs.len() as u64) as usize;
             let pair = &mut self.pairs[index];
-            if pair.asked >= 12 {
+            if pair.watches_requested >= 12 {
                 return;
             }
-            pair.asked += 1;
+            pair.watches_requested += 1;
             pair.ours.requests.send(create.request()).await.unwrap();
             pair.etcd.requests.send(create.request()).await.unwrap();
         }
         *self.counts.entry("watch").or_default() += 1;
-        self.done.push(format!("{create:?}"));
+        self.history.push(format!("{create:?}"));
         self.await_answers().await;
         for pair in &mut self.pairs {
             let ids = pair.ours.received.lock().unwrap().created.clone();
             pair.ids = ids
                 .iter()
-                .filter_map(|told| told.split(' ').next()?.parse().ok())
+                .filter_map(|line| line.split(' ').next()?.parse().ok())
                 .filter(|id| (0..MARK_ID).contains(id))
                 .collect();
         }
@@ -346,9 +357,9 @@ impl Run {
         if self.pairs.is_empty() {
             return;
         }
-        let index = self.make.rng.below(self.pairs.len() as u64) as usize;
-        let over: Vec<i64> = self.pairs[index].ours.received().canceled.iter().map(|(id, _)| *id).collect();
-        let open: Vec<i64> = self.pairs[index].ids.iter().copied().filter(|id| !over.contains(id)).collect();
+        let index = self.generator.rng.below(self.pairs.len() as u64) as usize;
+        let canceled_ids: Vec<i64> = self.pairs[index].ours.received().canceled.iter().map(|(id, _)| *id).collect();
+        let open: Vec<i64> = self.pairs[index].ids.iter().copied().filter(|id| !canceled_ids.contains(id)).collect();
         let Some(&id) = open.first() else { return };
         for stream in [&self.pairs[index].ours, &self.pairs[index].etcd] {
             stream.requests.send(watch_cancel(id)).await.unwrap();
@@ -369,7 +380,7 @@ impl Run {
     async fn end_stream(&mut self) {
         self.settle().await;
         if !self.pairs.is_empty() {
-            let index = self.make.rng.below(self.pairs.len() as u64) as usize;
+            let index = self.generator.rng.below(self.pairs.len() as u64) as usize;
             self.pairs.swap_remove(index);
         }
     }
@@ -381,7 +392,7 @@ impl Run {
             for stream in [&pair.ours, &pair.etcd] {
                 loop {
                     let received = stream.received();
-                    if received.created.len() >= pair.asked {
+                    if received.created.len() >= pair.watches_requested {
                         break;
                     }
                     if start.elapsed() > WAIT || received.failed.is_some() {
@@ -405,7 +416,7 @@ impl Run {
         }
         let mark = PbPutRequest { key: MARK.to_vec(), ..Default::default() };
         both!(self, put, mark, |answer: &mut PbPutResponse| only_revision(&mut answer.header));
-        let marked = format!(" m{} ", self.make.revision);
+        let marked = format!(" m{} ", self.generator.revision);
         for pair in &self.pairs {
             while !pair
                 .ours
@@ -432,15 +443,16 @@ impl Run {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
-        self.done.drain(..self.done.len().saturating_sub(50));
+        self.history.drain(..self.history.len().saturating_sub(50));
     }
 }
 
-async fn compare(ops: u64, ours: Raw, lagging: Box<dyn Fn() -> usize>) {
-    let seed = option("MINIPOD_DIFF_SEED", 1);
+async fn compare(ops: u64, ours: RawClient, lagging: Box<dyn Fn() -> usize>) {
+    let seed = env_number("MINIPOD_DIFF_SEED", 1);
     println!("replay with MINIPOD_DIFF_SEED={seed} MINIPOD_DIFF_OPS={ops}");
     let (etcd, counts) = (Etcd::start().await, BTreeMap::new());
-    let mut run = Run { make: Requests::new(seed), ours, lagging, etcd, pairs: Vec::new(), counts, done: Vec::new() };
+    let mut run =
+        Run { generator: Requests::new(seed), ours, lagging, etcd, pairs: Vec::new(), counts, history: Vec::new() };
     let start = Instant::now();
     for done in 1..=ops {
         run.step().await;
@@ -452,27 +464,27 @@ async fn compare(ops: u64, ours: Raw, lagging: Box<dyn Fn() -> usize>) {
     // Waits a little longer, because superfluous events would come late.
     tokio::time::sleep(Duration::from_millis(300)).await;
     run.settle().await;
-    let (seconds, revision) = (start.elapsed().as_secs_f64(), run.make.revision);
+    let (seconds, revision) = (start.elapsed().as_secs_f64(), run.generator.revision);
     println!("{ops} operations in {seconds:.1} s up to revision {revision}: {:?}", run.counts);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn face_and_etcd_answer_alike() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let watches = Arc::clone(ours.api.watches());
-    compare(option("MINIPOD_DIFF_OPS", 3_000), ours.client.clone(), Box::new(move || watches.watchers().1)).await;
+    compare(env_number("MINIPOD_DIFF_OPS", 3_000), ours.client.clone(), Box::new(move || watches.watchers().1)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whole_store_and_etcd_answer_alike() {
-    let whole = Whole::start().await;
-    let client = whole.client.clone();
-    compare(option("MINIPOD_DIFF_OPS", 3_000), client, Box::new(move || whole.store.watchers().1)).await;
+    let full = FullStore::start().await;
+    let client = full.client.clone();
+    compare(env_number("MINIPOD_DIFF_OPS", 3_000), client, Box::new(move || full.store.watchers().1)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_goes_on_when_its_client_has_no_more_to_ask() {
-    let (ours, etcd) = (Ours::start(EtcdApiConfig::default()).await, Etcd::start().await);
+    let (ours, etcd) = (EtcdApiServer::start(EtcdApiConfig::default()).await, Etcd::start().await);
     for (name, client) in [("etcd", &etcd.client), ("ours", &ours.client)] {
         let (requests, receiver) = tokio::sync::mpsc::channel(1);
         requests.send(WatchCreate { key: b"a".to_vec(), ..WatchCreate::default() }.request()).await.unwrap();

@@ -1,9 +1,9 @@
-//! Tests of the etcd API that the differential test cannot make with etcd 3.4, or not fast enough: expiring leases,
-//! progress, limits, alarms, slow watchers, snapshots.
+//! Tests of the etcd API that `differential.rs` cannot make by comparing with etcd 3.4, or not fast enough: expiring
+//! leases, progress, limits, alarms, slow watchers, snapshots.
 
 mod common;
 
-use common::{Ours, Raw, WatchCreate, watch_progress};
+use common::{EtcdApiServer, RawClient, WatchCreate, watch_progress};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use minipod_store::machine::Machine;
@@ -25,7 +25,7 @@ struct Watch {
 }
 
 impl Watch {
-    async fn open(ours: &Ours, create: &WatchCreate) -> Self {
+    async fn open(ours: &EtcdApiServer, create: &WatchCreate) -> Self {
         let (requests, receiver) = tokio::sync::mpsc::channel(64);
         requests.send(create.request()).await.unwrap();
         Self { requests, answers: ours.client.watch_with(receiver).await.unwrap() }
@@ -48,7 +48,7 @@ fn refused<T: std::fmt::Debug>(answer: Result<T, Status>) -> (Code, String) {
 
 #[tokio::test]
 async fn leases_run_out_and_take_their_keys_in_one_revision() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let granted = ours.client.grant(&PbLeaseGrantRequest { ttl: 1, id: 0 }).await.unwrap();
     assert_eq!(granted.ttl, 2, "the shortest there is");
     let kept = ours.client.grant(&PbLeaseGrantRequest { ttl: 2, id: 7 }).await.unwrap();
@@ -86,7 +86,7 @@ async fn leases_run_out_and_take_their_keys_in_one_revision() {
 
 #[tokio::test]
 async fn progress_comes_after_the_events_that_it_covers() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     for i in 0..3_000 {
         ours.client.put(&put(&format!("k{i:04}"), vec![b'x'; 2_000])).await.unwrap();
     }
@@ -116,7 +116,7 @@ async fn progress_comes_after_the_events_that_it_covers() {
 
 #[tokio::test]
 async fn a_server_that_stops_says_so_to_its_watchers() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let mut watch = Watch::open(&ours, &all()).await;
     assert!(watch.next().await.created);
     ours.client.put(&put("a", "x")).await.unwrap();
@@ -130,7 +130,7 @@ async fn a_server_that_stops_says_so_to_its_watchers() {
 #[tokio::test]
 async fn quiet_watches_get_a_sign_of_life() {
     let watch = WatchConfig { progress_interval: Duration::from_millis(100), ..WatchConfig::default() };
-    let ours = Ours::start(EtcdApiConfig { watch, ..EtcdApiConfig::default() }).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig { watch, ..EtcdApiConfig::default() }).await;
     ours.client.put(&put("a", "x")).await.unwrap();
     let mut watch = Watch::open(&ours, &WatchCreate { progress_notify: true, ..all() }).await;
     assert!(watch.next().await.created);
@@ -140,7 +140,7 @@ async fn quiet_watches_get_a_sign_of_life() {
 
 #[tokio::test]
 async fn a_watch_from_the_compacted_revision_misses_nothing() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     ours.client.put(&put("a", "x")).await.unwrap();
     ours.client.put(&put("b", "x")).await.unwrap();
     let delete = PbDeleteRequest { key: b"a".to_vec(), ..Default::default() };
@@ -159,12 +159,12 @@ async fn a_watch_from_the_compacted_revision_misses_nothing() {
 
 #[tokio::test]
 async fn a_client_that_does_not_read_misses_nothing_and_holds_nobody_up() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let mut slow = Watch::open(&ours, &all()).await;
     assert!(slow.next().await.created);
     let mut quick = Watch::open(&ours, &all()).await;
     assert!(quick.next().await.created);
-    // Many more events than the outbox and the connection can hold.
+    // Many more events than the server's queue for the stream and the connection can hold.
     let puts = 300;
     let (client, value) = (ours.client.clone(), vec![b'v'; 100_000]);
     let writer = tokio::spawn(async move {
@@ -186,17 +186,17 @@ async fn a_client_that_does_not_read_misses_nothing_and_holds_nobody_up() {
 
 #[tokio::test]
 async fn a_client_that_asks_for_much_and_goes_without_reading_leaves_nothing() {
-    let mut ours = Ours::start(EtcdApiConfig::default()).await;
-    // The test can cut this proxy's connection. A client in this process that waits to send more would not notice that
-    // the test drops it.
-    let line = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (at, server) = (line.local_addr().unwrap(), ours.address);
-    let line = tokio::spawn(async move {
-        let (mut client, _) = line.accept().await.unwrap();
+    let mut ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
+    // The client connects through a proxy, so that the test can cut the connection. Dropping the client would not close
+    // it while the client still waits to send.
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (proxy_address, server) = (proxy.local_addr().unwrap(), ours.address);
+    let proxy = tokio::spawn(async move {
+        let (mut client, _) = proxy.accept().await.unwrap();
         let mut server = tokio::net::TcpStream::connect(server).await.unwrap();
         tokio::io::copy_bidirectional(&mut client, &mut server).await
     });
-    ours.client = Raw::with_window(at, 65_535);
+    ours.client = RawClient::with_window(proxy_address, 65_535);
     let watch = Watch::open(&ours, &all()).await;
     // Sends until the server reads no more requests. The server may also end the connection, because too many requests
     // wait there.
@@ -206,7 +206,7 @@ async fn a_client_that_asks_for_much_and_goes_without_reading_leaves_nothing() {
         asked += 1;
     }
     assert!(asked > 1_000, "only {asked} requests were taken");
-    line.abort();
+    proxy.abort();
     let start = Instant::now();
     while ours.api.watches().watchers().0 > 0 {
         assert!(start.elapsed() < WAIT, "its watches stay: {:?}", ours.api.watches().watchers());
@@ -217,7 +217,7 @@ async fn a_client_that_asks_for_much_and_goes_without_reading_leaves_nothing() {
 #[tokio::test]
 async fn large_revisions_come_in_pieces_only_to_those_who_asked() {
     let watch = WatchConfig { max_fragment_bytes: 100_000, ..WatchConfig::default() };
-    let ours = Ours::start(EtcdApiConfig { watch, ..EtcdApiConfig::default() }).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig { watch, ..EtcdApiConfig::default() }).await;
     let mut whole = Watch::open(&ours, &all()).await;
     let mut pieces = Watch::open(&ours, &WatchCreate { fragment: true, ..all() }).await;
     assert!(whole.next().await.created && pieces.next().await.created);
@@ -242,7 +242,7 @@ async fn large_revisions_come_in_pieces_only_to_those_who_asked() {
 
 #[tokio::test]
 async fn what_is_too_large_is_refused_with_etcds_words() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let too_large = refused(ours.client.put(&put("a", vec![0; 1_600_000])).await);
     assert_eq!(too_large, (Code::InvalidArgument, "etcdserver: request is too large".to_owned()));
     // With the code OUT_OF_RANGE, clients would take this for a compacted revision.
@@ -261,7 +261,7 @@ async fn what_is_too_large_is_refused_with_etcds_words() {
 
 #[tokio::test]
 async fn the_quota_raises_an_alarm_that_an_operator_clears() {
-    let ours = Ours::start(EtcdApiConfig { quota_bytes: 200_000, ..EtcdApiConfig::default() }).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig { quota_bytes: 200_000, ..EtcdApiConfig::default() }).await;
     let no_space = (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded".to_owned());
     let full = loop {
         let answer = ours.client.put(&put("same", vec![0; 10_000])).await;
@@ -284,7 +284,7 @@ async fn the_quota_raises_an_alarm_that_an_operator_clears() {
 
 #[tokio::test]
 async fn a_long_range_sees_one_revision_while_writers_go_on() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     for batch in 0..100 {
         let op = |i: i32| PbTxnRequestOp {
             request: Some(PbTxnOpRequest::RequestPut(put(&format!("k{:05}", batch * 100 + i), "0"))),
@@ -320,7 +320,7 @@ async fn a_long_range_sees_one_revision_while_writers_go_on() {
 
 #[tokio::test]
 async fn a_snapshot_over_the_wire_is_the_state() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     for i in 0..500 {
         ours.client.put(&put(&format!("k{}", i % 50), vec![1; 5_000])).await.unwrap();
     }
@@ -340,7 +340,7 @@ async fn a_snapshot_over_the_wire_is_the_state() {
 
 #[tokio::test]
 async fn what_is_not_there_says_so() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     for path in [
         "/etcdserverpb.Auth/AuthEnable",
         "/v3lockpb.Lock/Lock",
@@ -356,32 +356,32 @@ async fn what_is_not_there_says_so() {
 async fn the_health_service_says_whether_the_process_works_and_knows_its_services() {
     // The test has no types for the health service's messages. It uses others with the same field numbers: the key of a
     // put is the service's name, and the member of an alarm is the status.
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     ours.replica.lose_leader();
     let check = async |service: &str| {
         let answer: Result<PbAlarmMember, _> =
             ours.client.unary("/grpc.health.v1.Health/Check", put(service, "")).await;
         answer.map(|answer| answer.member_id).map_err(|status| status.code())
     };
-    for (service, right) in [("", Ok(1)), ("etcdserverpb.KV", Ok(1)), ("nobody", Err(Code::NotFound))] {
-        assert_eq!(check(service).await, right, "{service:?}");
+    for (service, expected) in [("", Ok(1)), ("etcdserverpb.KV", Ok(1)), ("nobody", Err(Code::NotFound))] {
+        assert_eq!(check(service).await, expected, "{service:?}");
     }
 }
 
 #[tokio::test]
 async fn a_client_that_demands_a_leader_gets_no_old_data() {
     use etcd_client::{Client, ConnectOptions, GetOptions};
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     ours.client.put(&put("a", "old")).await.unwrap();
     ours.replica.lose_leader();
     let own_state = || Some(GetOptions::new().with_serializable());
-    for (demands, right) in [(false, Ok(1)), (true, Err("etcdserver: no leader"))] {
+    for (demands, expected) in [(false, Ok(1)), (true, Err("etcdserver: no leader"))] {
         let options = ConnectOptions::new().with_require_leader(demands);
         let mut client = Client::connect([ours.address.to_string()], Some(options)).await.unwrap();
         let found = client.get("a", own_state()).await.map(|answer| answer.kvs().len());
-        match (found, right) {
-            (Ok(found), Ok(right)) => assert_eq!(found, right),
-            (Err(error), Err(right)) => assert!(error.to_string().contains(right), "{error}"),
+        match (found, expected) {
+            (Ok(found), Ok(expected)) => assert_eq!(found, expected),
+            (Err(error), Err(expected)) => assert!(error.to_string().contains(expected), "{error}"),
             other => panic!("demands a leader: {demands}: {other:?}"),
         }
     }
@@ -389,7 +389,7 @@ async fn a_client_that_demands_a_leader_gets_no_old_data() {
 
 #[tokio::test]
 async fn whoever_logs_in_is_told_that_nobody_needs_to() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let login = PbAuthenticateRequest { name: "root".to_owned(), password: "secret".to_owned() };
     let answer: Result<PbAuthenticateResponse, _> = ours.client.unary("/etcdserverpb.Auth/Authenticate", login).await;
     let not_enabled = "etcdserver: authentication is not enabled".to_owned();
@@ -404,7 +404,7 @@ async fn whoever_logs_in_is_told_that_nobody_needs_to() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_port_answers_probes_over_plain_http() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    let whole = common::Whole::start().await;
+    let whole = common::FullStore::start().await;
     whole.client.put(&put("a", vec![0; 100_000])).await.unwrap();
     let ask = async |request: &str| {
         let mut stream = tokio::net::TcpStream::connect(whole.address).await.unwrap();

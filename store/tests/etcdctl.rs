@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::{Etcd, Ours, free_port};
+use common::{Etcd, EtcdApiServer, free_port};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use minipod_store::mvcc::bolt;
@@ -28,7 +28,7 @@ async fn run(address: SocketAddr, args: &[&str], input: &'static str) -> Output 
     output.unwrap_or_else(|_| panic!("etcdctl {args:?} does not end")).unwrap()
 }
 
-async fn told(address: SocketAddr, args: &[&str]) -> String {
+async fn output_of(address: SocketAddr, args: &[&str]) -> String {
     let output = etcdctl(address, args).await;
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "etcdctl {args:?}: {out} {err}");
@@ -37,58 +37,62 @@ async fn told(address: SocketAddr, args: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcdctl_works() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
-    let at = ours.address;
-    assert_eq!(told(at, &["put", "/a/1", "one"]).await, "OK\n");
-    assert_eq!(told(at, &["put", "/a/2", "two"]).await, "OK\n");
-    assert_eq!(told(at, &["put", "/b", "three", "--prev-kv"]).await, "OK\n");
-    assert_eq!(told(at, &["get", "/a/", "--prefix"]).await, "/a/1\none\n/a/2\ntwo\n");
-    assert_eq!(told(at, &["get", "/a", "/b", "--order=DESCEND", "--limit=1", "--print-value-only"]).await, "two\n");
-    assert_eq!(told(at, &["get", "", "--from-key", "--keys-only", "--limit=1"]).await.trim(), "/a/1");
-    assert_eq!(told(at, &["get", "/a/1", "--rev=1"]).await, "");
-    assert_eq!(told(at, &["del", "/a/", "--prefix", "--prev-kv"]).await, "2\n/a/1\none\n/a/2\ntwo\n");
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
+    let endpoint = ours.address;
+    assert_eq!(output_of(endpoint, &["put", "/a/1", "one"]).await, "OK\n");
+    assert_eq!(output_of(endpoint, &["put", "/a/2", "two"]).await, "OK\n");
+    assert_eq!(output_of(endpoint, &["put", "/b", "three", "--prev-kv"]).await, "OK\n");
+    assert_eq!(output_of(endpoint, &["get", "/a/", "--prefix"]).await, "/a/1\none\n/a/2\ntwo\n");
+    assert_eq!(
+        output_of(endpoint, &["get", "/a", "/b", "--order=DESCEND", "--limit=1", "--print-value-only"]).await,
+        "two\n"
+    );
+    assert_eq!(output_of(endpoint, &["get", "", "--from-key", "--keys-only", "--limit=1"]).await.trim(), "/a/1");
+    assert_eq!(output_of(endpoint, &["get", "/a/1", "--rev=1"]).await, "");
+    assert_eq!(output_of(endpoint, &["del", "/a/", "--prefix", "--prev-kv"]).await, "2\n/a/1\none\n/a/2\ntwo\n");
     let output =
-        run(at, &["txn", "--interactive=false"], "mod(\"/b\") > \"0\"\n\nput /c yes\nget /b\n\nput /c no\n\n").await;
+        run(endpoint, &["txn", "--interactive=false"], "mod(\"/b\") > \"0\"\n\nput /c yes\nget /b\n\nput /c no\n\n")
+            .await;
     assert!(String::from_utf8_lossy(&output.stdout).starts_with("SUCCESS"), "{output:?}");
-    assert_eq!(told(at, &["get", "/c", "--print-value-only"]).await, "yes\n");
+    assert_eq!(output_of(endpoint, &["get", "/c", "--print-value-only"]).await, "yes\n");
     let with_user = ["--user", "root:secret", "get", "/c", "--print-value-only"];
-    assert_eq!(told(at, &with_user).await, "yes\n", "credentials of an etcd that had users do no harm");
-    leases(at).await;
+    assert_eq!(output_of(endpoint, &with_user).await, "yes\n", "credentials of an etcd that had users do no harm");
+    leases(endpoint).await;
     watches(&ours).await;
-    let compacted = told(at, &["compaction", "5"]).await;
+    let compacted = output_of(endpoint, &["compaction", "5"]).await;
     assert_eq!(compacted, "compacted revision 5\n");
-    let late = etcdctl(at, &["get", "/b", "--rev=2"]).await;
+    let late = etcdctl(endpoint, &["get", "/b", "--rev=2"]).await;
     assert!(String::from_utf8_lossy(&late.stderr).contains("required revision has been compacted"), "{late:?}");
-    assert!(told(at, &["member", "list"]).await.contains("alone"));
-    let health = etcdctl(at, &["endpoint", "health"]).await;
+    assert!(output_of(endpoint, &["member", "list"]).await.contains("alone"));
+    let health = etcdctl(endpoint, &["endpoint", "health"]).await;
     assert!(health.status.success(), "{health:?}");
-    assert!(told(at, &["endpoint", "status"]).await.contains("3.5.13"));
-    assert!(told(at, &["endpoint", "hashkv"]).await.contains(&at.to_string()));
-    assert_eq!(told(at, &["alarm", "list"]).await, "");
-    assert!(told(at, &["defrag"]).await.contains("Finished"));
+    assert!(output_of(endpoint, &["endpoint", "status"]).await.contains("3.5.13"));
+    assert!(output_of(endpoint, &["endpoint", "hashkv"]).await.contains(&endpoint.to_string()));
+    assert_eq!(output_of(endpoint, &["alarm", "list"]).await, "");
+    assert!(output_of(endpoint, &["defrag"]).await.contains("Finished"));
 }
 
-async fn leases(at: SocketAddr) {
-    let granted = told(at, &["lease", "grant", "100"]).await;
+async fn leases(endpoint: SocketAddr) {
+    let granted = output_of(endpoint, &["lease", "grant", "100"]).await;
     let id = granted.split(' ').nth(1).unwrap();
-    told(at, &["put", "/leased", "x", &format!("--lease={id}")]).await;
-    let left = told(at, &["lease", "timetolive", id, "--keys"]).await;
+    output_of(endpoint, &["put", "/leased", "x", &format!("--lease={id}")]).await;
+    let left = output_of(endpoint, &["lease", "timetolive", id, "--keys"]).await;
     assert!(left.contains("granted with TTL(100s)") && left.contains("/leased"), "{left}");
-    assert!(told(at, &["lease", "list"]).await.contains(id));
-    assert!(told(at, &["lease", "keep-alive", "--once", id]).await.contains("keepalived with TTL(100)"));
-    assert!(told(at, &["lease", "revoke", id]).await.contains("revoked"));
-    assert_eq!(told(at, &["get", "/leased"]).await, "");
+    assert!(output_of(endpoint, &["lease", "list"]).await.contains(id));
+    assert!(output_of(endpoint, &["lease", "keep-alive", "--once", id]).await.contains("keepalived with TTL(100)"));
+    assert!(output_of(endpoint, &["lease", "revoke", id]).await.contains("revoked"));
+    assert_eq!(output_of(endpoint, &["get", "/leased"]).await, "");
 }
 
-async fn watches(ours: &Ours) {
+async fn watches(ours: &EtcdApiServer) {
     let mut command = tokio::process::Command::new("etcdctl");
     command.env("ETCDCTL_API", "3").arg("--endpoints").arg(ours.address.to_string());
     command.args(["watch", "/w", "--prefix", "--rev=2", "--prev-kv"]).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().unwrap();
     let mut lines = tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(child.stdout.take().unwrap()));
-    told(ours.address, &["put", "/w1", "x"]).await;
-    told(ours.address, &["put", "/w1", "y"]).await;
-    told(ours.address, &["del", "/w1"]).await;
+    output_of(ours.address, &["put", "/w1", "x"]).await;
+    output_of(ours.address, &["put", "/w1", "y"]).await;
+    output_of(ours.address, &["del", "/w1"]).await;
     let mut seen = Vec::new();
     while seen.len() < 10 {
         let line = tokio::time::timeout(Duration::from_secs(20), lines.next_line()).await;
@@ -101,8 +105,8 @@ async fn watches(ours: &Ours) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_of_ours_becomes_an_etcd_and_an_etcd_becomes_ours() {
-    let ours = Ours::start(EtcdApiConfig::default()).await;
-    let at = ours.address;
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
+    let endpoint = ours.address;
     ours.client.grant(&PbLeaseGrantRequest { ttl: 3_600, id: 42 }).await.unwrap();
     for i in 0..2_000 {
         let (key, value) = (format!("key-{:03}", i % 300).into_bytes(), vec![b'a' + (i % 26) as u8; i % 3_000]);
@@ -115,14 +119,14 @@ async fn a_snapshot_of_ours_becomes_an_etcd_and_an_etcd_becomes_ours() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("snapshot.db");
     let path = file.to_str().unwrap();
-    told(at, &["snapshot", "save", path]).await;
-    let status = told(at, &["snapshot", "status", path]).await;
+    output_of(endpoint, &["snapshot", "save", path]).await;
+    let status = output_of(endpoint, &["snapshot", "status", path]).await;
     assert!(status.contains("2002"), "the revision: {status}");
 
     // Restores a real etcd from the snapshot.
     let data = dir.path().join("etcd");
-    told(at, &["snapshot", "restore", path, "--data-dir", data.to_str().unwrap()]).await;
-    let etcd = Restored::start(&data).await;
+    output_of(endpoint, &["snapshot", "restore", path, "--data-dir", data.to_str().unwrap()]).await;
+    let etcd = RestoredEtcd::start(&data).await;
     let everything = PbRangeRequest { key: vec![0], range_end: vec![0], ..Default::default() };
     for revision in [0, 1_500, 1_700] {
         let request = PbRangeRequest { revision, ..everything.clone() };
@@ -137,7 +141,7 @@ async fn a_snapshot_of_ours_becomes_an_etcd_and_an_etcd_becomes_ours() {
     let put = PbPutRequest { key: b"new".to_vec(), value: b"there".to_vec(), lease: 42, ..Default::default() };
     etcd.client.put(&put).await.unwrap();
     let back = dir.path().join("back.db");
-    told(etcd.address, &["snapshot", "save", back.to_str().unwrap()]).await;
+    output_of(etcd.address, &["snapshot", "save", back.to_str().unwrap()]).await;
     let store = bolt::import(&std::fs::read(&back).unwrap()).unwrap();
     let answer = etcd.client.range(&everything).await.unwrap();
     let request = minipod_store::wire::Range { key: &[0], range_end: &[0], ..Default::default() };
@@ -149,13 +153,13 @@ async fn a_snapshot_of_ours_becomes_an_etcd_and_an_etcd_becomes_ours() {
 }
 
 /// A real etcd with existing data.
-struct Restored {
-    client: common::Raw,
+struct RestoredEtcd {
+    client: common::RawClient,
     address: SocketAddr,
     process: std::process::Child,
 }
 
-impl Restored {
+impl RestoredEtcd {
     async fn start(data: &std::path::Path) -> Self {
         let [client, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
         let process = Command::new("etcd")
@@ -167,7 +171,7 @@ impl Restored {
             .spawn()
             .expect("etcd does not start: install Debian's etcd-server (apt-get install etcd-server)");
         let address = client.strip_prefix("http://").unwrap().parse().unwrap();
-        let restored = Self { client: common::Raw::connect(address).await, address, process };
+        let restored = Self { client: common::RawClient::connect(address).await, address, process };
         let start = Instant::now();
         while let Err(status) = restored.client.members(&PbMemberListRequest::default()).await {
             assert!(start.elapsed() < Duration::from_secs(20), "the restored etcd does not answer: {status}");
@@ -177,7 +181,7 @@ impl Restored {
     }
 }
 
-impl Drop for Restored {
+impl Drop for RestoredEtcd {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();

@@ -24,7 +24,7 @@ fn run(servers: &[Server], args: &[&str], input: &str) -> Output {
     child.wait_with_output().expect("etcdctl")
 }
 
-fn told(servers: &[Server], args: &[&str]) -> String {
+fn output_of(servers: &[Server], args: &[&str]) -> String {
     let output = run(servers, args, "");
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "etcdctl {args:?}: {out} {err}");
@@ -33,21 +33,21 @@ fn told(servers: &[Server], args: &[&str]) -> String {
 }
 
 fn keys_and_transactions(servers: &[Server]) {
-    assert_eq!(told(servers, &["put", "/a/1", "one"]), "OK\n");
-    assert_eq!(told(servers, &["put", "/a/2", "two"]), "OK\n");
-    assert_eq!(told(servers, &["get", "/a/", "--prefix"]), "/a/1\none\n/a/2\ntwo\n");
-    assert_eq!(told(servers, &["del", "/a/", "--prefix", "--prev-kv"]), "2\n/a/1\none\n/a/2\ntwo\n");
+    assert_eq!(output_of(servers, &["put", "/a/1", "one"]), "OK\n");
+    assert_eq!(output_of(servers, &["put", "/a/2", "two"]), "OK\n");
+    assert_eq!(output_of(servers, &["get", "/a/", "--prefix"]), "/a/1\none\n/a/2\ntwo\n");
+    assert_eq!(output_of(servers, &["del", "/a/", "--prefix", "--prev-kv"]), "2\n/a/1\none\n/a/2\ntwo\n");
     let output = run(servers, &["txn"], "ver(\"/a/1\") = \"0\"\n\nput /c yes\n\nput /c no\n\n");
     assert!(String::from_utf8_lossy(&output.stdout).starts_with("SUCCESS"), "{output:?}");
-    assert_eq!(told(servers, &["get", "/c", "--print-value-only"]), "yes\n");
-    let granted = told(servers, &["lease", "grant", "100"]);
+    assert_eq!(output_of(servers, &["get", "/c", "--print-value-only"]), "yes\n");
+    let granted = output_of(servers, &["lease", "grant", "100"]);
     let id = granted.split(' ').nth(1).expect("an id");
-    told(servers, &["put", "/leased", "x", &format!("--lease={id}")]);
-    assert!(told(servers, &["lease", "timetolive", id, "--keys"]).contains("/leased"));
-    assert!(told(servers, &["lease", "list"]).contains(id));
-    assert!(told(servers, &["lease", "keep-alive", "--once", id]).contains("keepalived with TTL(100)"));
-    assert!(told(servers, &["lease", "revoke", id]).contains("revoked"));
-    assert_eq!(told(servers, &["get", "/leased"]), "");
+    output_of(servers, &["put", "/leased", "x", &format!("--lease={id}")]);
+    assert!(output_of(servers, &["lease", "timetolive", id, "--keys"]).contains("/leased"));
+    assert!(output_of(servers, &["lease", "list"]).contains(id));
+    assert!(output_of(servers, &["lease", "keep-alive", "--once", id]).contains("keepalived with TTL(100)"));
+    assert!(output_of(servers, &["lease", "revoke", id]).contains("revoked"));
+    assert_eq!(output_of(servers, &["get", "/leased"]), "");
 }
 
 fn watches_and_compaction(servers: &[Server]) {
@@ -57,8 +57,8 @@ fn watches_and_compaction(servers: &[Server]) {
     let seen: Vec<String> = lines.take(6).map(|line| line.expect("a line")).collect();
     child.kill().and_then(|()| child.wait()).expect("end the watch");
     assert_eq!(seen, ["PUT", "/a/1", "one", "PUT", "/a/2", "two"]);
-    assert_eq!(told(servers, &["compaction", "--physical", "2"]), "compacted revision 2\n");
-    assert_eq!(told(servers, &["compaction", "3"]), "compacted revision 3\n");
+    assert_eq!(output_of(servers, &["compaction", "--physical", "2"]), "compacted revision 2\n");
+    assert_eq!(output_of(servers, &["compaction", "3"]), "compacted revision 3\n");
     let late = run(servers, &["get", "/a/1", "--rev=2"], "");
     assert!(String::from_utf8_lossy(&late.stderr).contains("required revision has been compacted"), "{late:?}");
 }
@@ -66,21 +66,22 @@ fn watches_and_compaction(servers: &[Server]) {
 /// Tests the options of reads and writes.
 fn options(servers: &[Server]) {
     for (key, value) in [("/o/1", "c"), ("/o/2", "a"), ("/o/3", "b")] {
-        told(servers, &["put", key, value]);
+        output_of(servers, &["put", key, value]);
     }
-    assert_eq!(told(servers, &["get", "/o/2", "--from-key", "--limit=1"]), "/o/2\na\n");
-    let sorted = told(servers, &["get", "/o/", "--prefix", "--sort-by=VALUE", "--order=DESCEND", "--print-value-only"]);
+    assert_eq!(output_of(servers, &["get", "/o/2", "--from-key", "--limit=1"]), "/o/2\na\n");
+    let sorted =
+        output_of(servers, &["get", "/o/", "--prefix", "--sort-by=VALUE", "--order=DESCEND", "--print-value-only"]);
     assert_eq!(sorted, "c\nb\na\n");
-    assert_eq!(told(servers, &["get", "/o/1", "/o/3", "--keys-only"]), "/o/1\n\n/o/2\n\n");
-    assert_eq!(told(servers, &["get", "/o/1", "--consistency=s", "--print-value-only"]), "c\n");
-    assert_eq!(told(servers, &["put", "/o/1", "d", "--prev-kv"]), "OK\n/o/1\nc\n");
-    let id = told(servers, &["lease", "grant", "100"]).split(' ').nth(1).expect("an id").to_owned();
-    told(servers, &["put", "/o/1", "--ignore-value", &format!("--lease={id}")]);
-    told(servers, &["put", "/o/1", "e", "--ignore-lease"]);
-    assert!(told(servers, &["lease", "timetolive", &id, "--keys"]).contains("/o/1"));
-    assert_eq!(told(servers, &["get", "/o/1", "--print-value-only"]), "e\n");
-    told(servers, &["lease", "revoke", &id]);
-    assert_eq!(told(servers, &["del", "/o/", "--prefix"]), "2\n");
+    assert_eq!(output_of(servers, &["get", "/o/1", "/o/3", "--keys-only"]), "/o/1\n\n/o/2\n\n");
+    assert_eq!(output_of(servers, &["get", "/o/1", "--consistency=s", "--print-value-only"]), "c\n");
+    assert_eq!(output_of(servers, &["put", "/o/1", "d", "--prev-kv"]), "OK\n/o/1\nc\n");
+    let id = output_of(servers, &["lease", "grant", "100"]).split(' ').nth(1).expect("an id").to_owned();
+    output_of(servers, &["put", "/o/1", "--ignore-value", &format!("--lease={id}")]);
+    output_of(servers, &["put", "/o/1", "e", "--ignore-lease"]);
+    assert!(output_of(servers, &["lease", "timetolive", &id, "--keys"]).contains("/o/1"));
+    assert_eq!(output_of(servers, &["get", "/o/1", "--print-value-only"]), "e\n");
+    output_of(servers, &["lease", "revoke", &id]);
+    assert_eq!(output_of(servers, &["del", "/o/", "--prefix"]), "2\n");
     // etcdctl implements a lock with keys, leases and watches. It runs a command while it holds the lock.
     let held = run(servers, &["lock", "/lock", "echo", "holding"], "");
     assert_eq!(String::from_utf8_lossy(&held.stdout), "holding\n", "{held:?}");
@@ -93,24 +94,24 @@ fn options(servers: &[Server]) {
 }
 
 /// Tests a mirror: it reads all keys at one revision, and continues with a watch from there.
-async fn mirrored(servers: &[Server]) {
+async fn check_mirror(servers: &[Server]) {
     let root = tempfile::tempdir().expect("a directory");
     let mut other = Server::new(root.path(), "mirror");
     other.start();
     other.client().await;
-    told(servers, &["put", "/m/before", "x"]);
+    output_of(servers, &["put", "/m/before", "x"]);
     let destination = other.client.to_string();
     let mut child = etcdctl(servers, &["make-mirror", "--prefix=/m/", &destination]).spawn().expect("start etcdctl");
-    let there = [other];
+    let mirror = [other];
     let arrives = async |key: &str| {
         until("a key is mirrored", async || {
-            let keys = told(&there, &["get", "/m/", "--prefix", "--keys-only"]);
+            let keys = output_of(&mirror, &["get", "/m/", "--prefix", "--keys-only"]);
             if keys.contains(key) { Ok(()) } else { Err(keys) }
         })
         .await;
     };
     arrives("/m/before").await;
-    told(servers, &["put", "/m/after", "y"]);
+    output_of(servers, &["put", "/m/after", "y"]);
     arrives("/m/after").await;
     child.kill().and_then(|()| child.wait()).expect("end the mirror");
 }
@@ -128,18 +129,18 @@ fn check_perf(servers: &[Server]) {
 fn maintenance(servers: &[Server]) {
     let count = |text: &str| servers.iter().filter(|server| text.contains(&server.client.to_string())).count();
     for args in [&["endpoint", "health"][..], &["endpoint", "status"], &["endpoint", "hashkv"]] {
-        assert_eq!(count(&told(servers, args)), servers.len(), "etcdctl {args:?}");
+        assert_eq!(count(&output_of(servers, args)), servers.len(), "etcdctl {args:?}");
     }
     // `endpoint status --cluster` is not tested. etcdctl 3.4 sends a whole URL as :authority there, which violates RFC
     // 9113 8.3.1, and the store's HTTP/2 library ends such streams.
-    assert_eq!(count(&told(servers, &["endpoint", "health", "--cluster"])), servers.len());
-    assert_eq!(told(servers, &["alarm", "disarm"]), "");
-    assert_eq!(told(servers, &["defrag"]).matches("Finished").count(), servers.len());
-    assert_eq!(told(servers, &["alarm", "list"]), "");
+    assert_eq!(count(&output_of(servers, &["endpoint", "health", "--cluster"])), servers.len());
+    assert_eq!(output_of(servers, &["alarm", "disarm"]), "");
+    assert_eq!(output_of(servers, &["defrag"]).matches("Finished").count(), servers.len());
+    assert_eq!(output_of(servers, &["alarm", "list"]), "");
     let file = servers[0].dir.with_extension("db");
     let path = file.to_str().expect("a path");
-    told(&servers[..1], &["snapshot", "save", path]);
-    let status = told(&servers[..1], &["snapshot", "status", path]);
+    output_of(&servers[..1], &["snapshot", "save", path]);
+    let status = output_of(&servers[..1], &["snapshot", "status", path]);
     assert!(status.split(", ").count() == 4, "hash, revision, keys, size: {status}");
 }
 
@@ -153,7 +154,7 @@ async fn etcdctl_drives_one_process() {
     watches_and_compaction(&servers);
     maintenance(&servers);
     options(&servers);
-    mirrored(&servers).await;
+    check_mirror(&servers).await;
     limits(&mut client).await;
     check_perf(&servers);
 }
@@ -180,10 +181,10 @@ async fn etcdctl_drives_three_processes() {
     keys_and_transactions(&servers);
     watches_and_compaction(&servers);
     options(&servers);
-    mirrored(&servers).await;
+    check_mirror(&servers).await;
     let mut client = servers[0].client().await;
     until("all members are known", async || {
-        let list = told(&servers, &["member", "list"]);
+        let list = output_of(&servers, &["member", "list"]);
         if list.matches("started").count() == 3 { Ok(()) } else { Err(list) }
     })
     .await;
@@ -192,7 +193,7 @@ async fn etcdctl_drives_three_processes() {
     let leader = client.status().await.expect("status").leader();
     let members = client.member_list().await.expect("members");
     let next = members.members().iter().find(|member| member.id() != leader).expect("a follower").id();
-    let moved = told(&servers, &["move-leader", &format!("{next:x}")]);
+    let moved = output_of(&servers, &["move-leader", &format!("{next:x}")]);
     assert!(moved.contains("Leadership transferred"), "{moved}");
     until("all know the new leader", async || {
         for server in &servers {
@@ -204,19 +205,19 @@ async fn etcdctl_drives_three_processes() {
         Ok(())
     })
     .await;
-    let added = told(&servers, &["member", "add", "d", "--peer-urls=http://127.0.0.1:1", "--learner"]);
+    let added = output_of(&servers, &["member", "add", "d", "--peer-urls=http://127.0.0.1:1", "--learner"]);
     let id = added.split_whitespace().nth(1).expect("an id");
     assert!(added.contains("added to cluster"), "{added}");
-    told(&servers, &["member", "update", id, "--peer-urls=http://127.0.0.1:2"]);
+    output_of(&servers, &["member", "update", id, "--peer-urls=http://127.0.0.1:2"]);
     // As in etcd 3.4, a member answers with the list that it knows, which may be old.
     until("the new address is known", async || {
-        let list = told(&servers, &["member", "list"]);
+        let list = output_of(&servers, &["member", "list"]);
         if list.contains("http://127.0.0.1:2") { Ok(()) } else { Err(list) }
     })
     .await;
-    assert!(told(&servers, &["member", "remove", id]).contains("removed from cluster"));
+    assert!(output_of(&servers, &["member", "remove", id]).contains("removed from cluster"));
     until("the member is gone", async || {
-        let list = told(&servers, &["member", "list"]);
+        let list = output_of(&servers, &["member", "list"]);
         if list.lines().count() == 3 { Ok(()) } else { Err(list) }
     })
     .await;

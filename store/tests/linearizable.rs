@@ -104,8 +104,8 @@ impl Cluster {
     }
 
     fn cut(&self, one: usize, other: usize) {
-        net::deafen(self.network(one), other);
-        net::deafen(self.network(other), one);
+        net::drop_packets_from(self.network(one), other);
+        net::drop_packets_from(self.network(other), one);
     }
 
     fn filler(&self, member: usize) -> PathBuf {
@@ -124,7 +124,7 @@ impl Cluster {
             Fault::PowerCut => self.servers.iter_mut().for_each(Server::kill),
             Fault::Freeze(one) => self.servers[one].signal(Signal::SIGSTOP),
             Fault::Isolate(one) => (1..3).for_each(|step| self.cut(one, (one + step) % 3)),
-            Fault::Deafen(one, other) => net::deafen(self.network(one), other),
+            Fault::Deafen(one, other) => net::drop_packets_from(self.network(one), other),
             Fault::Bridge(one, other) => self.cut(one, other),
             Fault::Fill(one) => self.fill(one),
             Fault::IsolateLeader | Fault::FreezeLeader => unreachable!("resolved before"),
@@ -181,9 +181,9 @@ async fn leader(clients: &[Client]) -> usize {
 }
 
 /// Causes one fault after the other until the plan's time is over. Returns how often each kind came.
-async fn storm(plan: &Plan, cluster: &mut Cluster, clients: &[Client]) -> BTreeMap<String, u32> {
+async fn inject_faults(plan: &Plan, cluster: &mut Cluster, clients: &[Client]) -> BTreeMap<String, u32> {
     let mut rng = Rng::new(plan.seed);
-    let mut tally = BTreeMap::new();
+    let mut fault_counts = BTreeMap::new();
     let end = Instant::now() + plan.time;
     while Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(300 + rng.below(900))).await;
@@ -201,11 +201,11 @@ async fn storm(plan: &Plan, cluster: &mut Cluster, clients: &[Client]) -> BTreeM
         }
         cluster.begin(fault);
         let name = format!("{drawn:?}").split('(').next().expect("a name").to_owned();
-        *tally.entry(name).or_default() += 1;
+        *fault_counts.entry(name).or_default() += 1;
         tokio::time::sleep(lasts).await;
         cluster.heal(fault);
     }
-    tally
+    fault_counts
 }
 
 /// All events from the first revision on, from one member.
@@ -238,9 +238,10 @@ async fn same_hashes(clients: &[Client]) -> Result<(), String> {
     .await
 }
 
-/// Compares everything that the clients have seen with the whole history.
-fn judge(history: History, truth: &[Event]) -> Result<usize, String> {
-    watches::history_is_whole(truth)?;
+/// Compares everything that the clients have seen with `truth`, the store's complete list of events. Returns the number
+/// of checked calls.
+fn check_clients(history: History, truth: &[Event]) -> Result<usize, String> {
+    watches::check_history(truth)?;
     let mut versions: BTreeMap<&str, Vec<(i64, Option<u64>)>> = BTreeMap::new();
     let mut written = BTreeMap::new();
     for event in truth {
@@ -261,21 +262,22 @@ fn judge(history: History, truth: &[Event]) -> Result<usize, String> {
     for (revision, key, value) in &history.seen {
         let known = versions.get(key.as_str()).map_or(&[][..], Vec::as_slice);
         let at = known.partition_point(|(written, _)| written <= revision);
-        let right = at.checked_sub(1).and_then(|at| known[at].1);
-        if right != *value {
-            return Err(format!("a read of {key} at revision {revision} saw {value:?}, not {right:?}"));
+        let expected = at.checked_sub(1).and_then(|at| known[at].1);
+        if expected != *value {
+            return Err(format!("a read of {key} at revision {revision} saw {value:?}, not {expected:?}"));
         }
     }
     let (mut judged, reached) = (0, history.reached());
     for (key, mut calls) in history.calls {
-        // A write with an unknown outcome is dropped if its value is not in the history: nobody can have seen it.
-        // Otherwise it took effect once, before the first answer with its revision or a later one.
+        // Resolves the writes without an answer. If the value is not in `truth`, the write never happened and is
+        // dropped. Otherwise it had happened when a client first saw its revision or a later one, so that time becomes
+        // its end.
         calls.retain_mut(|call| match call.op {
             Op::Put(value) | Op::Cas(_, value, Ok(())) if call.maybe => {
                 call.maybe = false;
-                let there = written.get(&value);
-                call.ended_us = there.and_then(|(revision, _)| reached(*revision)).unwrap_or(u64::MAX);
-                there.is_some()
+                let write = written.get(&value);
+                call.ended_us = write.and_then(|(revision, _)| reached(*revision)).unwrap_or(u64::MAX);
+                write.is_some()
             }
             _ => true,
         });
@@ -315,7 +317,7 @@ async fn run(plan: &Plan) -> Result<String, String> {
             tokio::spawn(Worker { number, members, rng, begun, values, history, stop, known: BTreeMap::new() }.run())
         })
         .collect();
-    let tally = storm(plan, &mut cluster, &members).await;
+    let fault_counts = inject_faults(plan, &mut cluster, &members).await;
     stop.store(true, Ordering::SeqCst);
     for worker in workers {
         worker.await.map_err(|error| error.to_string())?;
@@ -337,59 +339,60 @@ async fn run(plan: &Plan) -> Result<String, String> {
     }
     let history = std::mem::take(&mut *history.lock().expect("the history"));
     let (acknowledged, unknown, reads) = (history.acknowledged.len(), history.unknown, history.seen.len());
-    let judged = judge(history, &truth)?;
-    let said = format!(
-        "{judged} calls ({acknowledged} acknowledged puts, {unknown} unknown, {reads} reads), revision {last}, {events} watch answers, faults {tally:?}"
+    let judged = check_clients(history, &truth)?;
+    let summary = format!(
+        "{judged} calls ({acknowledged} acknowledged puts, {unknown} unknown, {reads} reads), revision {last}, {events} watch answers, faults {fault_counts:?}"
     );
     // A run in which nothing has happened proves nothing.
-    if acknowledged < 100 || reads < 50 || truth.len() < 100 || tally.is_empty() {
-        return Err(format!("hardly anything happened: {said}"));
+    if acknowledged < 100 || reads < 50 || truth.len() < 100 || fault_counts.is_empty() {
+        return Err(format!("hardly anything happened: {summary}"));
     }
-    Ok(said)
+    Ok(summary)
 }
 
 /// Runs the plan in separate namespaces, which end with its threads.
 fn start(plan: Plan) -> Result<String, String> {
     let thread = std::thread::spawn(move || {
-        net::leave_the_machine();
+        net::enter_test_namespaces();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
         runtime.expect("a runtime").block_on(run(&plan))
     });
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().unwrap_or_else(|_| panic!("{name}: {value:?} is no number")))
 }
 
 #[test]
 fn three_processes_under_faults_are_one_store() {
-    let seed = number("MINIPOD_LINEARIZABLE_SEED").unwrap_or(1);
-    let time = number("MINIPOD_LINEARIZABLE_MINUTES")
+    let seed = env_number("MINIPOD_LINEARIZABLE_SEED").unwrap_or(1);
+    let time = env_number("MINIPOD_LINEARIZABLE_MINUTES")
         .map_or(Duration::from_secs(25), |minutes| Duration::from_secs(60 * minutes));
-    let said = start(Plan { seed, time, injected_bug: None, draw });
+    let summary = start(Plan { seed, time, injected_bug: None, draw });
     let again = format!("again with MINIPOD_LINEARIZABLE_SEED={seed}");
-    println!("seed {seed}: {}", said.unwrap_or_else(|problem| panic!("{problem}\n{again}")));
+    println!("seed {seed}: {}", summary.unwrap_or_else(|problem| panic!("{problem}\n{again}")));
 }
 
 /// The problem that a run with a deliberate bug reports. A short run may miss the bug, so there are several attempts.
-fn found(bug: &'static str, seconds: u64, draw: fn(&mut Rng) -> Fault) -> String {
+fn detect_bug(bug: &'static str, seconds: u64, draw: fn(&mut Rng) -> Fault) -> String {
     let runs =
         (1..=16).map(|seed| start(Plan { seed, time: Duration::from_secs(seconds), injected_bug: Some(bug), draw }));
-    let mut runs = runs.inspect(|said| println!("{bug}: {said:?}"));
-    let judged = |said: Result<String, String>| said.err().filter(|problem| !problem.starts_with("hardly anything"));
+    let mut runs = runs.inspect(|summary| println!("{bug}: {summary:?}"));
+    let judged =
+        |summary: Result<String, String>| summary.err().filter(|problem| !problem.starts_with("hardly anything"));
     runs.find_map(judged).unwrap_or_else(|| panic!("{bug} was not found in any of the runs"))
 }
 
 #[test]
 fn a_read_that_asks_nobody_is_found() {
-    let problem = found("stale-read", 6, |_| Fault::IsolateLeader);
+    let problem = detect_bug("stale-read", 6, |_| Fault::IsolateLeader);
     assert!(problem.contains("no order after"), "{problem}");
 }
 
 #[test]
 fn an_acknowledgement_before_the_sync_is_found() {
-    let problem = found("ack-before-sync", 4, |_| Fault::PowerCut);
+    let problem = detect_bug("ack-before-sync", 4, |_| Fault::PowerCut);
     // The timing decides which check finds the bug first. It must be a check of the history, and not a cluster without
     // answers.
     let checks = ["was acknowledged at revision", "reliable:", "ordered:", "bookmarkable:", "resumable:", "a read of "];

@@ -1,4 +1,4 @@
-//! The memory of the history.
+//! Checks that old versions of keys take little memory, because the store compresses them.
 
 use etcd_client::proto::{PbDeleteRequest, PbPutRequest};
 use minipod_store::machine::Machine;
@@ -35,7 +35,7 @@ fn old_versions_take_little_memory() {
             request_command(Kind::DeleteRange, &PbDeleteRequest { key, ..Default::default() }.encode_to_vec())
         };
         machine.apply(revision, &command).result.expect("applied");
-        // Like the hub's thread, which does this between two batches.
+        // In a real store, the thread of the watches does this in the background.
         shared.compress(16 << 10);
     }
     let memory = shared.read().memory();

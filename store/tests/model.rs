@@ -1,13 +1,14 @@
 //! Compares the state machine and the watch hub with a model that keeps a complete map for every revision. The requests
-//! are random.
+//! are random. The *hub* distributes events to watchers. It puts responses (*frames*) into each client's queue
+//! (*outbox*).
 //!
 //! `MINIPOD_MODEL_SEEDS` (default 60) is the number of runs. A failure prints its seed, and `MINIPOD_MODEL_SEED`
 //! repeats only that one.
 
 mod common;
 
+use common::env_number;
 use common::model::{Change, Model};
-use common::option;
 use common::requests::Requests;
 use etcd_client::proto::*;
 use minipod_store::etcdapi::check;
@@ -23,8 +24,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 fn for_each_seed(run: impl Fn(u64)) {
-    let only = option("MINIPOD_MODEL_SEED", 0);
-    let seeds = if only == 0 { 1..=option("MINIPOD_MODEL_SEEDS", 60) } else { only..=only };
+    let only = env_number("MINIPOD_MODEL_SEED", 0);
+    let seeds = if only == 0 { 1..=env_number("MINIPOD_MODEL_SEEDS", 60) } else { only..=only };
     for seed in seeds {
         println!("MINIPOD_MODEL_SEED={seed}");
         run(seed);
@@ -33,7 +34,7 @@ fn for_each_seed(run: impl Fn(u64)) {
 
 /// A state machine and its model. Both get the same requests.
 struct Twins {
-    make: Requests,
+    generator: Requests,
     machine: StateMachine,
     model: Model,
     index: u64,
@@ -45,7 +46,7 @@ fn is_valid_put(put: &PbPutRequest) -> bool {
 
 impl Twins {
     fn new(seed: u64) -> Self {
-        Self { make: Requests::new(seed), machine: StateMachine::new(), model: Model::default(), index: 0 }
+        Self { generator: Requests::new(seed), machine: StateMachine::new(), model: Model::default(), index: 0 }
     }
 
     fn apply(&mut self, command: &[u8]) -> Outcome {
@@ -58,16 +59,16 @@ impl Twins {
     }
 
     fn change(&mut self) {
-        match self.make.rng.below(100) {
+        match self.generator.rng.below(100) {
             0..40 => {
-                let put = self.make.put();
+                let put = self.generator.put();
                 if is_valid_put(&put) {
                     let outcome = self.request(Kind::Put, &put);
                     assert_eq!(outcome.result.is_ok(), self.model.put(&put).is_ok(), "{put:?}: {outcome:?}");
                 }
             }
             40..50 => {
-                let delete = self.make.delete();
+                let delete = self.generator.delete();
                 if !delete.key.is_empty() {
                     let outcome = self.request(Kind::DeleteRange, &delete);
                     let answer = PbDeleteResponse::decode(outcome.result.unwrap()).unwrap();
@@ -76,31 +77,32 @@ impl Twins {
             }
             50..85 => self.txn(),
             85..90 => {
-                let (id, ttl) = (self.make.rng.below(30) as i64 + 1, self.make.rng.below(9_100_000_000) as i64);
+                let (id, ttl) =
+                    (self.generator.rng.below(30) as i64 + 1, self.generator.rng.below(9_100_000_000) as i64);
                 let outcome = self.apply(&number_command(Kind::LeaseGrant, [id, ttl]));
                 assert_eq!(outcome.result.is_ok(), self.model.grant(id, ttl).is_ok(), "grant {id} for {ttl} s");
                 if outcome.result.is_ok() {
-                    self.make.leases.push(id);
+                    self.generator.leases.push(id);
                 }
             }
             90..94 => self.end_leases(),
             94..96 => {
-                let revision = self.make.some_revision();
+                let revision = self.generator.some_revision();
                 let outcome = self.request(Kind::Compact, &PbCompactionRequest { revision, physical: false });
                 assert_eq!(outcome.result.is_ok(), self.model.compact(revision).is_ok(), "compact at {revision}");
-                self.make.compacted = self.model.compacted;
+                self.generator.compacted = self.model.compacted;
             }
             _ => {
                 // Entries of raft itself change nothing.
                 self.apply(&[]);
             }
         }
-        self.make.revision = self.model.revision();
+        self.generator.revision = self.model.revision();
         assert_eq!(self.machine.shared().read().revision(), self.model.revision());
     }
 
     fn txn(&mut self) {
-        let request = self.make.txn();
+        let request = self.generator.txn();
         let bytes = request.encode_to_vec();
         if check::txn(&Txn::decode(&bytes).unwrap(), 128).is_err() {
             return;
@@ -120,15 +122,15 @@ impl Twins {
     }
 
     fn end_leases(&mut self) {
-        let id = self.make.lease();
-        if self.make.rng.one_in(2) {
+        let id = self.generator.lease();
+        if self.generator.rng.one_in(2) {
             let outcome = self.apply(&number_command(Kind::LeaseRevoke, [id]));
             assert_eq!(outcome.result.is_ok(), self.model.revoke(&[id]).is_ok(), "revoke {id}");
             return;
         }
         // Several leases expire at once. One of them was renewed in time.
-        let other = self.make.lease();
-        let renewed = self.make.lease();
+        let other = self.generator.lease();
+        let renewed = self.generator.lease();
         let epochs: Vec<i64> = {
             let shared = self.machine.shared();
             let store = shared.read();
@@ -137,12 +139,12 @@ impl Twins {
         };
         self.apply(&number_command(Kind::LeaseRenew, [renewed]));
         self.apply(&number_command(Kind::LeaseExpire, epochs));
-        let over: Vec<i64> = [id, other].into_iter().filter(|id| *id != renewed).collect();
-        let _ = self.model.revoke(&over);
+        let expired: Vec<i64> = [id, other].into_iter().filter(|id| *id != renewed).collect();
+        let _ = self.model.revoke(&expired);
     }
 
     fn read(&mut self) {
-        let request = self.make.range();
+        let request = self.generator.range();
         let bytes = request.encode_to_vec();
         let ours = self.machine.shared().range(&wire::Range::decode(&bytes).unwrap());
         match (ours, self.model.range(&request)) {
@@ -211,14 +213,14 @@ fn the_machine_does_what_the_model_does() {
             for _ in 0..2 {
                 twins.read();
             }
-            if twins.make.rng.one_in(40) {
+            if twins.generator.rng.one_in(40) {
                 let before = hash(&twins.machine);
                 let shared = twins.machine.shared();
-                for _ in 0..twins.make.rng.below(4) {
-                    shared.compress(twins.make.rng.below(600) as usize + 1);
+                for _ in 0..twins.generator.rng.below(4) {
+                    shared.compress(twins.generator.rng.below(600) as usize + 1);
                 }
                 assert_eq!(hash(&twins.machine), before, "compressed versions are the same");
-                shared.sweep(twins.make.rng.below(30) as usize);
+                shared.sweep(twins.generator.rng.below(30) as usize);
                 assert_eq!(hash(&twins.machine), before, "a sweep does not show");
                 twins.check_history();
             }
@@ -255,23 +257,23 @@ fn members_agree_whatever_they_went_through() {
         let mut other = StateMachine::new();
         let mut log: Vec<Vec<u8>> = Vec::new();
         for _ in 0..600 {
-            let put = PbPutRequest { key: twins.make.key(), value: vec![1; 10], ..Default::default() };
+            let put = PbPutRequest { key: twins.generator.key(), value: vec![1; 10], ..Default::default() };
             if put.key.is_empty() {
                 continue;
             }
-            let command = match twins.make.rng.below(10) {
-                0 => number_command(Kind::LeaseGrant, [twins.make.rng.below(20) as i64 + 1, 100]),
-                1 => number_command(Kind::LeaseRenew, [twins.make.rng.below(20) as i64 + 1]),
+            let command = match twins.generator.rng.below(10) {
+                0 => number_command(Kind::LeaseGrant, [twins.generator.rng.below(20) as i64 + 1, 100]),
+                1 => number_command(Kind::LeaseRenew, [twins.generator.rng.below(20) as i64 + 1]),
                 2 => number_command(
                     Kind::LeaseExpire,
-                    [twins.make.rng.below(20) as i64 + 1, twins.make.rng.below(90) as i64],
+                    [twins.generator.rng.below(20) as i64 + 1, twins.generator.rng.below(90) as i64],
                 ),
-                3 if twins.make.rng.one_in(4) => {
+                3 if twins.generator.rng.one_in(4) => {
                     let revision = twins.machine.shared().read().revision();
                     request_command(Kind::Compact, &PbCompactionRequest { revision, physical: false }.encode_to_vec())
                 }
                 _ => {
-                    let lease = twins.make.rng.below(20) as i64;
+                    let lease = twins.generator.rng.below(20) as i64;
                     request_command(Kind::Put, &PbPutRequest { lease, ..put }.encode_to_vec())
                 }
             };
@@ -279,11 +281,11 @@ fn members_agree_whatever_they_went_through() {
             let outcome = twins.apply(&command);
             let index = other.applied() + 1;
             assert_eq!(other.apply(index, &command), outcome);
-            if twins.make.rng.one_in(50) {
+            if twins.generator.rng.one_in(50) {
                 other.shared().compress(500);
-                other.shared().sweep(twins.make.rng.below(100) as usize);
+                other.shared().sweep(twins.generator.rng.below(100) as usize);
             }
-            if twins.make.rng.one_in(100) {
+            if twins.generator.rng.one_in(100) {
                 other = restored(&other);
             }
             assert_eq!(hash(&other), hash(&twins.machine));
@@ -337,7 +339,7 @@ fn a_broken_snapshot_is_refused_and_changes_nothing() {
 }
 
 /// One watch in the test of the hub, with the fields that decide which events it should get.
-struct Watching {
+struct ExpectedWatch {
     key: Vec<u8>,
     range_end: Vec<u8>,
     next: i64,
@@ -346,13 +348,13 @@ struct Watching {
     prev_kv: bool,
     fragment: bool,
     created: bool,
-    over: bool,
+    canceled: bool,
 }
 
 struct Client {
     stream: u64,
     outbox: Arc<Outbox>,
-    watching: BTreeMap<i64, Watching>,
+    watching: BTreeMap<i64, ExpectedWatch>,
 }
 
 fn pop(outbox: &Outbox) -> Option<Frame> {
@@ -362,7 +364,7 @@ fn pop(outbox: &Outbox) -> Option<Frame> {
     }
 }
 
-impl Watching {
+impl ExpectedWatch {
     fn wants(&self, change: &Change) -> bool {
         let key = &change.kv.key[..];
         let inside = match &self.range_end[..] {
@@ -400,7 +402,7 @@ impl HubRun {
     }
 
     fn step(&mut self) {
-        match self.twins.make.rng.below(100) {
+        match self.twins.generator.rng.below(100) {
             0..45 => self.twins.change(),
             45..60 => {
                 let batch = self.twins.machine.shared();
@@ -418,10 +420,10 @@ impl HubRun {
             }
             70..80 => {
                 let shared = self.twins.machine.shared();
-                shared.compress(self.twins.make.rng.below(600) as usize + 1);
+                shared.compress(self.twins.generator.rng.below(600) as usize + 1);
                 // Like the hub's thread, this frees only versions that the hub has delivered.
                 if shared.read().compacted() <= self.hub.position() + 1 {
-                    shared.sweep(self.twins.make.rng.below(50) as usize);
+                    shared.sweep(self.twins.generator.rng.below(50) as usize);
                 }
             }
             80..84 => self.create(),
@@ -433,7 +435,7 @@ impl HubRun {
                 }
             }
             86..88 => {
-                let index = self.twins.make.rng.below(self.clients.len() as u64 + 1) as usize;
+                let index = self.twins.generator.rng.below(self.clients.len() as u64 + 1) as usize;
                 if let Some(client) = self.clients.get(index) {
                     self.hub.request_progress(client.stream);
                 }
@@ -441,7 +443,7 @@ impl HubRun {
             88 => {
                 self.twins.machine = restored(&self.twins.machine);
                 // Simulates a snapshot from another member that is ahead. The hub never saw the events in between.
-                for _ in 0..self.twins.make.rng.below(20) {
+                for _ in 0..self.twins.generator.rng.below(20) {
                     self.twins.change();
                 }
                 while self.twins.machine.shared().sweep(1_000) {}
@@ -456,33 +458,33 @@ impl HubRun {
                 }
             }
             _ => {
-                let index = self.twins.make.rng.below(self.clients.len() as u64 + 1) as usize;
-                for _ in 0..self.twins.make.rng.below(6) {
-                    self.take(index);
+                let index = self.twins.generator.rng.below(self.clients.len() as u64 + 1) as usize;
+                for _ in 0..self.twins.generator.rng.below(6) {
+                    self.check_next_frame(index);
                 }
             }
         }
     }
 
     fn create(&mut self) {
-        let make = &mut self.twins.make;
+        let generator = &mut self.twins.generator;
         if self.clients.len() < 3 {
             let outbox = Arc::new(Outbox::bounded(2_000, 4));
             let stream = self.hub.open(Arc::clone(&outbox));
             self.clients.push(Client { stream, outbox, watching: BTreeMap::new() });
         }
-        let index = make.rng.below(self.clients.len() as u64) as usize;
+        let index = generator.rng.below(self.clients.len() as u64) as usize;
         let client = &mut self.clients[index];
         if client.watching.len() > 6 {
             return;
         }
-        let (key, range_end) = make.keys();
+        let (key, range_end) = generator.keys();
         let key = if key.is_empty() { vec![0] } else { key };
         if range_end.len() > 1 && key >= range_end {
             return;
         }
-        let start = if make.rng.one_in(3) { 0 } else { make.some_revision().max(1) };
-        let [no_put, no_delete, prev_kv, fragment] = [5, 5, 2, 3].map(|n| make.rng.one_in(n));
+        let start = if generator.rng.one_in(3) { 0 } else { generator.some_revision().max(1) };
+        let [no_put, no_delete, prev_kv, fragment] = [5, 5, 2, 3].map(|n| generator.rng.one_in(n));
         let create = WatchCreate {
             key: &key,
             range_end: &range_end,
@@ -499,13 +501,22 @@ impl HubRun {
         // The ids of a stream count up. None is used twice unless the client chooses it.
         let id = client.watching.len() as i64;
         let next = if start == 0 { revision + 1 } else { start };
-        let watching =
-            Watching { key, range_end, next, no_put, no_delete, prev_kv, fragment, created: false, over: false };
+        let watching = ExpectedWatch {
+            key,
+            range_end,
+            next,
+            no_put,
+            no_delete,
+            prev_kv,
+            fragment,
+            created: false,
+            canceled: false,
+        };
         client.watching.insert(id, watching);
     }
 
     /// Takes one frame of a client and compares it with the model.
-    fn take(&mut self, index: usize) {
+    fn check_next_frame(&mut self, index: usize) {
         let Some(client) = self.clients.get_mut(index) else { return };
         let Some(frame) = pop(&client.outbox) else { return };
         let model = &self.twins.model;
@@ -520,12 +531,12 @@ impl HubRun {
                     *self.seen.entry("compacted").or_default() += 1;
                     assert!(watching.next < compact_revision, "{} is still there", watching.next);
                 }
-                watching.over = true;
+                watching.canceled = true;
             }
             Content::Progress => {
                 *self.seen.entry("progress").or_default() += 1;
                 for (id, watching) in &client.watching {
-                    if (frame.watch_id == -1 || frame.watch_id == *id) && watching.created && !watching.over {
+                    if (frame.watch_id == -1 || frame.watch_id == *id) && watching.created && !watching.canceled {
                         let missing = watching.expected(model, frame.revision);
                         assert_eq!(missing, [], "progress to {} overtook events of watch {id}", frame.revision);
                     }
@@ -534,7 +545,7 @@ impl HubRun {
             Content::Events { events, fragment } => {
                 *self.seen.entry("frames").or_default() += 1;
                 let watching = client.watching.get_mut(&frame.watch_id).unwrap();
-                assert!(!watching.over, "an event after the end");
+                assert!(!watching.canceled, "an event after the end");
                 let expected = watching.expected(model, i64::MAX);
                 let got = decode_events(&events);
                 assert!(got.len() <= expected.len());
@@ -553,7 +564,7 @@ impl HubRun {
                 assert!(last <= frame.revision);
                 if fragment {
                     *self.seen.entry("fragments").or_default() += 1;
-                    self.pending_fragments(index, frame.watch_id, got.len());
+                    self.check_remaining_fragments(index, frame.watch_id, got.len());
                 } else {
                     watching.next = frame.revision + 1;
                 }
@@ -562,7 +573,7 @@ impl HubRun {
     }
 
     /// Takes the remaining fragments of a response. They directly follow the first one.
-    fn pending_fragments(&mut self, index: usize, id: i64, mut had: usize) {
+    fn check_remaining_fragments(&mut self, index: usize, id: i64, mut received: usize) {
         let client = &mut self.clients[index];
         let watching = client.watching.get_mut(&id).unwrap();
         let expected = watching.expected(&self.twins.model, i64::MAX);
@@ -571,8 +582,8 @@ impl HubRun {
             assert_eq!(frame.watch_id, id);
             let Content::Events { events, fragment } = frame.content else { panic!("{frame:?} amid fragments") };
             for event in decode_events(&events) {
-                assert_eq!(event.kv.as_ref(), Some(&expected[had].kv));
-                had += 1;
+                assert_eq!(event.kv.as_ref(), Some(&expected[received].kv));
+                received += 1;
             }
             if !fragment {
                 watching.next = frame.revision + 1;
@@ -604,12 +615,12 @@ impl HubRun {
                 self.hub.replay(batch);
             }
             for index in 0..self.clients.len() {
-                self.take(index);
+                self.check_next_frame(index);
             }
         }
         assert_eq!(self.hub.position(), self.store(Store::revision));
         for client in &self.clients {
-            for (id, watching) in client.watching.iter().filter(|(_, watching)| !watching.over) {
+            for (id, watching) in client.watching.iter().filter(|(_, watching)| !watching.canceled) {
                 assert_eq!(watching.expected(&self.twins.model, i64::MAX), [], "watch {id} misses events");
             }
         }
@@ -630,14 +641,14 @@ fn watchers_see_what_the_model_saw() {
     println!("{all:?}");
     for what in ["frames", "fragments", "progress", "compacted"] {
         assert!(
-            option("MINIPOD_MODEL_SEED", 0) != 0 || all.get(what).is_some_and(|times| *times > 20),
+            env_number("MINIPOD_MODEL_SEED", 0) != 0 || all.get(what).is_some_and(|times| *times > 20),
             "{what}: {all:?}"
         );
     }
 }
 
 /// The seed of the first of 20 runs that fails.
-fn found_by(run: impl Fn(u64)) -> Option<u64> {
+fn first_failing_seed(run: impl Fn(u64)) -> Option<u64> {
     (1..=20).find(|seed| std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(*seed))).is_err())
 }
 
@@ -649,7 +660,7 @@ fn injected_bugs_are_found() {
         InjectedWatchBug::DropsWhenFull,
         InjectedWatchBug::RepeatsAfterRestore,
     ] {
-        let seed = found_by(|seed| {
+        let seed = first_failing_seed(|seed| {
             let mut run = HubRun::new(seed);
             run.hub.injected_bug = Some(bug);
             run.run();
@@ -657,7 +668,7 @@ fn injected_bugs_are_found() {
         println!("{bug:?} is found by seed {seed:?}");
         assert!(seed.is_some(), "{bug:?} is not found");
     }
-    let seed = found_by(|seed| {
+    let seed = first_failing_seed(|seed| {
         let mut twins = Twins::new(seed);
         twins.machine.expire_early();
         for _ in 0..1_500 {

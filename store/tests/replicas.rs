@@ -34,14 +34,14 @@ async fn leader(servers: &[&Server]) -> usize {
             seen.push((id, status.leader()));
         }
         let (_, leader) = seen[0];
-        let place = seen.iter().position(|(id, _)| *id == leader);
-        place.filter(|_| seen.iter().all(|(_, seen)| *seen == leader)).ok_or_else(|| format!("{seen:?}"))
+        let index = seen.iter().position(|(id, _)| *id == leader);
+        index.filter(|_| seen.iter().all(|(_, seen)| *seen == leader)).ok_or_else(|| format!("{seen:?}"))
     })
     .await
 }
 
 /// Waits until all members have the same revision, and compares their hashes.
-async fn same_state(servers: &[&Server]) {
+async fn wait_for_same_state(servers: &[&Server]) {
     until("the members have the same state", async || {
         let mut seen = Vec::new();
         for server in servers {
@@ -64,10 +64,10 @@ async fn a_leader_dies_and_comes_back() {
         put(&mut client, &format!("k/{number}"), "before").await;
     }
     servers[first].kill();
-    let others: Vec<usize> = (0..3).filter(|place| *place != first).collect();
+    let others: Vec<usize> = (0..3).filter(|index| *index != first).collect();
     let mut client = servers[others[0]].client().await;
     put(&mut client, "k/0", "without the first leader").await;
-    // With a snapshot every 100 entries, the member that was away needs one.
+    // With a snapshot every 100 entries, the others write snapshots while the first leader is away.
     for number in 0..300 {
         put(&mut client, &format!("m/{number}"), "while it was away").await;
     }
@@ -75,17 +75,17 @@ async fn a_leader_dies_and_comes_back() {
     let mut back = servers[first].client().await;
     let found = back.get("k/0", None).await.expect("a linearizable read on the member that was away");
     assert_eq!(found.kvs()[0].value_str().expect("text"), "without the first leader");
-    same_state(&servers.iter().collect::<Vec<_>>()).await;
+    wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
     // A leader that ends normally transfers its leadership, so the others need not wait for an election.
     let second = leader(&servers.iter().collect::<Vec<_>>()).await;
     let took = servers[second].terminate();
     assert!(took < Duration::from_secs(10), "the orderly end took {took:?}");
     assert!(servers[second].log().contains("the replica has ended"));
-    let rest: Vec<&Server> = (0..3).filter(|place| *place != second).map(|place| &servers[place]).collect();
+    let rest: Vec<&Server> = (0..3).filter(|index| *index != second).map(|index| &servers[index]).collect();
     let mut client = rest[0].client().await;
     put(&mut client, "after", "the orderly end").await;
     leader(&rest).await;
-    same_state(&rest).await;
+    wait_for_same_state(&rest).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -130,7 +130,7 @@ async fn members_join_and_leave() {
     let found = at_second.get("k/", Some(GetOptions::new().with_prefix().with_count_only())).await.expect("read");
     assert_eq!(found.count(), 120);
     put(&mut at_second, "k/through", "a follower").await;
-    same_state(&[&only, &joined[0], &joined[1]]).await;
+    wait_for_same_state(&[&only, &joined[0], &joined[1]]).await;
 
     // Removes the first member, which leads. It ends, and the others continue.
     let members = client.member_list().await.expect("members");
@@ -144,7 +144,7 @@ async fn members_join_and_leave() {
     only.kill();
     put(&mut at_second, "k/after", "the removal").await;
     leader(&[&joined[0], &joined[1]]).await;
-    same_state(&[&joined[0], &joined[1]]).await;
+    wait_for_same_state(&[&joined[0], &joined[1]]).await;
 
     let found = at_second.member_list().await.expect("members");
     assert_eq!(found.members().len(), 2);
@@ -159,9 +159,8 @@ async fn a_member_without_its_data_comes_back_as_another() {
     let mut client = servers[other].client().await;
     put(&mut client, "k", "v").await;
     until_all_are_known(&mut client).await;
-    // The first round replaces a member of the list, and the second round replaces its successor. Each new member is
-    // also restarted: its directory has another identity than the one that follows from the list, but the member must
-    // still accept it.
+    // The first round replaces an original member, and the second round replaces its successor. Each new member is also
+    // restarted. Its id is not the one computed from `--initial-cluster`, but it must still accept its directory.
     let mut ids = voters(&mut client).await;
     for _ in 0..2 {
         servers[lost].kill();
@@ -170,7 +169,7 @@ async fn a_member_without_its_data_comes_back_as_another() {
             servers[lost].start();
             let mut back = servers[lost].client().await;
             assert_eq!(back.get("k", None).await.expect("get").kvs().len(), 1);
-            same_state(&servers.iter().collect::<Vec<_>>()).await;
+            wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
             servers[lost].terminate();
         }
         let now = voters(&mut client).await;
@@ -184,8 +183,8 @@ async fn a_member_without_its_data_comes_back_as_another() {
     let mut second = Server::new(root.path(), &servers[lost].name);
     second.dir = root.path().join("second");
     second.args.clone_from(&servers[lost].args);
-    let said = second.start_refused();
-    assert!(said.contains("runs elsewhere with its data"), "{said}");
+    let stderr = second.start_refused();
+    assert!(stderr.contains("runs elsewhere with its data"), "{stderr}");
     assert_eq!(voters(&mut client).await, ids);
 }
 
@@ -211,20 +210,20 @@ async fn an_acknowledged_write_outlives_the_disk_of_a_member_that_comes_up_first
     let mut servers = cluster(root.path());
     let mut client = servers[0].client().await;
     put(&mut client, "k", "old").await;
-    same_state(&servers.iter().collect::<Vec<_>>()).await;
+    wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
     // The third member lags and the second loses its disk, so only the first one has the write.
     servers[2].kill();
     put(&mut client, "k", "acknowledged").await;
     servers[0].kill();
     servers[1].kill();
     std::fs::remove_dir_all(&servers[1].dir).expect("lose the data");
-    let log_says = async |server: &Server, words: &str| {
+    let wait_for_log = async |server: &Server, words: &str| {
         until(words, async || if server.log().contains(words) { Ok(()) } else { Err(server.log()) }).await;
     };
     servers[1].start();
-    log_says(&servers[1], "waits until all others of the list answer").await;
+    wait_for_log(&servers[1], "waits until all others of the list answer").await;
     servers[2].start();
-    log_says(&servers[1], "joins under a new id").await;
+    wait_for_log(&servers[1], "joins under a new id").await;
     // Long enough for an election, if the two members held one.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let mut third = Client::connect([format!("http://{}", servers[2].client)], None).await.expect("a client");
@@ -234,7 +233,7 @@ async fn an_acknowledged_write_outlives_the_disk_of_a_member_that_comes_up_first
         let found = server.client().await.get("k", None).await.expect("get");
         assert_eq!(found.kvs()[0].value_str().expect("text"), "acknowledged");
     }
-    same_state(&servers.iter().collect::<Vec<_>>()).await;
+    wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -247,7 +246,7 @@ async fn the_last_member_with_its_data_has_the_last_write() {
     let mut client = servers[last].client().await;
     until_all_are_known(&mut client).await;
     put(&mut client, "k", "last").await;
-    same_state(&servers.iter().collect::<Vec<_>>()).await;
+    wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
     // This member ends normally and is then the only one. The other two are lost.
     servers[last].terminate();
     servers.iter_mut().for_each(Server::kill);
@@ -277,7 +276,7 @@ async fn a_new_cluster_begins_when_all_its_members_are_there() {
     servers[1].start();
     servers[2].start();
     put(&mut servers[1].client().await, "k", "v").await;
-    same_state(&servers.iter().collect::<Vec<_>>()).await;
+    wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -315,7 +314,7 @@ async fn a_restored_cluster_is_another_one_and_takes_in_who_has_nothing() {
     servers[2].start();
     let mut client = servers[2].client().await;
     assert_eq!(value(&mut client).await, "saved");
-    same_state(&servers.iter().collect::<Vec<_>>()).await;
+    wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,13 +9,13 @@ use sim::world::{Tally, run};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().unwrap_or_else(|_| panic!("{name}: {value:?} is no number")))
 }
 
 /// Runs one seed. A failed assertion in raft counts as a violation too.
-fn one(seed: u64, injected_bug: Option<InjectedBug>, lying: bool) -> Result<Tally, String> {
-    catch_unwind(AssertUnwindSafe(|| run(seed, injected_bug, lying))).unwrap_or_else(|panic| {
+fn run_seed(seed: u64, injected_bug: Option<InjectedBug>, lying_disks: bool) -> Result<Tally, String> {
+    catch_unwind(AssertUnwindSafe(|| run(seed, injected_bug, lying_disks))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         Err(format!(
             "panic: {}",
@@ -26,11 +26,11 @@ fn one(seed: u64, injected_bug: Option<InjectedBug>, lying: bool) -> Result<Tall
 
 #[test]
 fn storms_break_nothing() {
-    if let Some(seed) = number("MINIPOD_SIM_SEED") {
-        println!("{:?}", one(seed, None, false).unwrap_or_else(|violated| panic!("seed {seed}: {violated}")));
+    if let Some(seed) = env_number("MINIPOD_SIM_SEED") {
+        println!("{:?}", run_seed(seed, None, false).unwrap_or_else(|violated| panic!("seed {seed}: {violated}")));
         return;
     }
-    let (first, seeds) = (number("MINIPOD_SIM_FIRST").unwrap_or(0), number("MINIPOD_SIM_SEEDS").unwrap_or(300));
+    let (first, seeds) = (env_number("MINIPOD_SIM_FIRST").unwrap_or(0), env_number("MINIPOD_SIM_SEEDS").unwrap_or(300));
     let next = AtomicU64::new(first);
     let sum = std::thread::scope(|scope| {
         let worker = || {
@@ -40,7 +40,7 @@ fn storms_break_nothing() {
                 if seed >= first + seeds {
                     return sum;
                 }
-                let tally = one(seed, None, false)
+                let tally = run_seed(seed, None, false)
                     .unwrap_or_else(|violated| panic!("{violated}; again with MINIPOD_SIM_SEED={seed}"));
                 sum.acknowledged += tally.acknowledged;
                 sum.reads += tally.reads;
@@ -72,9 +72,9 @@ fn storms_break_nothing() {
 }
 
 /// The first of `seeds` seeds that finds the bug.
-fn found(injected_bug: Option<InjectedBug>, lying: bool, seeds: u64) -> Option<(u64, String)> {
+fn first_failing_seed(injected_bug: Option<InjectedBug>, lying_disks: bool, seeds: u64) -> Option<(u64, String)> {
     // Panics in raft are expected here.
-    (0..seeds).find_map(|seed| one(seed, injected_bug, lying).err().map(|violated| (seed, violated)))
+    (0..seeds).find_map(|seed| run_seed(seed, injected_bug, lying_disks).err().map(|violated| (seed, violated)))
 }
 
 #[test]
@@ -87,8 +87,9 @@ fn injected_bugs_are_found() {
         ("a member that votes again after it has lost its disk", Some(InjectedBug::VoteWithoutData), false),
         ("disks that lose what they said is durable", None, true),
     ];
-    for (what, injected_bug, lying) in table {
-        let (seed, violated) = found(injected_bug, lying, 400).unwrap_or_else(|| panic!("not found: {what}"));
+    for (what, injected_bug, lying_disks) in table {
+        let (seed, violated) =
+            first_failing_seed(injected_bug, lying_disks, 400).unwrap_or_else(|| panic!("not found: {what}"));
         println!("{what}: found with seed {seed}: {violated}");
     }
 }

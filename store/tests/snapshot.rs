@@ -50,13 +50,13 @@ fn a_snapshot_comes_back_and_no_changed_byte_goes_unseen() {
     let path = Path::new("/snap").join(file_name(9, 2));
     let good = disk.read(&path);
     assert_eq!(good.len() as u64, bytes);
-    for at in 0..good.len() {
+    for offset in 0..good.len() {
         let mut bad = good.clone();
-        bad[at] ^= 0x10;
+        bad[offset] ^= 0x10;
         disk.replace(&path, bad);
-        assert!(snapshots.verify(9, 2).is_err(), "byte {at}");
-        disk.replace(&path, good[..at].to_vec());
-        assert!(snapshots.verify(9, 2).is_err(), "cut after {at} bytes");
+        assert!(snapshots.verify(9, 2).is_err(), "byte {offset}");
+        disk.replace(&path, good[..offset].to_vec());
+        assert!(snapshots.verify(9, 2).is_err(), "cut after {offset} bytes");
     }
     disk.replace(&path, good);
     snapshots.verify(9, 2).expect("whole again");
@@ -159,7 +159,7 @@ fn no_snapshot_comes_before_a_damaged_one() {
     let (files, _) = store(&disk);
     damage(&disk, &files[1]);
     let mut core = open_only(&disk).expect("open with a damaged snapshot");
-    // Raft does this for a follower that needs entries from before the log.
+    // Asks for a snapshot, as raft does for a follower that needs entries from before the log.
     assert!(core.raft().store().snapshot(0, 2).is_err());
     assert!(core.snapshot_job().is_none(), "the log after it may be gone already");
     core.advance(&mut Answers::default()).expect("advance");
@@ -192,7 +192,7 @@ fn a_snapshot_that_cannot_be_written_stops_nothing() {
 fn a_follower_waits_a_while_for_a_snapshot_that_could_not_be_written() {
     let disk = SimDisk::default();
     let mut core = open(&disk).expect("open");
-    // Raft does this for a follower that needs entries from before the log.
+    // Asks for a snapshot, as raft does for a follower that needs entries from before the log.
     assert!(core.raft().store().snapshot(0, 2).is_err());
     disk.fault_after(0, Fault::Full);
     let job = core.snapshot_job().expect("it is wanted");
@@ -210,7 +210,8 @@ fn a_follower_waits_a_while_for_a_snapshot_that_could_not_be_written() {
 fn the_log_of_short_lives_comes_to_a_snapshot() {
     let disk = SimDisk::default();
     store(&disk);
-    // Each run writes much less than half of the last snapshot.
+    // A snapshot is due when the log has half the size of the last one. Each run writes much less, so the size must add
+    // up over restarts.
     let written = (100..130_u64).any(|operation| {
         let mut core = open(&disk).expect("open");
         core.propose(Bytes::copy_from_slice(&operation.to_le_bytes()), operation);

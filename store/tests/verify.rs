@@ -54,9 +54,10 @@ async fn snapshots_that_contradict_each_other_are_found() {
     put_bytes(&mut put, 2, b"x");
     machine.apply(index + 1, &request_command(Kind::Put, &put));
     files.write(&meta, &mut machine.snapshot()).expect("written");
-    let said = minipod_store::admin::verify(&server.dir).expect_err("it contradicts itself").to_string();
+    let message = minipod_store::admin::verify(&server.dir).expect_err("it contradicts itself").to_string();
     assert!(
-        said.contains("the directory contradicts itself") && said.contains(&format!("snapshot {index} to revision")),
-        "{said}"
+        message.contains("the directory contradicts itself")
+            && message.contains(&format!("snapshot {index} to revision")),
+        "{message}"
     );
 }

@@ -1,4 +1,5 @@
-//! Tests the log on a disk that loses, tears and refuses writes.
+//! Tests the write-ahead log on a disk that loses, tears and refuses writes. A *segment* is one file of the log, and a
+//! *marker* records in the log that a snapshot is durable.
 
 mod support;
 
@@ -50,9 +51,9 @@ impl Model {
     }
 }
 
-/// Makes random changes until the disk stops or `steps` changes are done. `model` then has the acknowledged changes.
-/// Returns the model with the change that was in progress.
-fn work(wal: &mut Wal, rng: &mut Rng, model: &mut Model, term: &mut u64, steps: u64) -> Option<Model> {
+/// Makes random changes until one fails or `steps` changes are done. `model` then has the acknowledged changes. After a
+/// failure, returns a second model that includes the failed change, which may have reached the disk.
+fn make_random_changes(wal: &mut Wal, rng: &mut Rng, model: &mut Model, term: &mut u64, steps: u64) -> Option<Model> {
     for _ in 0..steps {
         let mut attempt = model.clone();
         let last = model.entries.len() as u64;
@@ -78,7 +79,7 @@ fn work(wal: &mut Wal, rng: &mut Rng, model: &mut Model, term: &mut u64, steps: 
     None
 }
 
-fn recovered_is(found: &minipod_store::wal::Recovered, model: &Model) -> bool {
+fn matches_model(found: &minipod_store::wal::Recovered, model: &Model) -> bool {
     let start = usize::try_from(found.start).expect("an index");
     let Some(expected) = model.entries.get(start..) else { return false };
     found.entries.iter().eq(expected.iter()) && (model.snapshot == 0 || found.start <= model.snapshot)
@@ -95,7 +96,7 @@ fn what_was_acknowledged_survives_every_crash() {
         wal.append(&state(1, 0), &[], &[]).expect("the first record");
         for round in 0..6 {
             disk.fault_after(rng.below(60), Fault::Stop);
-            let attempt = work(&mut wal, &mut rng, &mut model, &mut term, 60);
+            let attempt = make_random_changes(&mut wal, &mut rng, &mut model, &mut term, 60);
             disk.crash(&mut rng);
             // Another crash may come while the log is repaired after the first one.
             disk.fault_after(rng.below(4), Fault::Stop);
@@ -106,7 +107,7 @@ fn what_was_acknowledged_survives_every_crash() {
             disk.no_fault();
             let (again, found) = open(&disk).unwrap_or_else(|error| panic!("seed {seed} round {round}: {error}"));
             let (acknowledged, under_way) =
-                (recovered_is(&found, &model), attempt.as_ref().is_some_and(|attempt| recovered_is(&found, attempt)));
+                (matches_model(&found, &model), attempt.as_ref().is_some_and(|attempt| matches_model(&found, attempt)));
             assert!(
                 acknowledged || under_way,
                 "seed {seed} round {round}: found {}..={} of {} acknowledged entries, snapshot {}",
@@ -136,7 +137,7 @@ fn a_disk_that_refuses_stops_the_log_and_loses_nothing() {
             let mut wal = create(&disk).expect("create");
             wal.append(&state(1, 0), &[], &[]).expect("the first record");
             disk.fault_after(rng.below(100), fault);
-            let attempt = work(&mut wal, &mut rng, &mut model, &mut term, 400).expect("the fault comes");
+            let attempt = make_random_changes(&mut wal, &mut rng, &mut model, &mut term, 400).expect("the fault comes");
             let again = wal.append(&state(term, 0), &[], &[entry(term, 1, 1)]);
             // The failed operation may be the removal of old segments. That does not stop the log, and is repeated
             // later.
@@ -146,7 +147,7 @@ fn a_disk_that_refuses_stops_the_log_and_loses_nothing() {
             }
             disk.crash(&mut rng);
             let (_, found) = open(&disk).unwrap_or_else(|error| panic!("seed {seed} {fault:?}: {error}"));
-            assert!(recovered_is(&found, &model) || recovered_is(&found, &attempt), "seed {seed} {fault:?}");
+            assert!(matches_model(&found, &model) || matches_model(&found, &attempt), "seed {seed} {fault:?}");
         }
     }
 }

@@ -29,11 +29,11 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
 /// A replica without other members, disk or faults. So a test with it checks only the etcd API and the state machine.
-/// It has the state machine with the index of the last command, and whether the leader is lost.
+/// The first field has the state machine and the index of its last command. The second says whether the leader is lost.
 #[derive(Clone, Default)]
-pub struct Alone(Arc<Mutex<(StateMachine, u64)>>, Arc<AtomicBool>);
+pub struct FakeReplica(Arc<Mutex<(StateMachine, u64)>>, Arc<AtomicBool>);
 
-impl Alone {
+impl FakeReplica {
     pub fn machine<T>(&self, with: impl FnOnce(&mut StateMachine) -> T) -> T {
         with(&mut self.0.lock().unwrap().0)
     }
@@ -44,7 +44,7 @@ impl Alone {
     }
 }
 
-impl Replicator for Alone {
+impl Replicator for FakeReplica {
     async fn propose(&self, command: Bytes) -> Result<Outcome, ProposeError> {
         let mut guard = self.0.lock().unwrap();
         guard.1 += 1;
@@ -79,18 +79,18 @@ impl Replicator for Alone {
     }
 }
 
-/// The etcd API on the loopback interface, until this is dropped.
-pub struct Ours {
-    pub client: Raw,
-    pub replica: Alone,
-    pub api: Arc<EtcdApi<Alone>>,
+/// This store's etcd API on a [`FakeReplica`]. It listens on the loopback interface until this is dropped.
+pub struct EtcdApiServer {
+    pub client: RawClient,
+    pub replica: FakeReplica,
+    pub api: Arc<EtcdApi<FakeReplica>>,
     pub address: SocketAddr,
     tasks: Vec<tokio::task::JoinHandle<()>>,
 }
 
-impl Ours {
+impl EtcdApiServer {
     pub async fn start(config: EtcdApiConfig) -> Self {
-        let replica = Alone::default();
+        let replica = FakeReplica::default();
         let shared = replica.machine(|machine| machine.shared());
         let api = EtcdApi::new(replica.clone(), shared, config).unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -101,25 +101,25 @@ impl Ours {
             tokio::spawn(async move { server.serve_with_incoming(incoming).await.unwrap() }),
             tokio::spawn(Arc::clone(&api).keep_leases()),
         ];
-        Self { client: Raw::connect(address).await, replica, api, address, tasks }
+        Self { client: RawClient::connect(address).await, replica, api, address, tasks }
     }
 }
 
-impl Drop for Ours {
+impl Drop for EtcdApiServer {
     fn drop(&mut self) {
         self.tasks.iter().for_each(|task| task.abort());
     }
 }
 
 /// The whole store with one replica and a real directory, until this is dropped.
-pub struct Whole {
-    pub client: Raw,
+pub struct FullStore {
+    pub client: RawClient,
     pub address: SocketAddr,
     pub store: Store,
     _dir: tempfile::TempDir,
 }
 
-impl Whole {
+impl FullStore {
     pub async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         // Frequent snapshots, so that they happen between the operations of a test.
@@ -127,7 +127,7 @@ impl Whole {
         let mut store = Store::open(config).await.unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let client = Raw::connect(address).await;
+        let client = RawClient::connect(address).await;
         store.serve_clients(listener, None);
         Self { client, address, store, _dir: dir }
     }
@@ -135,7 +135,7 @@ impl Whole {
 
 /// A real etcd, until this is dropped.
 pub struct Etcd {
-    pub client: Raw,
+    pub client: RawClient,
     address: SocketAddr,
     process: Child,
     _dir: tempfile::TempDir,
@@ -143,7 +143,7 @@ pub struct Etcd {
 
 impl Etcd {
     pub async fn start() -> Self {
-        // The data is not needed after the test. In memory, the speed of the disk does not matter.
+        // The data is not needed after the test, so it goes to memory, where a slow disk cannot delay the test.
         let base = if std::path::Path::new("/dev/shm").is_dir() { "/dev/shm".into() } else { std::env::temp_dir() };
         let dir = tempfile::tempdir_in(base).unwrap();
         let [client, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
@@ -158,7 +158,7 @@ impl Etcd {
             .spawn()
             .expect("etcd does not start: install Debian's etcd-server (apt-get install etcd-server)");
         let address = client.strip_prefix("http://").unwrap().parse().unwrap();
-        let client = Raw::connect(address).await;
+        let client = RawClient::connect(address).await;
         let etcd = Self { client, address, process, _dir: dir };
         let start = Instant::now();
         let request = PbRangeRequest { key: b"a".to_vec(), ..Default::default() };
@@ -191,11 +191,11 @@ impl Drop for Etcd {
 
 /// A client that sends exactly the messages that it gets from the test.
 #[derive(Clone)]
-pub struct Raw(Channel);
+pub struct RawClient(Channel);
 
 macro_rules! methods {
     ($($name:ident: $path:literal, $request:ty => $response:ty;)*) => {
-        impl Raw {
+        impl RawClient {
             $(pub async fn $name(&self, request: &$request) -> Result<$response, Status> {
                 self.unary($path, request.clone()).await
             })*
@@ -219,7 +219,7 @@ methods! {
     members: "/etcdserverpb.Cluster/MemberList", PbMemberListRequest => PbMemberListResponse;
 }
 
-impl Raw {
+impl RawClient {
     pub async fn connect(address: SocketAddr) -> Self {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         Self(endpoint.connect_lazy())
@@ -335,7 +335,7 @@ impl Rng {
 }
 
 /// A number from the environment, or `default`.
-pub fn option(name: &str, default: u64) -> u64 {
+pub fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name)
         .map_or(default, |value| value.parse().unwrap_or_else(|_| panic!("{name}={value}: not a number")))
 }

@@ -18,6 +18,7 @@ pub struct Model {
     /// The keys at each revision. The first entry is revision 1.
     pub states: Vec<Keys>,
     pub changes: Vec<Change>,
+    /// The time to live of each lease, by its id.
     pub leases: BTreeMap<i64, i64>,
     pub compacted: i64,
 }
@@ -108,8 +109,8 @@ impl Model {
         for op in &ops {
             match op {
                 PbTxnOpRequest::RequestPut(put) => {
-                    let is_kept = put.ignore_value || put.ignore_lease;
-                    if is_kept && !self.now().contains_key(&put.key)
+                    let needs_existing_key = put.ignore_value || put.ignore_lease;
+                    if needs_existing_key && !self.now().contains_key(&put.key)
                         || put.lease != 0 && !self.leases.contains_key(&put.lease)
                     {
                         return Err(());
@@ -140,6 +141,8 @@ impl Model {
         Ok((succeeded, found))
     }
 
+    /// Collects the operations that the transaction and its nested ones will execute. Returns whether the outermost
+    /// comparisons are true.
     fn flatten(&self, txn: &PbTxnRequest, ops: &mut Vec<PbTxnOpRequest>) -> bool {
         let holds = txn.compare.iter().all(|compare| self.holds(compare));
         for op in if holds { &txn.success } else { &txn.failure } {

@@ -77,8 +77,8 @@ impl Requests {
         if self.rng.one_in(3) {
             request.sort_order = self.rng.below(3) as i32;
             request.sort_target = self.rng.below(5) as i32;
-            // Go's sort does not keep the order of more than 12 keys with equal values. So the range has the keys of
-            // only one prefix.
+            // etcd's sort is stable only up to 12 keys. So the range has the keys of only one prefix, or keys with
+            // equal values could come in another order than from this store.
             if request.sort_target != 0 {
                 (key, range_end) =
                     if self.rng.one_in(2) { (b"a".to_vec(), b"b".to_vec()) } else { (b"b".to_vec(), b"c".to_vec()) };
@@ -155,11 +155,10 @@ impl Requests {
 
     pub fn txn(&mut self) -> PbTxnRequest {
         let mut txn = self.nested_txn(0);
-        // A put can keep the value or the lease that its key has. etcd checks before the transaction that the key
-        // exists, and panics if the transaction itself removes the key first. etcd refuses such a delete together with
-        // the put, except for a delete without an upper end.
+        // Avoids a panic of etcd. It happens when a transaction deletes a key and then puts it with `ignore_value` or
+        // `ignore_lease`. etcd refuses most such transactions, but overlooks a delete without an upper end.
         if ops(&txn).any(|op| matches!(op, PbTxnOpRequest::RequestPut(put) if put.ignore_value || put.ignore_lease)) {
-            narrow(&mut txn);
+            narrow_open_deletes(&mut txn);
         }
         txn
     }
@@ -206,11 +205,11 @@ fn ops(txn: &PbTxnRequest) -> Box<dyn Iterator<Item = &PbTxnOpRequest> + '_> {
 }
 
 /// Turns deletes without an upper end (`range_end` is a zero byte) into deletes of one key.
-fn narrow(txn: &mut PbTxnRequest) {
+fn narrow_open_deletes(txn: &mut PbTxnRequest) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {
             Some(PbTxnOpRequest::RequestDeleteRange(delete)) if delete.range_end == [0] => delete.range_end.clear(),
-            Some(PbTxnOpRequest::RequestTxn(nested)) => narrow(nested),
+            Some(PbTxnOpRequest::RequestTxn(nested)) => narrow_open_deletes(nested),
             _ => {}
         }
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 const KEYS: u64 = 6;
 /// A call without an answer after this time has an unknown outcome.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// All calls and answers of the clients.
 #[derive(Debug, Default)]
@@ -18,10 +18,11 @@ pub struct History {
     pub calls: BTreeMap<String, Vec<Call>>,
     /// Acknowledged puts: revision, key, value.
     pub acknowledged: Vec<(i64, String, u64)>,
-    /// The results of reads: revision, key, value. Serializable reads are only here.
+    /// The results of all reads: revision, key, value. Serializable reads may be stale, so they are not in `calls`.
     pub seen: Vec<(i64, String, Value)>,
     /// The time of each answer in µs, and the revision in its header.
     pub reached: Vec<(u64, i64)>,
+    /// The number of calls without an answer, whose outcome is unknown.
     pub unknown: u64,
 }
 
@@ -48,6 +49,7 @@ pub struct Worker {
     pub members: Vec<Client>,
     pub rng: Rng,
     pub begun: Instant,
+    /// The counter from which all clients take their values, so that no value is written twice.
     pub values: Arc<AtomicU64>,
     pub history: Arc<Mutex<History>>,
     pub stop: Arc<AtomicBool>,
@@ -61,7 +63,7 @@ fn value(kvs: &[etcd_client::KeyValue]) -> Value {
 
 /// The answer to a call; `None` after an error or a timeout.
 async fn answer<T>(call: impl Future<Output = Result<T, etcd_client::Error>>) -> Option<T> {
-    tokio::time::timeout(PATIENCE, call).await.ok()?.ok()
+    tokio::time::timeout(CALL_TIMEOUT, call).await.ok()?.ok()
 }
 
 impl Worker {
@@ -69,7 +71,7 @@ impl Worker {
         u64::try_from(self.begun.elapsed().as_micros()).expect("a short test")
     }
 
-    fn fresh(&self) -> u64 {
+    fn next_value(&self) -> u64 {
         self.values.fetch_add(1, Ordering::SeqCst) + 1
     }
 
@@ -81,14 +83,14 @@ impl Worker {
         history.calls.entry(key.to_owned()).or_default().push(call);
     }
 
-    fn reached(&self, header: Option<&etcd_client::ResponseHeader>) -> i64 {
+    fn record_revision(&self, header: Option<&etcd_client::ResponseHeader>) -> i64 {
         let revision = header.expect("a header").revision();
         self.history.lock().expect("the history").reached.push((self.now_us(), revision));
         revision
     }
 
-    fn acknowledged(&self, header: Option<&etcd_client::ResponseHeader>, key: &str, value: u64) {
-        let revision = self.reached(header);
+    fn record_put(&self, header: Option<&etcd_client::ResponseHeader>, key: &str, value: u64) {
+        let revision = self.record_revision(header);
         self.history.lock().expect("the history").acknowledged.push((revision, key.to_owned(), value));
     }
 
@@ -110,18 +112,18 @@ impl Worker {
     }
 
     async fn put(&mut self, member: &mut Client, key: &str) {
-        let (new, begun) = (self.fresh(), self.now_us());
-        let told = answer(member.put(key, new.to_string(), None)).await;
-        self.record(key, begun, told.is_some(), Op::Put(new));
-        if let Some(told) = told {
-            self.acknowledged(told.header(), key, new);
+        let (new, begun) = (self.next_value(), self.now_us());
+        let response = answer(member.put(key, new.to_string(), None)).await;
+        self.record(key, begun, response.is_some(), Op::Put(new));
+        if let Some(response) = response {
+            self.record_put(response.header(), key, new);
         }
     }
 
-    fn saw(&mut self, told: &etcd_client::GetResponse, key: &str) -> Value {
-        let seen = value(told.kvs());
+    fn record_read(&mut self, response: &etcd_client::GetResponse, key: &str) -> Value {
+        let seen = value(response.kvs());
         self.known.extend(seen.map(|seen| (key.to_owned(), seen)));
-        let revision = self.reached(told.header());
+        let revision = self.record_revision(response.header());
         self.history.lock().expect("the history").seen.push((revision, key.to_owned(), seen));
         seen
     }
@@ -129,33 +131,33 @@ impl Worker {
     async fn get(&mut self, member: &mut Client, key: &str) {
         let begun = self.now_us();
         // A read without an answer has no effect and shows nothing.
-        if let Some(told) = answer(member.get(key, None)).await {
-            let seen = self.saw(&told, key);
+        if let Some(response) = answer(member.get(key, None)).await {
+            let seen = self.record_read(&response, key);
             self.record(key, begun, true, Op::Get(seen));
         }
     }
 
     async fn serializable(&mut self, member: &mut Client, key: &str) {
-        if let Some(told) = answer(member.get(key, Some(GetOptions::new().with_serializable()))).await {
-            self.saw(&told, key);
+        if let Some(response) = answer(member.get(key, Some(GetOptions::new().with_serializable()))).await {
+            self.record_read(&response, key);
         }
     }
 
     async fn exchange(&mut self, member: &mut Client, key: &str) {
         let Some(expected) = self.known.get(key).copied() else { return self.get(member, key).await };
-        let (new, begun) = (self.fresh(), self.now_us());
+        let (new, begun) = (self.next_value(), self.now_us());
         let txn = Txn::new()
             .when([Compare::value(key, CompareOp::Equal, expected.to_string())])
             .and_then([TxnOp::put(key, new.to_string(), None)])
             .or_else([TxnOp::get(key, None)]);
-        let Some(told) = answer(member.txn(txn)).await else {
+        let Some(response) = answer(member.txn(txn)).await else {
             return self.record(key, begun, false, Op::Cas(expected, new, Ok(())));
         };
-        if told.succeeded() {
+        if response.succeeded() {
             self.record(key, begun, true, Op::Cas(expected, new, Ok(())));
-            self.acknowledged(told.header(), key, new);
+            self.record_put(response.header(), key, new);
             self.known.insert(key.to_owned(), new);
-        } else if let Some(TxnOpResponse::Get(found)) = told.op_responses().into_iter().next() {
+        } else if let Some(TxnOpResponse::Get(found)) = response.op_responses().into_iter().next() {
             let found = value(found.kvs());
             self.known.extend(found.map(|found| (key.to_owned(), found)));
             self.record(key, begun, true, Op::Cas(expected, new, Err(found)));
@@ -164,20 +166,20 @@ impl Worker {
 
     async fn delete(&mut self, member: &mut Client, key: &str) {
         let begun = self.now_us();
-        let told = answer(member.delete(key, None)).await;
-        self.record(key, begun, told.is_some(), Op::Delete(told.map(|told| told.deleted() > 0)));
+        let response = answer(member.delete(key, None)).await;
+        self.record(key, begun, response.is_some(), Op::Delete(response.map(|response| response.deleted() > 0)));
     }
 
     /// Writes two keys in one transaction, and so in one revision.
     async fn pair(&mut self, member: &mut Client, key: &str) {
         let other = format!("k/{}", KEYS + self.rng.below(2));
-        let (new, second, begun) = (self.fresh(), self.fresh(), self.now_us());
+        let (new, second, begun) = (self.next_value(), self.next_value(), self.now_us());
         let ops = [TxnOp::put(key, new.to_string(), None), TxnOp::put(&*other, second.to_string(), None)];
-        let told = answer(member.txn(Txn::new().and_then(ops))).await;
+        let response = answer(member.txn(Txn::new().and_then(ops))).await;
         for (key, value) in [(key, new), (&*other, second)] {
-            self.record(key, begun, told.is_some(), Op::Put(value));
-            if let Some(told) = &told {
-                self.acknowledged(told.header(), key, value);
+            self.record(key, begun, response.is_some(), Op::Put(value));
+            if let Some(response) = &response {
+                self.record_put(response.header(), key, value);
             }
         }
     }
@@ -186,15 +188,15 @@ impl Worker {
     /// expiry of leases, with a simulated clock.
     async fn lease(&mut self, member: &mut Client, key: &str) {
         let Some(lease) = answer(member.lease_grant(86_400, None)).await else { return };
-        let (new, begun) = (self.fresh(), self.now_us());
-        let told = answer(member.put(key, new.to_string(), Some(PutOptions::new().with_lease(lease.id())))).await;
-        self.record(key, begun, told.is_some(), Op::Put(new));
-        if let Some(told) = told {
-            self.acknowledged(told.header(), key, new);
+        let (new, begun) = (self.next_value(), self.now_us());
+        let response = answer(member.put(key, new.to_string(), Some(PutOptions::new().with_lease(lease.id())))).await;
+        self.record(key, begun, response.is_some(), Op::Put(new));
+        if let Some(response) = response {
+            self.record_put(response.header(), key, new);
         }
         tokio::time::sleep(Duration::from_millis(self.rng.below(30))).await;
         let begun = self.now_us();
-        let told = answer(member.lease_revoke(lease.id())).await;
-        self.record(key, begun, told.is_some(), Op::Revoke(new));
+        let response = answer(member.lease_revoke(lease.id())).await;
+        self.record(key, begun, response.is_some(), Op::Revoke(new));
     }
 }

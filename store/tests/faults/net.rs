@@ -5,7 +5,7 @@ use std::fs::File;
 use std::process::{Command, Stdio};
 
 /// Moves the calling thread, and everything that it starts, into a new network namespace and a new mount namespace.
-pub fn leave_the_machine() {
+pub fn enter_test_namespaces() {
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).expect("new namespaces: run the tests as root");
     run("mount", &["--make-rprivate", "/"]);
     run("ip", &["link", "set", "lo", "up"]);
@@ -31,13 +31,13 @@ fn inside<T: Send>(network: &File, body: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// Creates the network namespace of member `number`, with the address 10.77.0.`number`+1 on the bridge.
+/// Creates the network namespace of member `number` and connects it to the bridge. Member 0 gets 10.77.0.1, and so on.
 pub fn member(number: usize) -> File {
-    let made = std::thread::spawn(|| {
+    let thread_handle = std::thread::spawn(|| {
         unshare(CloneFlags::CLONE_NEWNET).expect("a namespace");
         File::open("/proc/thread-self/ns/net").expect("the namespace's file")
     });
-    let network = made.join().expect("the thread");
+    let network = thread_handle.join().expect("the thread");
     let outer = format!("member{number}");
     let path = format!("/proc/{}/fd/{}", std::process::id(), std::os::fd::AsRawFd::as_raw_fd(&network));
     run("ip", &["link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &path]);
@@ -53,7 +53,7 @@ pub fn member(number: usize) -> File {
 }
 
 /// From now on the member in `network` gets no packets from the member `from`.
-pub fn deafen(network: &File, from: usize) {
+pub fn drop_packets_from(network: &File, from: usize) {
     inside(network, || run("nft", &[&format!("add rule ip cut in ip saddr 10.77.0.{} drop", from + 1)]));
 }
 

@@ -1,5 +1,8 @@
-//! Checks whether the history of one key is linearizable, with the search of Wing and Gong and Lowe's cache of visited
-//! states.
+//! Checks whether the history of one key is linearizable: whether the calls can be put in one order that explains all
+//! results, with each call taking effect between its start and its end. It uses the search of Wing and Gong, with
+//! Lowe's cache of visited states.
+//!
+//! A *definite* call has certainly taken effect. A *maybe* call got no answer, so the order may leave it out.
 //!
 //! This is our own implementation, because porcupine-rs 0.3.0 depends on criterion, regex and rand even as a library.
 //! It also does not support calls with an unknown outcome, which faults cause.
@@ -46,64 +49,68 @@ fn step(state: Value, op: &Op) -> Option<Value> {
     }
 }
 
-/// A position in the search. It has the first certain call that is not done yet, the later certain calls that are done,
-/// the uncertain calls that are done, and the state.
+/// A position in the search: the calls that are in the order so far, and the key's value after them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Place {
+struct Position {
+    /// The index of the first definite call that is not in the order yet.
     first: usize,
+    /// The definite calls after `first` that are in the order.
     ahead: Vec<usize>,
+    /// The maybe calls that are in the order.
     maybe: Vec<usize>,
     state: Value,
 }
 
 /// After this many positions the search gives up.
-const MOST_PLACES: usize = 2_000_000;
+const MAX_POSITIONS: usize = 2_000_000;
 
 /// Looks for a valid order of the calls. The error describes where the longest attempt has stopped.
 pub fn check(mut calls: Vec<Call>) -> Result<(), String> {
     calls.sort_by_key(|call| call.begun_us);
     let (maybe, definite): (Vec<Call>, Vec<Call>) = calls.into_iter().partition(|call| call.maybe);
-    let begin = Place { first: 0, ahead: Vec::new(), maybe: Vec::new(), state: None };
+    let begin = Position { first: 0, ahead: Vec::new(), maybe: Vec::new(), state: None };
     let mut best = begin.clone();
     let (mut seen, mut stack) = (HashSet::new(), vec![begin]);
-    while let Some(place) = stack.pop() {
-        if place.first == definite.len() {
+    while let Some(position) = stack.pop() {
+        if position.first == definite.len() {
             return Ok(());
         }
-        if place.first + place.ahead.len() > best.first + best.ahead.len() {
-            best = place.clone();
+        if position.first + position.ahead.len() > best.first + best.ahead.len() {
+            best = position.clone();
         }
-        if seen.len() > MOST_PLACES {
-            return Err(format!("undecided after {MOST_PLACES} places; {}", stuck(&best, &definite)));
+        if seen.len() > MAX_POSITIONS {
+            return Err(format!("undecided after {MAX_POSITIONS} places; {}", describe_dead_end(&best, &definite)));
         }
-        if seen.insert(place.clone()) {
-            push_next(&place, &definite, &maybe, &mut stack);
+        if seen.insert(position.clone()) {
+            push_next(&position, &definite, &maybe, &mut stack);
         }
     }
-    Err(stuck(&best, &definite))
+    Err(describe_dead_end(&best, &definite))
 }
 
-fn push_next(place: &Place, definite: &[Call], maybe: &[Call], stack: &mut Vec<Place>) {
-    let open = |index: &usize| !place.ahead.contains(index);
-    let mut limit = u64::MAX;
+/// Pushes every position that has one more call in its order. A call can be next only if it began before all remaining
+/// definite calls ended.
+fn push_next(position: &Position, definite: &[Call], maybe: &[Call], stack: &mut Vec<Position>) {
+    let open = |index: &usize| !position.ahead.contains(index);
+    let mut earliest_end = u64::MAX;
     let mut ready = Vec::new();
-    for index in (place.first..definite.len()).filter(open) {
-        if definite[index].begun_us > limit {
+    for index in (position.first..definite.len()).filter(open) {
+        if definite[index].begun_us > earliest_end {
             break;
         }
-        limit = limit.min(definite[index].ended_us);
+        earliest_end = earliest_end.min(definite[index].ended_us);
         ready.push(index);
     }
-    ready.retain(|index| definite[*index].begun_us <= limit);
-    let mut told = Vec::new();
-    for (index, call) in maybe.iter().enumerate().take_while(|(_, call)| call.begun_us <= limit) {
-        let Some(state) = step(place.state, &call.op) else { continue };
+    ready.retain(|index| definite[*index].begun_us <= earliest_end);
+    let mut tried = Vec::new();
+    for (index, call) in maybe.iter().enumerate().take_while(|(_, call)| call.begun_us <= earliest_end) {
+        let Some(state) = step(position.state, &call.op) else { continue };
         // Of several equal calls, it is enough to try the first one. A call that changes nothing need not be tried.
-        if place.maybe.contains(&index) || state == place.state || told.contains(&&call.op) {
+        if position.maybe.contains(&index) || state == position.state || tried.contains(&&call.op) {
             continue;
         }
-        told.push(&call.op);
-        let mut next = Place { state, ..place.clone() };
+        tried.push(&call.op);
+        let mut next = Position { state, ..position.clone() };
         next.maybe.push(index);
         next.maybe.sort_unstable();
         stack.push(next);
@@ -111,8 +118,8 @@ fn push_next(place: &Place, definite: &[Call], maybe: &[Call], stack: &mut Vec<P
     // The call that ends first is tried first.
     ready.sort_by_key(|index| std::cmp::Reverse(definite[*index].ended_us));
     for index in ready {
-        let Some(state) = step(place.state, &definite[index].op) else { continue };
-        let mut next = Place { state, ..place.clone() };
+        let Some(state) = step(position.state, &definite[index].op) else { continue };
+        let mut next = Position { state, ..position.clone() };
         next.ahead.push(index);
         next.ahead.sort_unstable();
         while next.ahead.first() == Some(&next.first) {
@@ -123,7 +130,7 @@ fn push_next(place: &Place, definite: &[Call], maybe: &[Call], stack: &mut Vec<P
     }
 }
 
-fn stuck(best: &Place, definite: &[Call]) -> String {
+fn describe_dead_end(best: &Position, definite: &[Call]) -> String {
     let around: Vec<String> = definite[best.first.saturating_sub(6)..(best.first + 8).min(definite.len())]
         .iter()
         .map(|call| format!("{}..{} client {}: {:?}", call.begun_us, call.ended_us, call.client, call.op))

@@ -1,6 +1,15 @@
 //! Watchers that continue through faults, and nine checks of the events that they got. The checks are those of etcd's
-//! robustness tests (`tests/robustness/validate/watch.go`): filter, ordered, unique, atomic, bookmarkable, resumable,
-//! reliable, prev-kv and is-create.
+//! robustness tests (`tests/robustness/validate/watch.go`):
+//!
+//! - filter: only requested events arrive.
+//! - ordered: revisions never decrease.
+//! - unique: no event arrives twice.
+//! - atomic: the events of one revision arrive in one message.
+//! - bookmarkable: a progress response comes after all events up to its revision.
+//! - resumable: a new stream continues where the last one ended.
+//! - reliable: no event is missing or invented.
+//! - prev-kv: each event has the key's previous value.
+//! - is-create: each event has the revision that created its key.
 
 use etcd_client::{Client, EventType, WatchFilterType, WatchOptions};
 use std::collections::BTreeMap;
@@ -69,45 +78,45 @@ fn event(event: &etcd_client::Event) -> Event {
     }
 }
 
-/// Watches one member after the other, from revision 2 on. Ends when it has everything up to `end` (0: not known yet),
-/// or at the time `until`.
+/// Watches one member after the other, from revision 2 on, which is the first write. Ends when it has everything up to
+/// the revision in `end` (0: not known yet), or at the time `until`.
 pub async fn watch(mut members: Vec<Client>, scope: Scope, end: Arc<AtomicI64>, until: Instant) -> Vec<Item> {
-    let (mut items, mut told) = (Vec::new(), 1);
-    let over = |told: i64| {
+    let (mut items, mut seen_revision) = (Vec::new(), 1);
+    let is_done = |seen_revision: i64| {
         let end = end.load(Ordering::SeqCst);
-        (end > 0 && told >= end) || Instant::now() > until
+        (end > 0 && seen_revision >= end) || Instant::now() > until
     };
-    while !over(told) {
-        let (key, options) = scope.options(told + 1);
+    while !is_done(seen_revision) {
+        let (key, options) = scope.options(seen_revision + 1);
         members.rotate_left(1);
         let opened = tokio::time::timeout(Duration::from_secs(2), members[0].watch(key, Some(options))).await;
         let Ok(Ok(mut stream)) = opened else {
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        items.push(Item::Resumed(told + 1));
+        items.push(Item::Resumed(seen_revision + 1));
         // The watcher changes to another member after a while, so that it also resumes without a fault.
         let leave = Instant::now() + Duration::from_secs(4);
-        let mut silent = 0;
-        while !over(told) && Instant::now() < leave && silent < 4 {
+        let mut timeouts = 0;
+        while !is_done(seen_revision) && Instant::now() < leave && timeouts < 4 {
             match tokio::time::timeout(Duration::from_millis(400), stream.message()).await {
                 Ok(Ok(Some(message))) if message.canceled() => break,
                 Ok(Ok(Some(message))) => {
-                    silent = 0;
+                    timeouts = 0;
                     if let Some(last) = message.events().last() {
-                        told = last.kv().expect("a key").mod_revision();
+                        seen_revision = last.kv().expect("a key").mod_revision();
                         items.push(Item::Events(message.events().iter().map(event).collect()));
                     } else if !message.created() {
                         let revision = message.header().expect("a header").revision();
-                        told = told.max(revision);
+                        seen_revision = seen_revision.max(revision);
                         items.push(Item::Progress(revision));
                     }
                 }
                 Ok(_) => break,
                 Err(_) => {
-                    silent += 1;
-                    let asked = tokio::time::timeout(Duration::from_secs(1), stream.request_progress()).await;
-                    if !matches!(asked, Ok(Ok(()))) {
+                    timeouts += 1;
+                    let requested = tokio::time::timeout(Duration::from_secs(1), stream.request_progress()).await;
+                    if !matches!(requested, Ok(Ok(()))) {
                         break;
                     }
                 }
@@ -118,7 +127,7 @@ pub async fn watch(mut members: Vec<Client>, scope: Scope, end: Arc<AtomicI64>, 
 }
 
 /// Makes the checks is-create and prev-kv on the whole history: each event must match the ones before it.
-pub fn history_is_whole(history: &[Event]) -> Result<(), String> {
+pub fn check_history(history: &[Event]) -> Result<(), String> {
     let mut state: BTreeMap<&str, (Version, i64)> = BTreeMap::new();
     for event in history {
         let before = state.get(event.key.as_str());
@@ -145,36 +154,44 @@ pub fn history_is_whole(history: &[Event]) -> Result<(), String> {
 /// Makes the other seven checks, by comparing a watcher's messages with the whole history up to `end`.
 pub fn check(items: &[Item], scope: Scope, history: &[Event], end: i64) -> Result<(), String> {
     let due: Vec<&Event> = history.iter().filter(|event| scope.has(event)).collect();
-    let (mut next, mut told) = (0, 1);
+    let (mut next, mut seen_revision) = (0, 1);
     for item in items {
         match item {
-            Item::Resumed(from) if *from != told + 1 => return Err(format!("resumable: from {from} after {told}")),
+            Item::Resumed(from) if *from != seen_revision + 1 => {
+                return Err(format!("resumable: from {from} after {seen_revision}"));
+            }
             Item::Resumed(_) => {}
             Item::Progress(revision) => {
                 if let Some(missing) = due.get(next).filter(|event| event.revision <= *revision) {
                     return Err(format!("bookmarkable: progress {revision} overtook {missing:?}"));
                 }
-                told = told.max(*revision);
+                seen_revision = seen_revision.max(*revision);
             }
             Item::Events(events) => {
                 for event in events {
-                    one(event, scope, &due, &mut next, told)?;
+                    check_event(event, scope, &due, &mut next, seen_revision)?;
                 }
-                told = events.last().map_or(told, |event| event.revision);
-                if let Some(rest) = due.get(next).filter(|event| event.revision == told) {
-                    return Err(format!("atomic: revision {told} was cut before {rest:?}"));
+                seen_revision = events.last().map_or(seen_revision, |event| event.revision);
+                if let Some(rest) = due.get(next).filter(|event| event.revision == seen_revision) {
+                    return Err(format!("atomic: revision {seen_revision} was cut before {rest:?}"));
                 }
             }
         }
     }
-    if told < end {
-        return Err(format!("reliable: told up to {told} of {end}"));
+    if seen_revision < end {
+        return Err(format!("reliable: told up to {seen_revision} of {end}"));
     }
     due.get(next).map_or(Ok(()), |missing| Err(format!("reliable: never told: {missing:?}")))
 }
 
-fn one(event: &Event, scope: Scope, due: &[&Event], next: &mut usize, told: i64) -> Result<(), String> {
-    if event.revision > told && due.get(*next) == Some(&event) {
+fn check_event(
+    event: &Event,
+    scope: Scope,
+    due: &[&Event],
+    next: &mut usize,
+    seen_revision: i64,
+) -> Result<(), String> {
+    if event.revision > seen_revision && due.get(*next) == Some(&event) {
         *next += 1;
         return Ok(());
     }
@@ -184,8 +201,8 @@ fn one(event: &Event, scope: Scope, due: &[&Event], next: &mut usize, told: i64)
     if due[..*next].contains(&event) {
         return Err(format!("unique: {event:?} came twice"));
     }
-    if event.revision <= told || *next > 0 && event.revision < due[*next - 1].revision {
-        return Err(format!("ordered: {event:?} came after revision {told}"));
+    if event.revision <= seen_revision || *next > 0 && event.revision < due[*next - 1].revision {
+        return Err(format!("ordered: {event:?} came after revision {seen_revision}"));
     }
     let expected = due.get(*next).ok_or_else(|| format!("reliable: {event:?} is in no history"))?;
     let name = match (&expected.key, expected.revision) == (&event.key, event.revision) {
@@ -209,7 +226,7 @@ mod tests {
     fn each_check_can_fail() {
         let history =
             [put(2, "k/a", 2, None), put(3, "k/a", 2, Some(("2", 2))), put(3, "k/b", 3, None), put(4, "k/c", 4, None)];
-        history_is_whole(&history).expect("whole");
+        check_history(&history).expect("whole");
         let [a, a2, b, c] = history.clone();
         let events = |list: &[&Event]| Item::Events(list.iter().map(|event| (*event).clone()).collect());
         let all = Scope::default();
@@ -232,11 +249,11 @@ mod tests {
             ("is-create", all, vec![events(&[&a, &other_create])]),
         ];
         for (name, scope, items) in table {
-            let said = check(&items, scope, &history, 4).err().unwrap_or_default();
-            assert!(said.starts_with(name) && said.is_empty() == name.is_empty(), "{name}: {said}");
+            let problem = check(&items, scope, &history, 4).err().unwrap_or_default();
+            assert!(problem.starts_with(name) && problem.is_empty() == name.is_empty(), "{name}: {problem}");
         }
         for (name, bad) in [("prev-kv", vec![a.clone(), other_prev]), ("is-create", vec![a, other_create])] {
-            assert!(history_is_whole(&bad).expect_err(name).starts_with(name));
+            assert!(check_history(&bad).expect_err(name).starts_with(name));
         }
     }
 }

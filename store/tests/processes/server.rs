@@ -158,13 +158,13 @@ impl Drop for Server {
 /// Starts a process in a network namespace. A thread enters the namespace first, and its child processes inherit it.
 fn spawn_in(network: Option<&std::fs::File>, command: &mut Command) -> Child {
     std::thread::scope(|scope| {
-        let born = scope.spawn(|| {
+        let spawner = scope.spawn(|| {
             if let Some(network) = network {
                 nix::sched::setns(network, nix::sched::CloneFlags::CLONE_NEWNET).expect("enter the namespace (root?)");
             }
             command.spawn().expect("start minipod-store")
         });
-        born.join().expect("the thread")
+        spawner.join().expect("the thread")
     })
 }
 

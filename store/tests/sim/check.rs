@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// The state on which all replicas must agree after the same entry.
 #[derive(Debug, Clone, PartialEq)]
-struct Point {
+struct ReplicaState {
     hash: u64,
     conf: ConfState,
     members: Vec<Member>,
@@ -18,7 +18,9 @@ struct Point {
 /// Remembers the states of all replicas and the answers to all clients.
 #[derive(Debug, Default)]
 pub struct Checker {
-    points: BTreeMap<u64, Point>,
+    /// The state after each log index, from the first replica that was checked there.
+    states: BTreeMap<u64, ReplicaState>,
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     /// The index of each operation, as a client got it in the acknowledgement.
     pub acknowledged: BTreeMap<u64, u64>,
@@ -30,7 +32,7 @@ pub struct Checker {
 
 impl Checker {
     /// Checks a replica after it has done something.
-    pub fn look(&mut self, core: &Core<Chain, u64>) -> Result<(), String> {
+    pub fn check_replica(&mut self, core: &Core<Chain, u64>) -> Result<(), String> {
         let (id, machine) = (core.id(), core.machine());
         if let Some(wrong) = machine.wrong.first() {
             return Err(format!("member {id}: {wrong}"));
@@ -61,14 +63,15 @@ impl Checker {
         let mut conf = core.conf_state().clone();
         conf.voters.sort_unstable();
         conf.learners.sort_unstable();
-        let point = Point { hash: machine.hash, conf, members: core.members().list() };
-        match self.points.get(&core.applied()) {
-            Some(seen) if *seen != point => {
-                Err(format!("member {id} differs after entry {}: {point:?}, and elsewhere {seen:?}", core.applied()))
-            }
+        let replica_state = ReplicaState { hash: machine.hash, conf, members: core.members().list() };
+        match self.states.get(&core.applied()) {
+            Some(seen) if *seen != replica_state => Err(format!(
+                "member {id} differs after entry {}: {replica_state:?}, and elsewhere {seen:?}",
+                core.applied()
+            )),
             Some(_) => Ok(()),
             None => {
-                self.points.insert(core.applied(), point);
+                self.states.insert(core.applied(), replica_state);
                 for (operation, index) in &machine.operations {
                     let elsewhere = *self.applied.entry(*operation).or_insert(*index);
                     if elsewhere != *index {
@@ -92,7 +95,7 @@ impl Checker {
     }
 
     /// Checks a replica that has applied everything.
-    pub fn look_at_the_end(&self, core: &Core<Chain, u64>) -> Result<(), String> {
+    pub fn check_final_state(&self, core: &Core<Chain, u64>) -> Result<(), String> {
         for (operation, index) in &self.acknowledged {
             let found = core.machine().operations.get(operation);
             if found != Some(index) {

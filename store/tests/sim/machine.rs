@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 pub struct Chain {
     pub applied: u64,
     pub hash: u64,
-    /// The index at which each operation was first applied.
+    /// The index at which each operation was applied. An operation is the number in a command's first eight bytes.
     pub operations: BTreeMap<u64, u64>,
     /// Errors, such as operations that were applied twice.
     pub wrong: Vec<String>,

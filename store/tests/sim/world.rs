@@ -1,5 +1,8 @@
 //! The simulated cluster: a queue of events with their times, the members with their disks, and the network between
 //! them.
+//!
+//! A run has a *storm*, with random faults, and then a *calm* without faults, in which the replicas must agree again. A
+//! *node* is the machine of one member. *Listed* members are those with which the cluster began.
 
 use super::check::Checker;
 use super::machine::Chain;
@@ -24,15 +27,15 @@ const STORM_MS: u64 = 20_000;
 const CALM_MS: u64 = 60_000;
 
 enum Event {
-    Tick { node: u64, life: u64 },
+    Tick { node: u64, incarnation: u64 },
     Deliver(Message),
     Operation,
-    Snapshot { node: u64, life: u64, job: SnapshotJob },
+    Snapshot { node: u64, incarnation: u64, job: SnapshotJob },
     SnapshotReport { node: u64, to: u64, arrived: bool },
     Start { node: u64 },
-    Ask { node: u64, life: u64 },
+    Ask { node: u64, incarnation: u64 },
     Replace,
-    Trouble,
+    InjectFault,
     Change,
 }
 
@@ -56,7 +59,7 @@ struct Node {
     disk: SimDisk,
     core: Option<Core<Chain, u64>>,
     /// The number of the node's starts. Events of an earlier start are ignored.
-    life: u64,
+    incarnation: u64,
     boot: Boot,
     /// Set while the node has an empty data directory and asks the others whether the cluster is new.
     waiting: Option<Waiting>,
@@ -83,6 +86,7 @@ pub struct Tally {
     pub acknowledged: u64,
     pub reads: u64,
     pub crashes: u64,
+    /// Mostly counts the snapshots that were sent, whether or not they arrived.
     pub snapshots_installed: u64,
     pub changes: u64,
     pub disks_lost: u64,
@@ -112,6 +116,7 @@ pub struct World {
     /// For members of the first list that were replaced: the member that now has their address.
     at_address: BTreeMap<u64, u64>,
     injected_bug: Option<InjectedBug>,
+    /// Whether the disks report a sync without making anything durable.
     lying_disks: bool,
     calm: bool,
     tally: Tally,
@@ -140,8 +145,8 @@ fn others(boot: &Boot, me: u64) -> Vec<u64> {
     }
 }
 
-/// The record of a listed member's data directory, if the log was not begun. `None` if the member can open its
-/// directory.
+/// The record of a listed member's empty data directory, with which it has to ask the others whether the cluster is
+/// new. `None` if the member can start without asking.
 fn empty_directory(node: &Node, id: u64, number: u64) -> Result<Option<DirectoryRecord>, DiskError> {
     let dir = wal_dir(Path::new(DATA_DIR));
     if others(&node.boot, id).is_empty() || Wal::begun(&node.disk, &dir)? {
@@ -193,16 +198,16 @@ impl World {
         for id in 1..=first {
             world.add_node(id, boot.clone());
         }
-        world.after(500, Event::Operation);
-        world.after(2_000, Event::Trouble);
-        world.after(3_000, Event::Change);
+        world.schedule(500, Event::Operation);
+        world.schedule(2_000, Event::InjectFault);
+        world.schedule(3_000, Event::Change);
         world
     }
 
     fn add_node(&mut self, id: u64, boot: Boot) {
         let disk = self.new_disk();
-        self.nodes.insert(id, Node { disk, core: None, life: 0, boot, waiting: None });
-        self.after(0, Event::Start { node: id });
+        self.nodes.insert(id, Node { disk, core: None, incarnation: 0, boot, waiting: None });
+        self.schedule(0, Event::Start { node: id });
     }
 
     fn new_disk(&self) -> SimDisk {
@@ -213,7 +218,7 @@ impl World {
         disk
     }
 
-    fn after(&mut self, delay: u64, event: Event) {
+    fn schedule(&mut self, delay: u64, event: Event) {
         self.sequence += 1;
         self.events.insert((self.now + delay, self.sequence), event);
     }
@@ -244,11 +249,11 @@ impl World {
             node.disk.no_fault();
         }
         for node in down {
-            self.after(100, Event::Start { node });
+            self.schedule(100, Event::Start { node });
         }
     }
 
-    /// The members, as the replica knows them that has applied most.
+    /// The ids of the members, according to the replica with the highest applied index.
     fn members(&self) -> Vec<u64> {
         let cores = self.nodes.values().filter_map(|node| node.core.as_ref());
         let newest = cores.max_by_key(|core| core.applied());
@@ -284,7 +289,7 @@ impl World {
         }
         for id in members {
             let core = self.nodes.get(&id).and_then(|node| node.core.as_ref()).ok_or("a member is down")?;
-            self.checker.look_at_the_end(core)?;
+            self.checker.check_final_state(core)?;
         }
         self.tally.acknowledged = self.checker.acknowledged.len() as u64;
         if self.tally.acknowledged < 5 {
@@ -296,10 +301,10 @@ impl World {
     fn handle(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Start { node } => self.start(node),
-            Event::Ask { node, life } => self.ask(node, life),
+            Event::Ask { node, incarnation } => self.ask(node, incarnation),
             Event::Replace => self.replace(),
-            Event::Tick { node, life } => {
-                if self.nodes.get(&node).is_none_or(|node| node.life != life || node.core.is_none()) {
+            Event::Tick { node, incarnation } => {
+                if self.nodes.get(&node).is_none_or(|node| node.incarnation != incarnation || node.core.is_none()) {
                     return Ok(());
                 }
                 // Clocks drift, and processes sometimes stall.
@@ -307,13 +312,13 @@ impl World {
                 if !self.calm && self.rng.chance(10) {
                     wait += self.rng.below(1_500);
                 }
-                self.after(wait, Event::Tick { node, life });
+                self.schedule(wait, Event::Tick { node, incarnation });
                 self.with_core(node, |core, out| core.tick(out))
             }
             Event::Deliver(message) => self.deliver(message),
             Event::Operation => self.operation(),
-            Event::Snapshot { node, life, job } => {
-                if self.nodes.get(&node).is_none_or(|node| node.life != life || node.core.is_none()) {
+            Event::Snapshot { node, incarnation, job } => {
+                if self.nodes.get(&node).is_none_or(|node| node.incarnation != incarnation || node.core.is_none()) {
                     return Ok(());
                 }
                 let done = job.run();
@@ -325,7 +330,7 @@ impl World {
             Event::SnapshotReport { node, to, arrived } => {
                 self.with_core(node, |core, _| core.snapshot_sent(to, arrived))
             }
-            Event::Trouble => self.trouble(),
+            Event::InjectFault => self.inject_fault(),
             Event::Change => self.change(),
         }
     }
@@ -342,11 +347,11 @@ impl World {
         }
         match empty_directory(node, id, nonce) {
             Ok(Some(record)) if injected_bug != Some(InjectedBug::VoteWithoutData) => {
-                node.life += 1;
+                node.incarnation += 1;
                 let (before, now) = (Answers::new(), Answers::new());
                 node.waiting = Some(Waiting { record, to_ask: others(&node.boot, id), before, now });
-                let life = node.life;
-                self.after(1, Event::Ask { node: id, life });
+                let incarnation = node.incarnation;
+                self.schedule(1, Event::Ask { node: id, incarnation });
                 return Ok(());
             }
             Ok(_) => {}
@@ -365,11 +370,11 @@ impl World {
         let disk: Arc<dyn Disk> = Arc::new(node.disk.clone());
         match Core::open(&disk, Path::new(DATA_DIR), settings, &node.boot, Chain::default()) {
             Ok(core) => {
-                node.life += 1;
-                let life = node.life;
-                self.checker.look(&core)?;
+                node.incarnation += 1;
+                let incarnation = node.incarnation;
+                self.checker.check_replica(&core)?;
                 node.core = Some(core);
-                self.after(1, Event::Tick { node: id, life });
+                self.schedule(1, Event::Tick { node: id, incarnation });
                 Ok(())
             }
             // Another crash may come while the start repairs the effects of the last one.
@@ -382,20 +387,20 @@ impl World {
     }
 
     /// A member with an empty directory asks the next one of the others. When it has asked all of them, it decides.
-    fn ask(&mut self, id: u64, life: u64) -> Result<(), String> {
+    fn ask(&mut self, id: u64, incarnation: u64) -> Result<(), String> {
         let wait = 1 + self.rng.below(150);
         let is_lost = self.rng.chance(self.loss_per_mille);
-        let node = self.nodes.get_mut(&id).filter(|node| node.life == life);
+        let node = self.nodes.get_mut(&id).filter(|node| node.incarnation == incarnation);
         let Some((node, mut waiting)) = node.and_then(|node| node.waiting.take().map(|waiting| (node, waiting))) else {
             return Ok(());
         };
         if let Some(other) = waiting.to_ask.pop() {
-            let there = self.at_address.get(&other).copied().unwrap_or(other);
-            let is_cut = is_lost || self.cut.contains(&(id.min(there), id.max(there)));
-            let answer = self.nodes.get(&there).filter(|_| !is_cut).and_then(|node| answer(node, id));
+            let current_id = self.at_address.get(&other).copied().unwrap_or(other);
+            let is_cut = is_lost || self.cut.contains(&(id.min(current_id), id.max(current_id)));
+            let answer = self.nodes.get(&current_id).filter(|_| !is_cut).and_then(|node| answer(node, id));
             waiting.now.extend(answer.map(|answer| (other, answer)));
             self.nodes.get_mut(&id).expect("it waits").waiting = Some(waiting);
-            self.after(wait, Event::Ask { node: id, life });
+            self.schedule(wait, Event::Ask { node: id, incarnation });
             return Ok(());
         }
         let to_ask = others(&node.boot, id);
@@ -403,7 +408,7 @@ impl World {
         match first_start::decide(id, waiting.record.number, &listed, (&waiting.before, &waiting.now)) {
             Decision::Wait => {
                 node.waiting = Some(Waiting { to_ask, before: waiting.now, now: Answers::new(), ..waiting });
-                self.after(wait, Event::Ask { node: id, life });
+                self.schedule(wait, Event::Ask { node: id, incarnation });
             }
             Decision::Begin(directories) => {
                 let record = waiting.record.begun_with(&directories);
@@ -411,7 +416,7 @@ impl World {
                     self.power_off(id);
                     return Ok(());
                 }
-                // Its disk was lost before the cluster began.
+                // If this member's disk was lost, that happened before the cluster began. So it needs no replacement.
                 self.lost = self.lost.filter(|lost| *lost != id);
                 return self.start(id);
             }
@@ -419,7 +424,7 @@ impl World {
                 // The cluster has not begun with this directory of the member. So the member is replaced, even if its
                 // present disk was never lost.
                 self.lost = Some(id);
-                self.after(wait, Event::Replace);
+                self.schedule(wait, Event::Replace);
             }
         }
         Ok(())
@@ -430,7 +435,7 @@ impl World {
     fn replace(&mut self) -> Result<(), String> {
         let Some(lost) = self.lost else { return Ok(()) };
         let wait = 100 + self.rng.below(400);
-        self.after(wait, Event::Replace);
+        self.schedule(wait, Event::Replace);
         let leaders = self.nodes.iter().filter_map(|(id, node)| Some((*id, node.core.as_ref()?)));
         let leader = leaders.filter(|(_, core)| core.is_leader()).max_by_key(|(_, core)| core.raft().term);
         let Some((leader, core)) = leader else { return Ok(()) };
@@ -441,7 +446,8 @@ impl World {
         }
         let Some(successor) = self.successor else {
             self.nodes.remove(&lost);
-            let address = self.at_address.iter().find(|(_, there)| **there == lost).map_or(lost, |(listed, _)| *listed);
+            let address =
+                self.at_address.iter().find(|(_, current_id)| **current_id == lost).map_or(lost, |(listed, _)| *listed);
             self.at_address.insert(address, self.next_member);
             self.successor = Some(self.next_member);
             self.add_node(self.next_member, Boot::Join);
@@ -471,12 +477,12 @@ impl World {
         let node = self.nodes.get_mut(&id).expect("the node");
         if matches!(node.boot, Boot::Members(_)) {
             (node.disk, node.core, node.waiting) = (disk, None, None);
-            self.after(wait, Event::Start { node: id });
+            self.schedule(wait, Event::Start { node: id });
         } else {
             // This member has joined later, so the others know no directory of it from the cluster's first start. It is
             // replaced at once.
             self.nodes.remove(&id);
-            self.after(wait, Event::Replace);
+            self.schedule(wait, Event::Replace);
         }
     }
 
@@ -486,7 +492,7 @@ impl World {
         (node.core, node.waiting) = (None, None);
         node.disk.crash(&mut self.rng);
         self.tally.crashes += 1;
-        self.after(wait, Event::Start { node: id });
+        self.schedule(wait, Event::Start { node: id });
     }
 
     fn crash_if_stopped(&mut self, id: u64) -> bool {
@@ -504,25 +510,25 @@ impl World {
         })
     }
 
-    /// Calls `act` on a replica. In most cases the replica then does all pending work. In the other cases, a later call
-    /// does it together with more work.
+    /// Calls `act` on a replica, and then lets it do all pending work. One call in five leaves the work for a later
+    /// call, so that the replica also handles several inputs at once.
     fn with_core_result(
         &mut self,
         id: u64,
         act: impl FnOnce(&mut Core<Chain, u64>, &mut Out) -> Result<(), String>,
     ) -> Result<(), String> {
-        let batch = self.rng.chance(200);
+        let defers_work = self.rng.chance(200);
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let Some(core) = node.core.as_mut() else { return Ok(()) };
         let mut out = Out::default();
         let trace = std::env::var_os("MINIPOD_SIM_TRACE").is_some();
         let before = core.applied();
         let mut done = act(core, &mut out);
-        if done.is_ok() && !batch {
+        if done.is_ok() && !defers_work {
             done = core.advance(&mut out).map_err(|error| error.to_string());
         }
         if done.is_ok() {
-            self.checker.look(core)?;
+            self.checker.check_replica(core)?;
             if core.applied() > before + 1 && core.machine().operations.is_empty() {
                 self.tally.snapshots_installed += 1;
             }
@@ -553,13 +559,13 @@ impl World {
             }
         }
         let job = core.snapshot_job();
-        let life = node.life;
-        // Messages and answers from before the disk error have left already.
+        let incarnation = node.incarnation;
+        // If the disk has failed, the messages and answers from before the error are still sent, as in a real process.
         for message in out.messages {
             self.send(message);
         }
         for (waiter, reply) in out.answers {
-            self.answered(id, waiter, reply)?;
+            self.check_answer(id, waiter, reply)?;
         }
         match done {
             Ok(()) => {}
@@ -576,7 +582,7 @@ impl World {
         }
         if let Some(job) = job {
             let wait = 1 + self.rng.below(300);
-            self.after(wait, Event::Snapshot { node: id, life, job });
+            self.schedule(wait, Event::Snapshot { node: id, incarnation, job });
         }
         Ok(())
     }
@@ -591,11 +597,11 @@ impl World {
         }
         if self.rng.chance(self.loss_per_mille / 4) {
             let wait = 1 + self.rng.below(2_000);
-            self.after(wait, Event::Deliver(message.clone()));
+            self.schedule(wait, Event::Deliver(message.clone()));
         }
         let far = self.rng.chance(30);
         let wait = 1 + self.rng.below(if far { 400 } else { 8 });
-        self.after(wait, Event::Deliver(message));
+        self.schedule(wait, Event::Deliver(message));
     }
 
     fn deliver(&mut self, message: Message) -> Result<(), String> {
@@ -635,7 +641,7 @@ impl World {
             });
         self.crash_if_stopped(to);
         let wait = 1 + self.rng.below(100);
-        self.after(wait, Event::SnapshotReport { node: from, to, arrived });
+        self.schedule(wait, Event::SnapshotReport { node: from, to, arrived });
         if arrived { self.with_core(to, |core, _| core.step(message)) } else { Ok(()) }
     }
 
@@ -643,7 +649,7 @@ impl World {
         let wait = 5 + self.rng.below(if self.calm { 400 } else { 120 });
         // The operations end some time after the faults, so that all replicas can be compared at the same entry.
         if self.now < STORM_MS + 8_000 {
-            self.after(wait, Event::Operation);
+            self.schedule(wait, Event::Operation);
         }
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         let id = ids[self.rng.index(ids.len())];
@@ -658,7 +664,7 @@ impl World {
         self.with_core(id, |core, _| core.propose(Bytes::from(command), waiter))
     }
 
-    fn answered(&mut self, id: u64, waiter: u64, reply: Reply) -> Result<(), String> {
+    fn check_answer(&mut self, id: u64, waiter: u64, reply: Reply) -> Result<(), String> {
         match reply {
             Reply::Outcome(outcome) => {
                 self.checker.acknowledge(waiter, u64::try_from(outcome.revision).expect("an index"))
@@ -682,12 +688,12 @@ impl World {
         }
     }
 
-    fn trouble(&mut self) -> Result<(), String> {
+    fn inject_fault(&mut self) -> Result<(), String> {
         if self.calm {
             return Ok(());
         }
         let wait = 200 + self.rng.below(2_000);
-        self.after(wait, Event::Trouble);
+        self.schedule(wait, Event::InjectFault);
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         let id = ids[self.rng.index(ids.len())];
         if self.loses_disks && self.lost.is_none() && self.rng.chance(250) {
@@ -734,7 +740,7 @@ impl World {
             return Ok(());
         }
         let wait = 1_000 + self.rng.below(4_000);
-        self.after(wait, Event::Change);
+        self.schedule(wait, Event::Change);
         let leader = self.nodes.iter().find(|(_, node)| node.core.as_ref().is_some_and(Core::is_leader));
         let Some((leader, node)) = leader else { return Ok(()) };
         let (leader, core) = (*leader, node.core.as_ref().expect("it is up"));

@@ -43,11 +43,11 @@ struct State {
     durable_names: BTreeMap<PathBuf, u64>,
     changes: Vec<NameChange>,
     /// The number of crashes. Files that were opened before a crash no longer work.
-    life: u64,
+    crash_count: u64,
     stopped: bool,
     operations: u64,
     fault_at: Option<(u64, Fault)>,
-    lies: bool,
+    ignores_syncs: bool,
 }
 
 /// A simulated disk. Clones are the same disk.
@@ -59,7 +59,7 @@ struct SimFile {
     disk: SimDisk,
     path: PathBuf,
     inode: u64,
-    life: u64,
+    crash_count: u64,
 }
 
 #[allow(dead_code, reason = "each test file uses a part")]
@@ -89,14 +89,14 @@ impl SimDisk {
 
     /// From now on, a sync succeeds without doing anything.
     pub fn lie_about_syncs(&self) {
-        self.lock().lies = true;
+        self.lock().ignores_syncs = true;
     }
 
     /// Turns the power off and on. Whether unsynced data survives is random for each sector.
     pub fn crash(&self, rng: &mut Rng) {
         let mut state = self.lock();
         let state = &mut *state;
-        state.life += 1;
+        state.crash_count += 1;
         state.stopped = false;
         state.fault_at = None;
         // Journaling file systems keep the order of changes to names. So only the last changes can be lost.
@@ -142,7 +142,7 @@ impl SimDisk {
         (inode.data, inode.durable) = (bytes.clone(), bytes);
     }
 
-    /// A separate disk with the same durable content.
+    /// A separate disk with the present content of this one. On the copy, all of it is durable.
     pub fn copy(&self) -> Self {
         let state = self.lock();
         let inodes = state
@@ -161,8 +161,9 @@ impl SimDisk {
         })))
     }
 
-    /// Counts an operation that changes something. If it fails, the error says whether half of it has to be done first.
-    fn step(
+    /// Counts an operation that changes something, and injects the fault if it is due. The flag beside the error says
+    /// whether a write must still store half of its bytes.
+    fn begin_operation(
         &self,
         operation: &'static str,
         path: &Path,
@@ -231,13 +232,13 @@ impl Disk for SimDisk {
     }
 
     fn create(&self, path: &Path, len: u64) -> Result<Box<dyn DiskFile>> {
-        let mut state = self.step("create", path).map_err(|(error, _)| error)?;
+        let mut state = self.begin_operation("create", path).map_err(|(error, _)| error)?;
         let inode = state.next_inode;
         state.next_inode += 1;
         let data = vec![0; usize::try_from(len).expect("a length")];
         state.inodes.insert(inode, Inode { durable: data.clone(), data, pending: Vec::new() });
         state.change(NameChange::Set(path.to_owned(), inode));
-        Ok(Box::new(SimFile { disk: self.clone(), path: path.to_owned(), inode, life: state.life }))
+        Ok(Box::new(SimFile { disk: self.clone(), path: path.to_owned(), inode, crash_count: state.crash_count }))
     }
 
     fn open(&self, path: &Path) -> Result<Box<dyn DiskFile>> {
@@ -247,11 +248,11 @@ impl Disk for SimDisk {
         }
         let missing = || DiskError::new("open", path, io::Error::from(io::ErrorKind::NotFound));
         let inode = *state.names.get(path).ok_or_else(missing)?;
-        Ok(Box::new(SimFile { disk: self.clone(), path: path.to_owned(), inode, life: state.life }))
+        Ok(Box::new(SimFile { disk: self.clone(), path: path.to_owned(), inode, crash_count: state.crash_count }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        let mut state = self.step("rename", from).map_err(|(error, _)| error)?;
+        let mut state = self.begin_operation("rename", from).map_err(|(error, _)| error)?;
         let missing = || DiskError::new("rename", from, io::Error::from(io::ErrorKind::NotFound));
         let inode = *state.names.get(from).ok_or_else(missing)?;
         state.change(NameChange::Set(to.to_owned(), inode));
@@ -260,14 +261,14 @@ impl Disk for SimDisk {
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        let mut state = self.step("remove", path).map_err(|(error, _)| error)?;
+        let mut state = self.begin_operation("remove", path).map_err(|(error, _)| error)?;
         state.change(NameChange::Remove(path.to_owned()));
         Ok(())
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<()> {
-        let mut state = self.step("sync directory", dir).map_err(|(error, _)| error)?;
-        if state.lies {
+        let mut state = self.begin_operation("sync directory", dir).map_err(|(error, _)| error)?;
+        if state.ignores_syncs {
             return Ok(());
         }
         let state = &mut *state;
@@ -280,7 +281,11 @@ impl Disk for SimDisk {
 
 impl SimFile {
     fn check(&self, state: &State, operation: &'static str) -> Result<()> {
-        if state.life == self.life && !state.stopped { Ok(()) } else { Err(stopped(operation, &self.path)) }
+        if state.crash_count == self.crash_count && !state.stopped {
+            Ok(())
+        } else {
+            Err(stopped(operation, &self.path))
+        }
     }
 }
 
@@ -293,12 +298,12 @@ impl DiskFile for SimFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<()> {
         let offset = usize::try_from(offset).expect("an offset");
-        let (mut state, error, bytes) = match self.disk.step("write", &self.path) {
+        let (mut state, error, bytes) = match self.disk.begin_operation("write", &self.path) {
             Ok(state) => (state, None, bytes),
             Err((error, true)) => (self.disk.lock(), Some(error), &bytes[..bytes.len() / 2]),
             Err((error, false)) => return Err(error),
         };
-        if state.life != self.life {
+        if state.crash_count != self.crash_count {
             return Err(stopped("write", &self.path));
         }
         let inode = state.inodes.get_mut(&self.inode).expect("its inode");
@@ -318,11 +323,11 @@ impl DiskFile for SimFile {
     }
 
     fn sync(&self) -> Result<()> {
-        let mut state = self.disk.step("sync", &self.path).map_err(|(error, _)| error)?;
-        if state.life != self.life {
+        let mut state = self.disk.begin_operation("sync", &self.path).map_err(|(error, _)| error)?;
+        if state.crash_count != self.crash_count {
             return Err(stopped("sync", &self.path));
         }
-        if state.lies {
+        if state.ignores_syncs {
             return Ok(());
         }
         let inode = state.inodes.get_mut(&self.inode).expect("its inode");
