@@ -4,7 +4,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// Computes the waits. They double from `first` up to `limit`, and each is shortened by a random part of up to a half.
+/// Computes the waits. They double from `first` up to `limit`. Each wait is then cut to a random 50 to 100 %.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     first: Duration,

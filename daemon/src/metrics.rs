@@ -136,11 +136,11 @@ impl Registry {
         name: &'static str,
         labels: &[(&str, &str)],
         help: &'static str,
-        make: impl FnOnce() -> Metric,
+        create: impl FnOnce() -> Metric,
     ) -> Metric {
         let mut families = self.families.lock().unwrap_or_else(PoisonError::into_inner);
         let family = families.entry(name).or_insert_with(|| Family { help, metrics: BTreeMap::new() });
-        family.metrics.entry(label_text(labels)).or_insert_with(make).clone()
+        family.metrics.entry(label_text(labels)).or_insert_with(create).clone()
     }
 
     /// Registers a function that [`Registry::render`] calls first each time. It sets gauges whose values are kept
@@ -184,14 +184,14 @@ fn render_one(text: &mut String, name: &str, labels: &str, metric: &Metric) {
         Metric::Counter(counter) => writeln!(text, "{name}{} {}", braced(""), counter.value()),
         Metric::Gauge(gauge) => writeln!(text, "{name}{} {}", braced(""), gauge.value()),
         Metric::Histogram(histogram) => {
-            let mut below = 0;
+            let mut cumulative = 0;
             for (bound, bucket) in BOUNDS_S.iter().zip(&histogram.buckets) {
-                below += bucket.load(Ordering::Relaxed);
-                let _ = writeln!(text, "{name}_bucket{} {below}", braced(&format!("le=\"{bound}\"")));
+                cumulative += bucket.load(Ordering::Relaxed);
+                let _ = writeln!(text, "{name}_bucket{} {cumulative}", braced(&format!("le=\"{bound}\"")));
             }
-            // The count is read after the buckets, and both may change meanwhile. The count must not be smaller than
-            // the last bucket.
-            let count = histogram.count.load(Ordering::Relaxed).max(below);
+            // Other threads may observe durations meanwhile, and they update the bucket before the count. `max` keeps
+            // the count from being smaller than the last bucket, which Prometheus requires.
+            let count = histogram.count.load(Ordering::Relaxed).max(cumulative);
             let sum = Duration::from_micros(histogram.sum_us.load(Ordering::Relaxed)).as_secs_f64();
             let _ = writeln!(text, "{name}_bucket{} {count}", braced("le=\"+Inf\""));
             writeln!(text, "{name}_sum{} {sum}\n{name}_count{} {count}", braced(""), braced(""))

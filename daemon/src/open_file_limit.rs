@@ -3,7 +3,8 @@
 use nix::errno::Errno;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Raises the soft limit of open files to the hard limit. Returns both old limits, the soft one first.
+/// Raises the soft limit of open files to the hard limit. Returns both old limits, the soft one first; `None` if the
+/// kernel refuses.
 ///
 /// systemd starts services with a soft limit of 1024, because `select(2)` breaks with more. minipod does not call it,
 /// and a daemon with a connection for each of a thousand pods needs more files. Programs that the daemon starts for

@@ -3,8 +3,8 @@
 use std::error::Error;
 
 /// Maximum length of an error's text, in bytes. An error may quote megabytes of text from an image or a registry. But
-/// the text goes into statuses, events and gRPC trailers, and a receiver refuses trailers of more than 16 KiB in total.
-/// A byte of the text can take three bytes there.
+/// the text goes into statuses, events and gRPC trailers. A receiver refuses trailers of more than 16 KiB in total, and
+/// their percent-encoding can triple the text's length.
 const MAX_BYTES: usize = 2048;
 
 /// An error and its sources, with `: ` between them. Leaves out a source if the text so far already ends with it. Cuts

@@ -36,20 +36,21 @@ struct Collector {
 impl Collector {
     /// Reads the settings. `None` if the daemon must not send traces, because there is no endpoint or
     /// `OTEL_SDK_DISABLED` is `true`.
-    fn of(variable: impl Fn(&str) -> Option<String>) -> Option<Collector> {
-        let set = |name: &str| variable(name).filter(|value| !value.trim().is_empty());
-        if set("OTEL_SDK_DISABLED").is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+    fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Option<Collector> {
+        let non_empty = |name: &str| variable(name).filter(|value| !value.trim().is_empty());
+        if non_empty("OTEL_SDK_DISABLED").is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
             return None;
         }
-        let of_traces = |name: &str| {
-            set(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}")).or_else(|| set(&format!("OTEL_EXPORTER_OTLP_{name}")))
+        let trace_setting = |name: &str| {
+            non_empty(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"))
+                .or_else(|| non_empty(&format!("OTEL_EXPORTER_OTLP_{name}")))
         };
-        let attributes = set("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
+        let attributes = non_empty("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
         let is_name = |pair: &str| pair.split_once('=').is_some_and(|(key, _)| key.trim() == "service.name");
         Some(Collector {
-            endpoint: of_traces("ENDPOINT")?,
-            authority: of_traces("CERTIFICATE").map(PathBuf::from),
-            names_service: set("OTEL_SERVICE_NAME").is_some() || attributes.split(',').any(is_name),
+            endpoint: trace_setting("ENDPOINT")?,
+            authority: trace_setting("CERTIFICATE").map(PathBuf::from),
+            names_service: non_empty("OTEL_SERVICE_NAME").is_some() || attributes.split(',').any(is_name),
         })
     }
 }
@@ -103,18 +104,18 @@ static TRACES: OnceLock<SdkTracerProvider> = OnceLock::new();
 /// When `RUST_LOG` or `MINIPOD_LOG_FORMAT` is not understood, or logging is set up already.
 pub fn init() -> Result<(), TelemetryError> {
     let value = std::env::var("RUST_LOG").unwrap_or_default();
-    let wanted = if value.is_empty() { "info" } else { &value };
+    let directives = if value.is_empty() { "info" } else { &value };
     let filter =
-        EnvFilter::try_new(wanted).map_err(|source| TelemetryError::Filter { value: value.clone(), source })?;
+        EnvFilter::try_new(directives).map_err(|source| TelemetryError::Filter { value: value.clone(), source })?;
     let lines = log_lines(&std::env::var("MINIPOD_LOG_FORMAT").unwrap_or_default())?;
-    let (provider, problem) = match Collector::of(|name| std::env::var(name).ok()).map(exporter) {
+    let (provider, problem) = match Collector::from_variables(|name| std::env::var(name).ok()).map(exporter) {
         Some(Ok(provider)) => (Some(provider), None),
         Some(Err(problem)) => (None, Some(problem)),
         None => (None, None),
     };
     let spans = provider.map(|provider| {
         let tracer = provider.tracer("minipod");
-        // `try_init` below refuses a second call of `init`.
+        // `set` fails only in a second call of `init`, and `try_init` below reports that.
         let _ = TRACES.set(provider);
         tracing_opentelemetry::layer().with_tracer(tracer)
     });
@@ -189,10 +190,10 @@ mod tests {
     use super::*;
 
     /// A collector that passes the requests that it gets to the test.
-    struct Received(mpsc::Sender<ExportTraceServiceRequest>);
+    struct TestCollector(mpsc::Sender<ExportTraceServiceRequest>);
 
     #[tonic::async_trait]
-    impl TraceService for Received {
+    impl TraceService for TestCollector {
         async fn export(
             &self,
             request: Request<ExportTraceServiceRequest>,
@@ -204,7 +205,7 @@ mod tests {
 
     /// Sends one span to a collector and checks that it arrives. `scheme`: the beginning of the collector's address.
     /// `identity`: the certificate and key for TLS, if any.
-    async fn collected(scheme: &str, identity: Option<(&str, Identity)>) {
+    async fn assert_span_arrives(scheme: &str, identity: Option<(&str, Identity)>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let endpoint = format!("{scheme}{}", listener.local_addr().expect("bound"));
         let (sender, mut received) = mpsc::channel(4);
@@ -216,7 +217,7 @@ mod tests {
             std::fs::write(dir.path().join("ca.pem"), pem).expect("written");
             dir.path().join("ca.pem")
         });
-        let server = server.add_service(TraceServiceServer::new(Received(sender)));
+        let server = server.add_service(TraceServiceServer::new(TestCollector(sender)));
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
 
         let provider = exporter(Collector { endpoint, authority, names_service: false }).expect("the address is good");
@@ -236,16 +237,16 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn spans_reach_a_collector_with_their_fields() {
-        collected("http://", None).await;
+        assert_span_arrives("http://", None).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn spans_reach_a_collector_with_tls() {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
-        let (pem, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        let generated = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+        let (pem, key) = (generated.cert.pem(), generated.signing_key.serialize_pem());
         // An address without a scheme means TLS, as in the OpenTelemetry specification.
         for scheme in ["https://", ""] {
-            collected(scheme, Some((&pem, Identity::from_pem(&pem, &key)))).await;
+            assert_span_arrives(scheme, Some((&pem, Identity::from_pem(&pem, &key)))).await;
         }
     }
 
@@ -253,7 +254,7 @@ mod tests {
     fn the_variables_of_the_specification_are_followed() {
         let of = |text: &str| {
             let variables: Vec<(&str, &str)> = text.split(' ').filter_map(|pair| pair.split_once('=')).collect();
-            Collector::of(|name| {
+            Collector::from_variables(|name| {
                 let short = name.strip_prefix("OTEL_").expect("all begin like this");
                 variables.iter().find(|(known, _)| *known == short).map(|(_, value)| (*value).to_owned())
             })
@@ -280,13 +281,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_wrong_collector_or_format_is_said() {
-        let at = |endpoint: &str, authority: Option<&str>| {
+        let exporter_for = |endpoint: &str, authority: Option<&str>| {
             let (endpoint, authority) = (endpoint.to_owned(), authority.map(PathBuf::from));
             exporter(Collector { endpoint, authority, names_service: false })
         };
-        let error = at("not a url", None).expect_err("refused").to_string();
+        let error = exporter_for("not a url", None).expect_err("refused").to_string();
         assert!(error.contains("not a url") && error.contains("http://127.0.0.1:4317"), "{error}");
-        let error = at("https://127.0.0.1:1", Some("/nowhere.pem")).expect_err("refused").to_string();
+        let error = exporter_for("https://127.0.0.1:1", Some("/nowhere.pem")).expect_err("refused").to_string();
         assert!(error.contains("/nowhere.pem") && error.contains("PEM"), "{error}");
         let error = log_lines("xml").map(|_| ()).expect_err("refused").to_string();
         assert!(error.contains("only text and json"), "{error}");

@@ -7,8 +7,8 @@
 /// Other streams must continue. With a connection window of only a few stream windows, a few paused readers would stop
 /// all others on the connection, and a program that reads several streams in turn would wait for ever.
 ///
-/// The window also sets a second limit. The library h2 closes a connection with all its streams (`ENHANCE_YOUR_CALM`)
-/// when it holds too many small unread messages. For each message below 256 bytes it counts the difference to 256, and
-/// the sum must not exceed half of this window. A log of short lines in an open pager has tens of thousands of such
+/// There is a second reason for a large window. The library h2 closes a connection with all its streams
+/// (`ENHANCE_YOUR_CALM`) when it holds too many small unread messages. Its budget for them is `window / 2`, and a
+/// message below 256 bytes costs `256 - length`. A log of short lines in an open pager has tens of thousands of such
 /// messages.
 pub const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
