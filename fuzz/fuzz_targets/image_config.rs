@@ -65,5 +65,5 @@ fuzz_target!(|input: &[u8]| {
         }
         node.remove(&image);
     }
-    node.is_clean();
+    node.assert_clean();
 });

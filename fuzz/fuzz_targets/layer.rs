@@ -1,5 +1,5 @@
-//! Fuzzes the unpacking of a layer. No entry's name or link may make the store change anything outside its directory,
-//! and the store must keep nothing of a refused layer.
+//! Fuzzes the unpacking of an image's layer, which is a tar archive. No entry's name or link may make the image store
+//! change anything outside its directory, and the store must keep nothing of a refused layer.
 #![no_main]
 
 mod common;
@@ -12,8 +12,10 @@ use minipod_nodeagent_image::LoadKind;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use tar::{EntryType, Header};
 
-/// Parts of file names with a special meaning. The fuzzer would rarely find them by itself.
-const PARTS: [&str; 12] = ["a", "b", "..", ".", "", "/", ".wh.a", ".wh..wh..opq", ".wh.", "etc", "a/b", "../../witness"];
+/// Parts of file names with a special meaning. The fuzzer would rarely find them by itself. `.wh.` marks a deleted file
+/// in a layer (a whiteout), and `witness` is a file outside the store that must not change.
+const PARTS: [&str; 12] =
+    ["a", "b", "..", ".", "", "/", ".wh.a", ".wh..wh..opq", ".wh.", "etc", "a/b", "../../witness"];
 
 /// The name or link target of an entry: some of [`PARTS`], or any bytes.
 #[derive(Debug, Arbitrary)]
@@ -34,7 +36,7 @@ impl Name {
     }
 }
 
-/// Keys of pax headers, including an incomplete and an empty one.
+/// Keys of pax headers (tar's extended headers), including an incomplete and an empty one.
 const KEYS: [&str; 14] = [
     "path",
     "linkpath",
@@ -190,5 +192,5 @@ fuzz_target!(|layer: Layer| {
         let _ = node.store.resolve_user(&image, "a:b");
         node.remove(&image);
     }
-    node.is_clean();
+    node.assert_clean();
 });

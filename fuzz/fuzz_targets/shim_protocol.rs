@@ -1,4 +1,5 @@
-//! Fuzzes the protocol between agent and podshim: frames that arrive in pieces, and the messages in them.
+//! Fuzzes the protocol between the node's agent and podshim, the supervisor of a pod: frames that arrive in pieces, and
+//! the messages in them.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,5 @@
-//! An image store in memory for the fuzz targets. Beside it lies a file that no image may change.
+//! An image store in memory for the fuzz targets. Beside it lies the file `witness`. If that file changes, an image has
+//! written outside the store.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -46,7 +47,7 @@ impl Node {
     }
 
     /// Checks that no layer or image remains in the store, and that nothing outside the store has changed.
-    pub fn is_clean(&self) {
+    pub fn assert_clean(&self) {
         let data = self.dir.path().join("data");
         for part in ["layers", "images"] {
             // The store keeps its lock file as long as it is open.
