@@ -1,6 +1,9 @@
 //! Decides which pods may use an image that was pulled with a pod's credentials (KEP-2535). A pod that shows the same
 //! credentials may use it. For any other pod the agent asks the registry. All pods may use an image that was loaded
 //! from a file, or that the registry gave without credentials or for the node's own.
+//!
+//! Layers need the same protection. Images share layers, and a pull skips a layer that is already on the node. But any
+//! image can list any layer, so an image must not give a pod a private layer of another image.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -27,8 +30,8 @@ struct Grant {
     /// newest hashes are kept. If a pod shows forgotten credentials, the agent asks the registry again.
     #[serde(rename = "proofs")]
     credential_hashes: RecentSet<String>,
-    /// The repository has not sent all layers of the image: some were on the node already, and only pods with the
-    /// credentials in `credential_hashes` may use those. So other pods may not use the image, even if the registry
+    /// True if the pull skipped layers that only pods with the credentials in `credential_hashes` may use. The
+    /// repository has never proved that it has these layers. So other pods may not use the image, even if the registry
     /// allows it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_partial: bool,
@@ -37,7 +40,7 @@ struct Grant {
 /// The pods that may use a layer which is already on the node, as part of an image of a certain repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LayerAccess {
-    /// Pods that show the same credentials.
+    /// Only pods with the same credentials as the pod that pulls the image.
     SameCredentials,
     /// All pods to which the repository gives the image.
     RepositoryUsers,
@@ -46,9 +49,9 @@ pub(super) enum LayerAccess {
 /// Credentials of a pod that a registry accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodCredentials {
-    /// The registry.
+    /// The registry or mirror: `host[:port]`, and a mirror's path.
     pub registry: String,
-    /// The credentials.
+    /// The user and password, or the identity token, from the pod's imagePullSecrets.
     pub credentials: Credentials,
 }
 
@@ -66,7 +69,7 @@ impl Access {
             || self.0.get(repository).is_some_and(|grant| grant.allows(image, &credentials_for(repository)))
     }
 
-    /// The same for an image that the pod names by its id, without a repository.
+    /// Like [`Access::allows`], for an image that the pod names by its id, without a repository.
     #[must_use]
     pub fn allows_in_any_repository(
         &self,
@@ -76,8 +79,8 @@ impl Access {
         self.0.is_empty() || self.0.iter().any(|(repository, grant)| grant.allows(image, &credentials_for(repository)))
     }
 
-    /// The pods that may use a layer of this image in an image of `repository`, if the registry gives that image for
-    /// `pod_credentials`. `None`: nobody, so the layer has to be fetched.
+    /// Decides whether a pull may reuse a layer of `image`. The pull fetches another image, from `repository` and with
+    /// `pod_credentials`. Returns the pods that may use the layer there. `None`: the pull has to fetch the layer.
     pub(super) fn layer_access(
         &self,
         image: &Digest,
@@ -88,8 +91,12 @@ impl Access {
             return Some(LayerAccess::RepositoryUsers);
         }
         let is_allowed = self.allows_in_any_repository(image, |_| pod_credentials.cloned().into_iter().collect());
-        let gave_all = self.0.get(repository).is_some_and(|grant| !grant.is_partial);
-        is_allowed.then_some(if gave_all { LayerAccess::RepositoryUsers } else { LayerAccess::SameCredentials })
+        let has_sent_all_layers = self.0.get(repository).is_some_and(|grant| !grant.is_partial);
+        is_allowed.then_some(if has_sent_all_layers {
+            LayerAccess::RepositoryUsers
+        } else {
+            LayerAccess::SameCredentials
+        })
     }
 
     /// Whether the repository's permission is enough for a pod with these credentials to use the image.
@@ -111,8 +118,8 @@ impl Access {
         }
     }
 
-    /// Records that the registry gave the image for these credentials, or with `None` to all pods. Returns whether that
-    /// is new.
+    /// Records that the registry gave the image for these credentials, or with `None` to all pods. Returns whether the
+    /// permission is new.
     pub fn grant(&mut self, image: &Digest, repository: &str, pod_credentials: Option<&PodCredentials>) -> bool {
         let grant = self.0.entry(repository.to_owned()).or_default();
         match pod_credentials {
@@ -125,7 +132,7 @@ impl Access {
     pub fn add_older(&mut self, older: &Self) {
         for (repository, grant) in &older.0 {
             match self.0.entry(repository.clone()) {
-                Entry::Vacant(place) => drop(place.insert(grant.clone())),
+                Entry::Vacant(entry) => drop(entry.insert(grant.clone())),
                 Entry::Occupied(mut own) => {
                     let own = own.get_mut();
                     own.everybody |= grant.everybody;

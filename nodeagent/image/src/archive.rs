@@ -1,5 +1,8 @@
 //! Reads the structure of an archive: the images of an oci-layout (a tar or a directory) or of a docker-archive, or a
 //! single root file system.
+//!
+//! An *oci-layout* has an `index.json`, and *blobs*: files that are named by their digest. A *docker-archive* is the
+//! output of `docker save` and has a `manifest.json`. A layer's *diff id* is the digest of its uncompressed tar.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -15,8 +18,8 @@ use super::store::Limits;
 use super::tarball::{Tar, from_io};
 use super::{Digest, ImageConfig, ImageError, LoadKind, LoadOptions, Reference};
 
-/// Maximum number of files in a tar whose positions the agent keeps. An archive of images has fewer files. A root file
-/// system may have more, but the agent does not need their positions.
+/// Maximum number of files in a tar whose positions the agent keeps. An archive of images stays below this limit. A
+/// root file system may exceed it, but is unpacked as one layer and needs no positions.
 const MAX_INDEXED: usize = 20_000;
 /// Maximum depth of indexes that point to other indexes.
 const MAX_INDEX_DEPTH: usize = 3;
@@ -90,8 +93,8 @@ impl Archive {
         }
         // Docker before version 25 saves a repeated layer once, and a symlink for each repetition.
         for (name, target) in links {
-            if let Some(place) = files.get(&target).copied() {
-                files.insert(name, place);
+            if let Some(extent) = files.get(&target).copied() {
+                files.insert(name, extent);
             }
         }
         Ok(Self::Tar(path.to_owned(), files))
@@ -104,8 +107,8 @@ impl Archive {
         }
     }
 
-    /// The content of a file. No name leads out of a directory: directories come only from pulls, whose files are named
-    /// by constants or digests.
+    /// Opens the file `name` of the archive. `name` needs no check for `..`: an [`Archive::Dir`] comes only from a
+    /// pull, whose files are named by constants or digests.
     pub(super) fn read(&self, name: &str) -> Result<Box<dyn Read>, ImageError> {
         match self {
             Self::Tar(path, _) if name.is_empty() => Ok(Box::new(File::open(path).map_err(io_error("open", path))?)),
@@ -183,7 +186,7 @@ pub(super) fn mismatch(what: &str, expected: &Digest, actual: &Digest) -> ImageE
 
 /// The images in the archive, and their layers.
 pub(super) fn plan(archive: &Archive, options: &LoadOptions, limits: &Limits) -> Result<Vec<PlannedImage>, ImageError> {
-    let given = match &options.pulled {
+    let given_name = match &options.pulled {
         Some(reference) => Some(reference.to_string()),
         None => options.name.as_deref().filter(|name| !name.is_empty()).map(normalised_name).transpose()?,
     };
@@ -193,7 +196,7 @@ pub(super) fn plan(archive: &Archive, options: &LoadOptions, limits: &Limits) ->
         _ if archive.has("manifest.json") => docker_archive(archive, limits)?,
         _ => vec![rootfs(archive, options)?],
     };
-    match (given, images.as_mut_slice()) {
+    match (given_name, images.as_mut_slice()) {
         (Some(name), [only]) => only.names = vec![name],
         (Some(_), several) => {
             let many = format!("it holds {} images: one name cannot be given to all of them", several.len());
@@ -261,7 +264,7 @@ pub(super) struct Descriptor {
     #[serde(default, deserialize_with = "or_default")]
     pub(super) media_type: String,
     pub(super) digest: Digest,
-    /// The blob's size.
+    /// The blob's size in bytes.
     #[serde(default, deserialize_with = "or_default")]
     pub(super) size: u64,
     platform: Option<Platform>,
@@ -334,8 +337,8 @@ struct DockerImage {
     layers: Vec<String>,
 }
 
-fn parse_json<'a, T: Deserialize<'a>>(what: &str, bytes: &'a [u8]) -> Result<T, ImageError> {
-    serde_json::from_slice(bytes).map_err(|error| ImageError::Malformed(format!("{what}: {error}")))
+fn parse_json<'a, T: Deserialize<'a>>(label: &str, bytes: &'a [u8]) -> Result<T, ImageError> {
+    serde_json::from_slice(bytes).map_err(|error| ImageError::Malformed(format!("{label}: {error}")))
 }
 
 fn oci_layout(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage>, ImageError> {
@@ -379,7 +382,7 @@ fn platform_rank(entry: &Descriptor) -> Option<(u8, &str)> {
         None => Some((1, "")),
         Some(platform) if !is_for_this_machine(platform) => None,
         Some(platform) => Some(match platform.variant.as_str() {
-            // The first variants of amd64 and arm64. All of these machines can run them.
+            // The baseline variants: every amd64 processor runs `v1`, and every arm64 processor runs `v8`.
             "" | "v1" | "v8" => (0, ""),
             // A higher variant may need a newer processor.
             newer => (2, newer),
@@ -404,28 +407,28 @@ pub(super) enum ManifestContent {
     Image { config: Descriptor, layers: Vec<Descriptor> },
 }
 
-/// Reads a manifest or an index. `what` is its name for errors.
-pub(super) fn parse_manifest(what: &str, media_type: &str, bytes: &[u8]) -> Result<ManifestContent, ImageError> {
+/// Reads a manifest or an index. `label` is its name for errors.
+pub(super) fn parse_manifest(label: &str, media_type: &str, bytes: &[u8]) -> Result<ManifestContent, ImageError> {
     if media_type.ends_with(".image.index.v1+json") || media_type.ends_with("manifest.list.v2+json") {
-        let index: Index = parse_json(what, bytes)?;
+        let index: Index = parse_json(label, bytes)?;
         let fitting = index.manifests.into_iter().filter(|entry| platform_rank(entry).is_some());
-        let ours = fitting.min_by(|a, b| platform_rank(a).cmp(&platform_rank(b)));
-        let none = || ImageError::Malformed(format!("{what} has no image for linux/{}", architecture()));
-        return ours.ok_or_else(none).map(ManifestContent::Index);
+        let best = fitting.min_by(|a, b| platform_rank(a).cmp(&platform_rank(b)));
+        let none = || ImageError::Malformed(format!("{label} has no image for linux/{}", architecture()));
+        return best.ok_or_else(none).map(ManifestContent::Index);
     }
-    let Manifest { config, layers } = parse_json(what, bytes)?;
+    let Manifest { config, layers } = parse_json(label, bytes)?;
     Ok(ManifestContent::Image { config, layers })
 }
 
-/// The diff ids in an image's config, the lowest layer first. For `must_fit` see [`parse_config`].
-pub(super) fn diff_ids(bytes: &[u8], digest: &Digest, must_fit: bool) -> Result<Vec<Digest>, ImageError> {
-    parse_config(bytes, digest, must_fit).map(|config| config.diff_ids)
+/// The diff ids in an image's config, the lowest layer first. For `requires_native_arch` see [`parse_config`].
+pub(super) fn diff_ids(bytes: &[u8], digest: &Digest, requires_native_arch: bool) -> Result<Vec<Digest>, ImageError> {
+    parse_config(bytes, digest, requires_native_arch).map(|config| config.diff_ids)
 }
 
 fn oci_image(archive: &Archive, entry: &Descriptor, limits: &Limits, depth: usize) -> Result<PlannedImage, ImageError> {
     let bytes = archive.blob(&entry.digest, limits)?;
-    let what = format!("blob {}", entry.digest);
-    let (config_blob, blobs) = match parse_manifest(&what, &entry.media_type, &bytes)? {
+    let label = format!("blob {}", entry.digest);
+    let (config_blob, blobs) = match parse_manifest(&label, &entry.media_type, &bytes)? {
         ManifestContent::Index(_) if depth >= MAX_INDEX_DEPTH => {
             return Err(ImageError::Malformed("indexes are nested too deep".to_owned()));
         }
@@ -437,12 +440,12 @@ fn oci_image(archive: &Archive, entry: &Descriptor, limits: &Limits, depth: usiz
         ManifestContent::Image { config, layers } => (config.digest, layers),
     };
     // Only the entries of a nested index are variants of one image. Those of index.json itself are separate images.
-    let must_fit = depth > 0 && !entry.has_platform();
+    let requires_native_arch = depth > 0 && !entry.has_platform();
     let Config { config, foreign_architecture, diff_ids } =
-        parse_config(&archive.blob(&config_blob, limits)?, &config_blob, must_fit)?;
+        parse_config(&archive.blob(&config_blob, limits)?, &config_blob, requires_native_arch)?;
     if diff_ids.len() != blobs.len() {
         let (layers, ids) = (blobs.len(), diff_ids.len());
-        return Err(ImageError::Malformed(format!("{what} has {layers} layers, and its config {ids}")));
+        return Err(ImageError::Malformed(format!("{label} has {layers} layers, and its config {ids}")));
     }
     let layers = blobs.into_iter().zip(diff_ids).map(|(layer, diff)| PlannedLayer {
         name: blob_name(&layer.digest),
@@ -467,16 +470,19 @@ struct Config {
     diff_ids: Vec<Digest>,
 }
 
-/// Reads a config. With `must_fit`, an image for another architecture is an error: the manifest is one of several in an
-/// index that does not say which platform it is for, so only the config can say that. Without `must_fit` the image may
-/// be for another architecture: some builders write the architecture of their own machine, and the kernel may be able
-/// to run foreign programs (binfmt_misc).
-fn parse_config(bytes: &[u8], digest: &Digest, must_fit: bool) -> Result<Config, ImageError> {
+/// Reads an image's config.
+///
+/// With `requires_native_arch`, an image for another architecture is an error. Callers set it when they chose the
+/// manifest from an index that gives no platform for it, so that only the config can show a wrong choice.
+///
+/// Otherwise any architecture is accepted: some builders write the architecture of their own machine, and the kernel
+/// may be able to run foreign programs (binfmt_misc).
+fn parse_config(bytes: &[u8], digest: &Digest, requires_native_arch: bool) -> Result<Config, ImageError> {
     let file: ConfigFile = parse_json(&format!("config {digest}"), bytes)?;
-    let (os, theirs) = (if file.os.is_empty() { "linux" } else { &file.os }, &file.architecture);
-    let is_foreign = !theirs.is_empty() && theirs != architecture();
-    if os != "linux" || (must_fit && is_foreign) {
-        return Err(ImageError::Unsupported(format!("an image for {os}/{theirs} on linux/{}", architecture())));
+    let (os, image_arch) = (if file.os.is_empty() { "linux" } else { &file.os }, &file.architecture);
+    let is_foreign = !image_arch.is_empty() && image_arch != architecture();
+    if os != "linux" || (requires_native_arch && is_foreign) {
+        return Err(ImageError::Unsupported(format!("an image for {os}/{image_arch} on linux/{}", architecture())));
     }
     let foreign_architecture = if is_foreign { file.architecture } else { String::new() };
     let body = file.config.unwrap_or_default();

@@ -58,8 +58,8 @@ pub enum CertsError {
 /// # Errors
 /// See [`CertsError`].
 pub fn read(dir: &Path, host: &str) -> Result<Option<Certs>, CertsError> {
-    // Host names come from manifests and from registries, so a name may be an attack. A name that is not a single
-    // directory name has no certificates.
+    // Host names come from pods and from redirections, so they are untrusted. A name such as `..` must not lead out of
+    // `dir`.
     if matches!(host, "" | "." | "..") || host.contains(['/', '\0']) {
         return Ok(None);
     }

@@ -1,8 +1,8 @@
 //! Garbage collection: decides which images the agent removes from a full disk. Pure functions.
 //!
-//! The rules are the kubelet's. When the used share of the disk reaches the high threshold, the images that were unused
-//! for the longest time go first, until the low threshold is reached. Images that a pod uses, and images that were used
-//! or loaded a short time ago, stay.
+//! The rules are the kubelet's. When disk usage reaches the high threshold, the agent removes the least recently used
+//! images until usage is down to the low threshold. Images that a pod uses, and images that were used or loaded a short
+//! time ago, stay.
 
 use super::Digest;
 
@@ -15,7 +15,7 @@ pub struct Policy {
     pub low_percent: u64,
     /// An image that was used within this time stays, milliseconds.
     pub min_age_ms: u64,
-    /// An image that was unused for longer than this goes even if the disk has room, milliseconds. 0: it stays.
+    /// An image that was unused for longer than this is removed even if the disk has room, milliseconds. 0: no limit.
     pub max_age_ms: u64,
 }
 
@@ -34,9 +34,9 @@ pub struct Candidate {
     pub named: bool,
 }
 
-/// The images to remove, in this order. `total` and `free` are bytes of the disk. `known_since_ms` is the time since
-/// which the store knows which images pods use. `has_disk_pressure` means that the node has disk pressure: then every
-/// unused image goes that is older than `min_age_ms`.
+/// The images to remove, in order. `total` and `free` are bytes of the disk. The image store knows of no uses before
+/// `known_since_ms`. With `has_disk_pressure` the thresholds do not count: the result has every image that was unused
+/// for at least `min_age_ms`.
 #[must_use]
 pub fn plan(
     policy: &Policy,
@@ -48,18 +48,18 @@ pub fn plan(
     let mut unused: Vec<&Candidate> = images.iter().filter(|image| !image.in_use).collect();
     unused.sort_by_key(|image| (image.last_used_ms, &image.id));
     let idle_ms = |image: &Candidate| now_ms.saturating_sub(image.last_used_ms);
-    let mut left = bytes_to_free(policy, total, free, has_disk_pressure);
-    let mut gone = Vec::new();
+    let mut excess_bytes = bytes_to_free(policy, total, free, has_disk_pressure);
+    let mut to_remove = Vec::new();
     for image in unused {
         // A pod may have used the image until `known_since_ms` without the store's knowledge.
         let surely_idle_ms = idle_ms(image).min(now_ms.saturating_sub(known_since_ms));
         let too_old = policy.max_age_ms > 0 && surely_idle_ms > policy.max_age_ms;
-        if too_old || (left > 0 && idle_ms(image) >= policy.min_age_ms) {
-            left = left.saturating_sub(image.bytes);
-            gone.push(image.id.clone());
+        if too_old || (excess_bytes > 0 && idle_ms(image) >= policy.min_age_ms) {
+            excess_bytes = excess_bytes.saturating_sub(image.bytes);
+            to_remove.push(image.id.clone());
         }
     }
-    gone
+    to_remove
 }
 
 /// The images that `minictl image prune` removes: unused ones without a name, or with `all` every unused one.
@@ -98,7 +98,8 @@ mod tests {
             image(4, 900, 1, true),
             image(5, 90, 950, false),
         ];
-        // A disk of 1000 bytes: free bytes, whether the node has disk pressure, and the images that go.
+        // Each case is a disk of 1000 bytes: its free bytes, whether the node has disk pressure, and the removed
+        // images.
         for (free, pressed, want) in [
             (151, false, &[][..]),
             // 150 free means 85 % used, so 50 more bytes have to go to reach 80 %.

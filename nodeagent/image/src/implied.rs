@@ -48,8 +48,8 @@ fn read(layer: &Path) -> Result<Paths, ImageError> {
 pub(super) struct CorrectedDirs(BTreeMap<Vec<u8>, Attributes>);
 
 /// The directories that an image of these layers (the uppermost first) would show with wrong attributes. `None`: all
-/// are right. `most_bytes` limits the memory for paths.
-pub(super) fn corrected_dirs(layers: &[PathBuf], most_bytes: usize) -> Result<Option<CorrectedDirs>, ImageError> {
+/// are right. `max_bytes` limits the memory for paths.
+pub(super) fn corrected_dirs(layers: &[PathBuf], max_bytes: usize) -> Result<Option<CorrectedDirs>, ImageError> {
     // In the lowest layer, implied directories are right as they are: no layer below it has other attributes for them.
     let Some((lowest, upper)) = layers.split_last() else { return Ok(None) };
     let mut implied: Vec<Paths> = upper.iter().map(|layer| read(layer)).collect::<Result<_, _>>()?;
@@ -57,10 +57,10 @@ pub(super) fn corrected_dirs(layers: &[PathBuf], most_bytes: usize) -> Result<Op
         return Ok(None);
     }
     implied.push(read(lowest)?);
-    let takes: usize = implied.iter().flatten().map(|path| size_of::<Vec<u8>>() + path.len()).sum();
-    if takes > most_bytes {
+    let path_bytes: usize = implied.iter().flatten().map(|path| size_of::<Vec<u8>>() + path.len()).sum();
+    if path_bytes > max_bytes {
         let detail = "directories that layers imply".to_owned();
-        return Err(ImageError::TooBig { limit: most_bytes as u64, unit: "bytes of paths", detail });
+        return Err(ImageError::TooBig { limit: max_bytes as u64, unit: "bytes of paths", detail });
     }
     let failed = |path: &Path| io_error("look at the directories of", path);
     let tops =
@@ -85,40 +85,47 @@ impl LayerStack {
         }
         // For each directory: the layers that have it, and the one whose attributes are right. Parents come first.
         let mut seen: BTreeMap<&[u8], (Vec<usize>, usize)> = BTreeMap::new();
-        let mut wrong: Vec<&[u8]> = Vec::new();
+        let mut wrong_dirs: Vec<&[u8]> = Vec::new();
         let all: Vec<usize> = (0..self.layers.len()).collect();
         for path in paths {
-            let above = if path.is_empty() { Some(&all) } else { seen.get(parent(path)).map(|(having, _)| having) };
-            let having = self.layers_with(above.map_or(&[], Vec::as_slice), path)?;
-            let Some(visible_layer) = having.first().copied() else { continue };
-            let defining_layer =
-                having.iter().copied().find(|layer| !self.implied[*layer].contains(path)).unwrap_or(visible_layer);
+            let parent_layers = if path.is_empty() {
+                Some(&all)
+            } else {
+                seen.get(parent(path)).map(|(layers_with_dir, _)| layers_with_dir)
+            };
+            let layers_with_dir = self.layers_with(parent_layers.map_or(&[], Vec::as_slice), path)?;
+            let Some(visible_layer) = layers_with_dir.first().copied() else { continue };
+            let defining_layer = layers_with_dir
+                .iter()
+                .copied()
+                .find(|layer| !self.implied[*layer].contains(path))
+                .unwrap_or(visible_layer);
             if defining_layer != visible_layer
                 && !self.attributes(defining_layer, path)?.equals_except_mtime(&self.attributes(visible_layer, path)?)
             {
-                wrong.push(path);
+                wrong_dirs.push(path);
             }
-            seen.insert(path, (having, defining_layer));
+            seen.insert(path, (layers_with_dir, defining_layer));
         }
-        let mut right = BTreeMap::new();
-        for path in wrong {
+        let mut corrected = BTreeMap::new();
+        for path in wrong_dirs {
             let mut next = Some(path);
-            while let Some(path) = next.filter(|path| !right.contains_key(*path)) {
-                right.insert(path.to_vec(), self.attributes(seen[path].1, path)?);
+            while let Some(path) = next.filter(|path| !corrected.contains_key(*path)) {
+                corrected.insert(path.to_vec(), self.attributes(seen[path].1, path)?);
                 next = (!path.is_empty()).then(|| parent(path));
             }
         }
-        Ok((!right.is_empty()).then_some(CorrectedDirs(right)))
+        Ok((!corrected.is_empty()).then_some(CorrectedDirs(corrected)))
     }
 
-    /// Those of `layers` whose directory `path` is visible. An opaque directory hides the layers below it, and so does
-    /// a file that is not a directory.
+    /// Those of `layers` whose directory `path` is visible. A directory with overlayfs' mark "opaque" hides the layers
+    /// below it, and so does a file that is not a directory.
     fn layers_with(&self, layers: &[usize], path: &[u8]) -> std::io::Result<Vec<usize>> {
-        let mut having = Vec::new();
+        let mut layers_with_dir = Vec::new();
         for layer in layers {
             match self.layers[*layer].open(path) {
                 Ok(dir) => {
-                    having.push(*layer);
+                    layers_with_dir.push(*layer);
                     if dir.is_opaque() {
                         break;
                     }
@@ -128,7 +135,7 @@ impl LayerStack {
                 Err(error) => return Err(error),
             }
         }
-        Ok(having)
+        Ok(layers_with_dir)
     }
 
     fn attributes(&self, layer: usize, path: &[u8]) -> std::io::Result<Attributes> {
@@ -142,7 +149,7 @@ fn is_not_a_dir(error: &std::io::Error) -> bool {
 }
 
 fn parent(path: &[u8]) -> &[u8] {
-    path.iter().rposition(|byte| *byte == b'/').map_or(&[], |at| &path[..at])
+    path.iter().rposition(|byte| *byte == b'/').map_or(&[], |slash| &path[..slash])
 }
 
 impl CorrectedDirs {

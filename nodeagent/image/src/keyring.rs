@@ -8,15 +8,16 @@
 use super::reference::split_port;
 use super::registries::Credentials;
 
-/// The most credentials that the agent shows one registry for one image. A Secret has room for thousands, and its
-/// author must not use a node to guess passwords.
+/// Maximum number of credentials that the agent sends to one registry for one image. A Secret has room for thousands,
+/// and its author must not use a node to guess passwords.
 const MAX_CREDENTIALS: usize = 32;
 
 /// Credentials, each with the registry and path that they are for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Keyring {
     keys: Vec<Key>,
-    /// Registries whose login is in a credential helper: `host[:port][/path]` and the helper.
+    /// Registries whose login is in a credential helper (a program that stores passwords for docker):
+    /// `host[:port][/path]` and the helper's name.
     helpers: Vec<(String, String)>,
 }
 
@@ -53,7 +54,7 @@ impl Keyring {
         self.helpers.iter().map(|(scope, helper)| (scope.as_str(), helper.as_str()))
     }
 
-    /// Adds the credentials of another keyring. For the same registry and path they are tried after the own ones.
+    /// Adds the credentials of `other`. For the same registry and path, a pull tries the credentials of `self` first.
     pub fn append(&mut self, other: Self) {
         self.keys.extend(other.keys);
         self.helpers.extend(other.helpers);
@@ -72,15 +73,15 @@ impl Keyring {
         found
     }
 
-    /// Puts a longer path before a shorter one, and a name before a pattern with `*`. The reverse order of the texts
-    /// does both.
+    /// Puts the most specific entry first: a longer path before a shorter one, and a name before a pattern with `*`.
+    /// Sorting the scopes in descending order does both.
     fn sort(&mut self) {
         self.keys.sort_by(|a, b| b.scope.cmp(&a.scope));
     }
 }
 
-/// Removes the API's version, which docker's tools write after a registry's name, and replaces Docker Hub's second
-/// name.
+/// Turns a key of docker's config.json into `host[:port][/path]`, without the scheme and the API's version. For
+/// example, `https://index.docker.io/v1/` becomes `docker.io`.
 fn normalised(scope: &str) -> String {
     let rest = scope.split_once("://").map_or(scope, |(_, rest)| rest);
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -95,48 +96,48 @@ fn normalised(scope: &str) -> String {
 
 fn covers_repository(scope: &str, repository: &str) -> bool {
     let (host, path) = scope.split_once('/').unwrap_or((scope, ""));
-    let (wanted, name) = repository.split_once('/').unwrap_or((repository, ""));
-    let ((host, port), (wanted, wanted_port)) = (split_port(host), split_port(wanted));
+    let (image_host, name) = repository.split_once('/').unwrap_or((repository, ""));
+    let ((host, port), (image_host, image_port)) = (split_port(host), split_port(image_host));
     if host.contains(':') {
         // The brackets of an IPv6 address are not a pattern.
-        return name.starts_with(path) && port == wanted_port && host.eq_ignore_ascii_case(wanted);
+        return name.starts_with(path) && port == image_port && host.eq_ignore_ascii_case(image_host);
     }
     let labels = |host: &str| -> Vec<String> { host.split('.').map(str::to_ascii_lowercase).collect() };
-    let (pattern, wanted_labels) = (labels(host), labels(wanted));
+    let (pattern, image_labels) = (labels(host), labels(image_host));
     name.starts_with(path)
-        && port == wanted_port
-        && pattern.len() == wanted_labels.len()
-        && pattern.iter().zip(&wanted_labels).all(|(pattern, label)| glob_matches(pattern.as_bytes(), label.as_bytes()))
+        && port == image_port
+        && pattern.len() == image_labels.len()
+        && pattern.iter().zip(&image_labels).all(|(pattern, label)| glob_matches(pattern.as_bytes(), label.as_bytes()))
 }
 
 /// Go's `path.Match` for one label of a host name: `*`, `[a-z]`, `[^a-z]`. The time is at most proportional to the
 /// product of both lengths, for any pattern.
 fn glob_matches(mut pattern: &[u8], label: &[u8]) -> bool {
     // `reached[n]` says whether the pattern so far matches the first `n` bytes of the label.
-    let mut reached = vec![false; label.len() + 1];
-    reached[0] = true;
+    let mut prefix_matches = vec![false; label.len() + 1];
+    prefix_matches[0] = true;
     while let Some((first, mut rest)) = pattern.split_first() {
         if *first == b'*' {
-            let from = reached.iter().position(|is| *is).unwrap_or(reached.len());
-            reached[from..].fill(true);
+            let from = prefix_matches.iter().position(|is| *is).unwrap_or(prefix_matches.len());
+            prefix_matches[from..].fill(true);
         } else {
             let mut set: (&[u8], bool) = (std::slice::from_ref(first), true);
             if *first == b'[' {
                 let Some(end) = rest.iter().position(|byte| *byte == b']') else { return false };
                 set = match &rest[..end] {
-                    [b'^', others @ ..] => (others, false),
-                    those => (those, true),
+                    [b'^', excluded @ ..] => (excluded, false),
+                    included => (included, true),
                 };
                 rest = &rest[end + 1..];
             }
-            for at in (0..label.len()).rev() {
-                reached[at + 1] = reached[at] && is_in_set(set.0, label[at]) == set.1;
+            for index in (0..label.len()).rev() {
+                prefix_matches[index + 1] = prefix_matches[index] && is_in_set(set.0, label[index]) == set.1;
             }
-            reached[0] = false;
+            prefix_matches[0] = false;
         }
         pattern = rest;
     }
-    reached[label.len()]
+    prefix_matches[label.len()]
 }
 
 fn is_in_set(set: &[u8], byte: u8) -> bool {
@@ -196,8 +197,7 @@ mod tests {
             let users: Vec<&str> = keys.for_repository(repository).iter().map(|one| one.user.as_str()).collect();
             assert_eq!(users, want, "{repository}");
         }
-        // Credentials that were added later are tried later. Equal ones are tried once, and of thousands only the first
-        // ones.
+        // Credentials are tried in the order in which they were added, without duplicates, up to `MAX_CREDENTIALS`.
         let mut late = Keyring::default();
         let other = |user: String| ("reg.io".to_owned(), Credentials { user, password: "y".to_owned() });
         late.add([other("late".to_owned()), named("reg.io")]);

@@ -1,8 +1,9 @@
-//! The unpacked layers in `<data-dir>/layers/<diff id>/`: adding, counting users, flushing and removing.
+//! The unpacked image layers in `<data-dir>/layers/<diff id>/`: adding, counting users, flushing and removing. The diff
+//! id is the digest of the layer's uncompressed tar.
 //!
-//! Each load or pull *holds* the layers that it needs. A layer is removed when no image has it and nobody holds it.
-//! Loads and pulls first hold a layer and then check whether it exists, so that an existing layer cannot disappear in
-//! between.
+//! A load (from an archive) or a pull (from a registry) *pins* the layers that it needs: it raises their reference
+//! counts. A layer is removed when no image has it and it is not pinned. Loads and pulls first pin a layer and then
+//! check whether it exists, so that an existing layer cannot disappear in between.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{File, Permissions};
@@ -22,17 +23,18 @@ const TEMPORARY_PREFIX: &str = ".work-";
 #[derive(Debug)]
 pub(super) struct Layers {
     dir: PathBuf,
+    /// Whether layers are flushed to disk. Tests turn this off.
     durable: bool,
     /// The number of the next temporary directory.
     next: AtomicU64,
-    held: Mutex<HashMap<Digest, Hold>>,
+    pins: Mutex<HashMap<Digest, LayerPin>>,
     /// Layers that are not flushed yet, so that a power cut could damage them. No image record names one of these.
     unflushed: Mutex<HashSet<Digest>>,
 }
 
 #[derive(Debug, Default)]
-struct Hold {
-    holders: usize,
+struct LayerPin {
+    count: usize,
     unpack_lock: Arc<UnpackLock>,
 }
 
@@ -50,8 +52,8 @@ pub(super) type UnpackLock = Mutex<HashSet<Digest>>;
 
 impl Layers {
     pub(super) fn new(dir: PathBuf, durable: bool) -> Self {
-        let (next, held, unflushed) = Default::default();
-        Self { dir, durable, next, held, unflushed }
+        let (next, pins, unflushed) = Default::default();
+        Self { dir, durable, next, pins, unflushed }
     }
 
     /// The layer's directory, whether or not it exists.
@@ -64,47 +66,46 @@ impl Layers {
         std::fs::read_to_string(self.layer_dir(diff).join("bytes")).ok()?.trim().parse().ok()
     }
 
-    /// Protects the layer from removal until `release` has been called for it as often as `hold`. The layer need not
+    /// Protects the layer from removal until `unpin` has been called for it as often as `pin`. The layer need not
     /// exist yet. Returns the lock for unpacking it.
-    pub(super) fn hold(&self, diff: &Digest) -> Arc<UnpackLock> {
-        let mut held = self.held();
-        let hold = held.entry(diff.clone()).or_default();
-        hold.holders += 1;
-        hold.unpack_lock.clone()
+    pub(super) fn pin(&self, diff: &Digest) -> Arc<UnpackLock> {
+        let mut pins = self.pins();
+        let pin = pins.entry(diff.clone()).or_default();
+        pin.count += 1;
+        pin.unpack_lock.clone()
     }
 
-    /// Ends one hold on each of the layers.
-    pub(super) fn release(&self, layers: &[Digest]) {
-        let mut held = self.held();
+    /// Removes one pin from each of the layers.
+    pub(super) fn unpin(&self, layers: &[Digest]) {
+        let mut pins = self.pins();
         for layer in layers {
-            if let Some(hold) = held.get_mut(layer) {
-                hold.holders -= 1;
-                if hold.holders == 0 {
-                    held.remove(layer);
+            if let Some(pin) = pins.get_mut(layer) {
+                pin.count -= 1;
+                if pin.count == 0 {
+                    pins.remove(layer);
                 }
             }
         }
     }
 
-    /// Moves an unpacked layer, which the caller holds, to its final place. The layer is not flushed yet.
+    /// Moves an unpacked layer, which the caller has pinned, to its final place. The layer is not flushed yet.
     pub(super) fn move_in(&self, from: &Path, diff: &Digest) -> Result<(), ImageError> {
-        let place = self.layer_dir(diff);
+        let layer_dir = self.layer_dir(diff);
         // Locked before the rename, so that a load which finds the layer also finds it in `unflushed`.
         let mut unflushed = self.unflushed();
-        match std::fs::rename(from, &place) {
+        match std::fs::rename(from, &layer_dir) {
             // Another load has already moved in the same layer.
-            Err(_) if place.is_dir() => {}
+            Err(_) if layer_dir.is_dir() => {}
             moved => {
-                moved.map_err(io_error("move in", &place))?;
+                moved.map_err(io_error("move in", &layer_dir))?;
                 unflushed.insert(diff.clone());
             }
         }
         Ok(())
     }
 
-    /// Makes sure that these layers, which the caller holds, survive a power cut. Linux can flush a single file or a
-    /// whole file system, but no directory tree. So one call flushes all layers, and it is skipped when another load
-    /// has already flushed them.
+    /// Makes sure that these layers, which the caller has pinned, survive a power cut. Linux cannot flush a directory
+    /// tree, so this flushes the whole file system. It does nothing if another load has already flushed the layers.
     pub(super) fn flush(&self, layers: &[Digest]) -> Result<(), ImageError> {
         if !self.durable || !self.has_unflushed(layers) {
             return Ok(());
@@ -123,25 +124,26 @@ impl Layers {
         layers.iter().any(|layer| unflushed.contains(layer))
     }
 
-    /// Moves those of `layers` that nobody holds and no image has to the directory `to`. Each takes one rename, so that
-    /// a crash leaves no incomplete layer under its digest.
+    /// Moves the unused ones of `layers` to the directory `to`. A layer is unused if it is not pinned and no image has
+    /// it. Each layer moves in one rename, so that a crash leaves no incomplete layer under its digest.
     pub(super) fn move_out(
         &self,
         layers: &[Digest],
-        of_images: impl FnOnce() -> HashSet<Digest>,
+        layers_of_images: impl FnOnce() -> HashSet<Digest>,
         to: &Path,
     ) -> Result<Removed, ImageError> {
-        let held = self.held();
-        // Computed while `held` is locked: a load holds its layers until the image's record exists.
-        let kept = of_images();
+        let pins = self.pins();
+        // Computed while `pins` is locked. A load pins its layers until the image's record exists, so a needed layer is
+        // in at least one of the two sets.
+        let in_use = layers_of_images();
         let mut removed = Removed::default();
-        for layer in layers.iter().filter(|layer| !held.contains_key(layer) && !kept.contains(layer)) {
-            let place = self.layer_dir(layer);
+        for layer in layers.iter().filter(|layer| !pins.contains_key(layer) && !in_use.contains(layer)) {
+            let layer_dir = self.layer_dir(layer);
             let bytes = self.bytes(layer).unwrap_or(0);
-            match std::fs::rename(&place, to.join(layer.hex())) {
+            match std::fs::rename(&layer_dir, to.join(layer.hex())) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 moved => {
-                    moved.map_err(io_error("move out", &place))?;
+                    moved.map_err(io_error("move out", &layer_dir))?;
                     self.unflushed().remove(layer);
                     removed.layers += 1;
                     removed.bytes += bytes;
@@ -160,29 +162,29 @@ impl Layers {
         Ok(dir)
     }
 
-    /// Removes what a crash left: temporary directories, and layers that no image has.
-    pub(super) fn remove_leftovers(&self, of_images: &HashSet<Digest>) -> Result<(), ImageError> {
-        let kept: HashSet<&str> = of_images.iter().map(Digest::hex).collect();
+    /// Removes the leftovers of a crash: temporary directories, and layers that no image has.
+    pub(super) fn remove_leftovers(&self, layers_of_images: &HashSet<Digest>) -> Result<(), ImageError> {
+        let in_use: HashSet<&str> = layers_of_images.iter().map(Digest::hex).collect();
         for entry in std::fs::read_dir(&self.dir).map_err(io_error("list", &self.dir))? {
             let entry = entry.map_err(io_error("list", &self.dir))?;
             let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
-            if !path.is_dir() || kept.contains(name.as_str()) {
+            if !path.is_dir() || in_use.contains(name.as_str()) {
                 continue;
             }
-            let mut doomed = path.clone();
+            let mut to_remove = path.clone();
             if !name.starts_with(TEMPORARY_PREFIX) {
                 // Renamed first: if the agent ends during the removal, the next start finds the temporary name and
                 // continues.
-                doomed = self.dir.join(format!("{TEMPORARY_PREFIX}{name}"));
-                std::fs::rename(&path, &doomed).map_err(io_error("move out", &path))?;
+                to_remove = self.dir.join(format!("{TEMPORARY_PREFIX}{name}"));
+                std::fs::rename(&path, &to_remove).map_err(io_error("move out", &path))?;
             }
-            minipod_podshim::remove::tree(&doomed).map_err(io_error("remove", &doomed))?;
+            minipod_podshim::remove::tree(&to_remove).map_err(io_error("remove", &to_remove))?;
         }
         Ok(())
     }
 
-    fn held(&self) -> MutexGuard<'_, HashMap<Digest, Hold>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pins(&self) -> MutexGuard<'_, HashMap<Digest, LayerPin>> {
+        self.pins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn unflushed(&self) -> MutexGuard<'_, HashSet<Digest>> {
@@ -190,8 +192,7 @@ impl Layers {
     }
 }
 
-/// Flushes the names in a directory but not the content of the files, so that it does not wait for data that others
-/// write.
+/// Flushes the names in a directory but not the content of the files, so that it does not wait for other writers' data.
 pub(super) fn flush_dir(dir: &Path) -> Result<(), ImageError> {
     File::open(dir).and_then(|open| open.sync_all()).map_err(io_error("flush", dir))
 }
@@ -208,18 +209,18 @@ mod tests {
         let bring = |layer: &Digest| {
             let from = layers.temporary_dir().expect("make");
             std::fs::write(from.join("bytes"), "1").expect("write");
-            layers.hold(layer);
+            layers.pin(layer);
             layers.move_in(&from, layer).expect("move in");
         };
         let waiting = || all.iter().filter(|layer| layers.has_unflushed(std::slice::from_ref(*layer))).count();
         all.iter().for_each(bring);
         assert_eq!(waiting(), 3);
-        // A load that needs two of these layers flushes them, although it has brought neither.
+        // A load that needs two of these layers flushes them, although other loads have unpacked them.
         layers.flush(&all[1..]).expect("flush");
         assert_eq!(waiting(), 1);
         bring(&all[1]);
         assert_eq!(waiting(), 1, "it was there");
-        layers.release(&all);
+        layers.unpin(&all);
         let to = layers.temporary_dir().expect("make");
         let removed = layers.move_out(&all[..1], HashSet::new, &to).expect("move out");
         assert_eq!(removed, Removed { layers: 1, bytes: 1 });

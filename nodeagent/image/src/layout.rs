@@ -1,4 +1,5 @@
-//! The temporary oci-layout in which a pull collects an image's blobs. The store then loads it.
+//! The temporary directory in which a pull collects an image's blobs: its manifest, config and layers. The directory
+//! has the standard format "oci-layout", so the image store loads it like any archive.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,9 +26,9 @@ pub(super) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 pub(super) struct Layout {
     store: Arc<ImageStore>,
     pub(super) dir: PathBuf,
-    /// The image's layers that this pull holds, so that they are not removed before it ends.
-    held: Vec<Digest>,
-    /// Those of `held` that are on the node and need not be fetched.
+    /// The image's layers that this pull has pinned: the store does not remove them before the pull ends.
+    pinned: Vec<Digest>,
+    /// Those of `pinned` that are on the node and need not be fetched.
     pub(super) reused: ReusedLayers,
 }
 
@@ -36,7 +37,7 @@ impl Layout {
         let layout = Self {
             store: store.clone(),
             dir: store.layers().temporary_dir()?,
-            held: Vec::new(),
+            pinned: Vec::new(),
             reused: ReusedLayers::default(),
         };
         let blobs = layout.dir.join("blobs/sha256");
@@ -54,8 +55,8 @@ impl Layout {
         repository: &str,
         pod_credentials: Option<&PodCredentials>,
     ) -> bool {
-        self.store.layers().hold(layer);
-        self.held.push(layer.clone());
+        self.store.layers().pin(layer);
+        self.pinned.push(layer.clone());
         let access =
             self.store.layers().bytes(layer).and_then(|_| self.store.layer_access(layer, repository, pod_credentials));
         if let Some(access) = access {
@@ -70,23 +71,23 @@ impl Layout {
     }
 
     pub(super) fn write(&self, digest: &Digest, bytes: &[u8]) -> Result<(), ImageError> {
-        let place = self.blob_file(digest);
-        std::fs::write(&place, bytes).map_err(io_error("write", &place))
+        let path = self.blob_file(digest);
+        std::fs::write(&path, bytes).map_err(io_error("write", &path))
     }
 
     pub(super) fn write_index(&self, media_type: &str, digest: &Digest, size: usize) -> Result<(), ImageError> {
         let entry = serde_json::json!({"mediaType": media_type, "digest": digest, "size": size});
         let index = serde_json::json!({"schemaVersion": 2, "manifests": [entry]});
-        let place = self.dir.join("index.json");
-        std::fs::write(&place, index.to_string()).map_err(io_error("write", &place))
+        let path = self.dir.join("index.json");
+        std::fs::write(&path, index.to_string()).map_err(io_error("write", &path))
     }
 }
 
 impl Drop for Layout {
     fn drop(&mut self) {
         run_blocking(|| {
-            self.store.layers().release(&self.held);
-            let moved = self.store.move_out(&self.held, &self.dir);
+            self.store.layers().unpin(&self.pinned);
+            let moved = self.store.move_out(&self.pinned, &self.dir);
             let dir = std::mem::take(&mut self.dir);
             let has_layers = moved.as_ref().is_ok_and(|moved| moved.layers > 0);
             let remove = move || {
@@ -98,8 +99,8 @@ impl Drop for Layout {
                 }
             };
             if has_layers {
-                // The images that had these layers are gone, and the pull has failed. The layers have many files, so
-                // nobody waits for their removal.
+                // The pull has failed, and was the last user of some unpacked layers. Layers have many files, so a
+                // thread removes them in the background.
                 std::thread::spawn(remove);
             } else {
                 remove();

@@ -25,8 +25,8 @@ impl Progress {
     #[must_use]
     pub fn now(&self) -> Fetched {
         let layers = self.layers.lock().unwrap_or_else(PoisonError::into_inner);
-        layers.iter().fold(Fetched::default(), |sum, (here, size)| Fetched {
-            bytes: sum.bytes.saturating_add(here.load(Ordering::Relaxed)),
+        layers.iter().fold(Fetched::default(), |sum, (received, size)| Fetched {
+            bytes: sum.bytes.saturating_add(received.load(Ordering::Relaxed)),
             of_bytes: sum.of_bytes.saturating_add(*size),
         })
     }

@@ -109,12 +109,12 @@ pub struct ImageRecord {
     pub names: Vec<String>,
     /// The digest of the manifest (or index) that the image came with the last time, if it had one.
     pub manifest_digest: Option<Digest>,
-    /// By repository: the digests of all manifests that the image came with. These can be an index, the manifest that
-    /// the index points to, or the manifest of the same layers compressed again. Each of them identifies this image.
+    /// By repository: all digests by which `repository@digest` can name this image. There can be several: that of a
+    /// multi-platform index, that of the manifest in it, or that of a manifest with differently compressed layers.
     #[serde(default)]
     pub digests: BTreeMap<String, RecentSet<Digest>>,
-    /// By name: the digest that the registry has for it, of an index or, without an index, of a manifest. A name that
-    /// was loaded from a file has no entry.
+    /// By image name: the digest that the name stands for in the registry. It is the digest of the index if the image
+    /// has one, otherwise of the manifest. A name that was loaded from a file has no entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pulled: BTreeMap<String, Digest>,
     /// How to run the image's program.
@@ -122,8 +122,8 @@ pub struct ImageRecord {
     /// The architecture in the image's config, if it is not the node's. Otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub foreign_architecture: String,
-    /// Diff ids of the layers, the lowest first. The last one may be a layer that the store generated, see
-    /// `implied.rs`.
+    /// The digests of the layers' uncompressed tars (diff ids), the lowest layer first. The last one may be a layer
+    /// that the store generated, see `implied.rs`.
     pub layers: Vec<Digest>,
     /// Bytes of the unpacked layers, each counted once.
     pub size_bytes: u64,
@@ -159,8 +159,8 @@ impl ImageRecord {
     /// A warning when the image is for another architecture than the node's.
     #[must_use]
     pub fn platform_warning(&self) -> Option<String> {
-        let theirs = Some(&self.foreign_architecture).filter(|theirs| !theirs.is_empty())?;
-        Some(format!("the image says that it is for linux/{theirs}, and this node is linux/{}", architecture()))
+        let image_arch = Some(&self.foreign_architecture).filter(|image_arch| !image_arch.is_empty())?;
+        Some(format!("the image says that it is for linux/{image_arch}, and this node is linux/{}", architecture()))
     }
 
     /// The repositories of the image's names.
@@ -181,7 +181,7 @@ impl ImageRecord {
         self.digests.values().any(|digests| digests.contains(manifest))
     }
 
-    /// Records that a registry has the image by this digest under the name of the reference.
+    /// Records that the tag in `reference` stands for `digest` in the registry. Ignores a reference with a digest.
     pub(super) fn note_pulled(&mut self, reference: &Reference, digest: &Digest) {
         if let Some(name) = reference.name().filter(|_| reference.digest.is_none()) {
             self.pulled.insert(name, digest.clone());

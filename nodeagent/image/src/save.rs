@@ -6,6 +6,10 @@
 //!
 //! Every layer is read twice: once for its digest and size, and once for the archive. So the archive needs no temporary
 //! copy.
+//!
+//! A layer can delete files of the layers below it. A *whiteout* hides one name, and an *opaque* mark hides the content
+//! of a directory. On disk they are a character device and an extended attribute. In a tar they are empty files whose
+//! names begin with `.wh.`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{File, Metadata};
@@ -43,17 +47,17 @@ pub(super) struct ImageToSave<'a> {
 /// The names under which an image is saved. If `reference` is a name, only that name. If it is `repository@digest`, the
 /// names in that repository. If it is the image's id, all names.
 pub(super) fn names_for(record: &ImageRecord, reference: &str) -> BTreeSet<String> {
-    let asked = if Digest::parse(reference).is_some() { None } else { Reference::parse(reference).ok() };
-    let is_asked_for = |name: &&String| {
+    let requested = if Digest::parse(reference).is_some() { None } else { Reference::parse(reference).ok() };
+    let is_requested = |name: &&String| {
         // After a pull by digest the image has a name with that digest. An archive can contain only tags.
         let own = Reference::parse(name).ok().filter(|own| own.digest.is_none());
         own.is_some_and(|own| {
-            asked
-                .as_ref()
-                .is_none_or(|asked| own.repository == asked.repository && (asked.tag.is_none() || own.tag == asked.tag))
+            requested.as_ref().is_none_or(|requested| {
+                own.repository == requested.repository && (requested.tag.is_none() || own.tag == requested.tag)
+            })
         })
     };
-    record.names.iter().filter(is_asked_for).cloned().collect()
+    record.names.iter().filter(is_requested).cloned().collect()
 }
 
 /// Writes the images as one archive.
@@ -62,7 +66,7 @@ pub(super) fn names_for(record: &ImageRecord, reference: &str) -> BTreeSet<Strin
 /// [`ImageError::Io`] if a layer cannot be read, [`ImageError::Archive`] if the archive cannot be written.
 pub(super) fn save(images: &[ImageToSave<'_>], out: &mut impl Write) -> Result<(), ImageError> {
     let (mut blobs, mut manifests, mut docker) = (Blobs::new(), Vec::new(), Vec::new());
-    // Images can share layers. Each layer is measured once.
+    // Images can share layers. The digest and size of each layer are computed once.
     let mut measured: HashMap<&Path, (Digest, u64)> = HashMap::new();
     for ImageToSave { record, names, layers } in images {
         let (mut descriptors, mut paths, mut diff_ids) = (Vec::new(), Vec::new(), Vec::new());
@@ -223,10 +227,10 @@ impl<W> HashingWriter<W> {
 
 impl<W: Write> Write for HashingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = self.inner.write(bytes)?;
-        self.hash.update(&bytes[..taken]);
-        self.bytes += taken as u64;
-        Ok(taken)
+        let written = self.inner.write(bytes)?;
+        self.hash.update(&bytes[..written]);
+        self.bytes += written as u64;
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -239,8 +243,8 @@ impl<W: Write> Write for HashingWriter<W> {
 /// Writes the tar of an unpacked layer. A directory comes before its content, and names are sorted.
 fn write_layer(top: &Path, out: &mut impl Write) -> Result<(), ImageError> {
     let mut layer = Layer { builder: Builder::new(out), links: HashMap::new() };
-    let mut open = vec![(top.to_owned(), Vec::new())];
-    while let Some((path, name)) = open.pop() {
+    let mut stack = vec![(top.to_owned(), Vec::new())];
+    while let Some((path, name)) = stack.pop() {
         let meta = path.symlink_metadata().map_err(io_error("look at", &path))?;
         layer.entry(&path, &name, &meta)?;
         if meta.is_dir() {
@@ -249,7 +253,7 @@ fn write_layer(top: &Path, out: &mut impl Write) -> Result<(), ImageError> {
             let mut names: Vec<_> = entries.into_iter().map(|entry| entry.file_name()).collect();
             // Reversed, because paths are taken from the end.
             names.sort_by(|a, b| b.cmp(a));
-            open.extend(names.into_iter().map(|child| (path.join(&child), join(&name, child.as_bytes()))));
+            stack.extend(names.into_iter().map(|child| (path.join(&child), join(&name, child.as_bytes()))));
         }
     }
     layer.builder.finish().map_err(ImageError::Archive)
@@ -270,7 +274,7 @@ impl<W: Write> Layer<'_, W> {
             self.write(EntryType::Directory, &slash, meta, (b"", &attributes), (io::empty(), 0))?;
             let opaque = xattr::get(path, "trusted.overlay.opaque").map_err(io_error("read attributes of", path))?;
             if opaque.as_deref() == Some(b"y") {
-                self.marker(&join(name, OPAQUE))?;
+                self.write_marker(&join(name, OPAQUE))?;
             }
             return Ok(());
         }
@@ -279,8 +283,8 @@ impl<W: Write> Layer<'_, W> {
             let (parent, last) = name
                 .iter()
                 .rposition(|byte| *byte == b'/')
-                .map_or((&[][..], name), |at| (&name[..at], &name[at + 1..]));
-            return self.marker(&join(parent, &[WHITEOUT, last].concat()));
+                .map_or((&[][..], name), |index| (&name[..index], &name[index + 1..]));
+            return self.write_marker(&join(parent, &[WHITEOUT, last].concat()));
         }
         if kind.is_socket() || kind.is_block_device() {
             return Ok(());
@@ -305,7 +309,7 @@ impl<W: Write> Layer<'_, W> {
     }
 
     /// Adds an empty file whose name is a whiteout or an opaque mark.
-    fn marker(&mut self, name: &[u8]) -> Result<(), ImageError> {
+    fn write_marker(&mut self, name: &[u8]) -> Result<(), ImageError> {
         let header = new_header(EntryType::Regular, 0o644, 0);
         self.append(header, name, (b"", &[]), io::empty())
     }
@@ -315,14 +319,14 @@ impl<W: Write> Layer<'_, W> {
         kind: EntryType,
         name: &[u8],
         meta: &Metadata,
-        more: (&[u8], &[(String, Vec<u8>)]),
+        link_and_xattrs: (&[u8], &[(String, Vec<u8>)]),
         (content, bytes): (impl io::Read, u64),
     ) -> Result<(), ImageError> {
         let mut header = new_header(kind, meta.mode() & 0o7777, bytes);
         header.set_uid(meta.uid().into());
         header.set_gid(meta.gid().into());
         header.set_mtime(u64::try_from(meta.mtime()).unwrap_or(0));
-        self.append(header, name, more, content)
+        self.append(header, name, link_and_xattrs, content)
     }
 
     fn append(
@@ -355,7 +359,7 @@ impl<W: Write> Layer<'_, W> {
     }
 }
 
-/// The extended attributes that belong to the image: those of users, and a program's capabilities.
+/// The extended attributes that belong to the image (`user.*` and `security.capability`), as pax records.
 fn attributes(path: &Path) -> Result<Vec<(String, Vec<u8>)>, ImageError> {
     let names = xattr::list(path).map_err(io_error("list attributes of", path))?;
     let mut found = Vec::new();

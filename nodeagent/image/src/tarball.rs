@@ -3,6 +3,9 @@
 //! The tar crate parses single headers. Its iterator is not used, for two reasons. It splits pax records at newlines
 //! instead of by their length, but a binary `security.capability` may contain a newline. And it reads headers of any
 //! size into memory.
+//!
+//! *Extended headers* (pax, GNU) come before an entry's own header, and carry values that do not fit into it, such as a
+//! long path.
 
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 
@@ -52,7 +55,7 @@ impl<R: Read> Tar<R> {
         Self { inner, skip: skip_reading, position: 0, content_left: 0, padding: 0, max_header, ended: false }
     }
 
-    /// The stream below. Use it only between entries.
+    /// The underlying stream. Use it only between entries.
     pub(super) fn inner_mut(&mut self) -> &mut R {
         &mut self.inner
     }
@@ -64,7 +67,7 @@ impl<R: Read> Tar<R> {
 
     /// Reads the next entry. Skips the rest of the current one.
     pub(super) fn next(&mut self) -> Result<Option<Entry>, ImageError> {
-        let (mut extra, mut left) = (ExtendedHeaders::default(), self.max_header);
+        let (mut extra, mut header_budget) = (ExtendedHeaders::default(), self.max_header);
         loop {
             let Some(header) = self.header()? else {
                 return if extra.is_empty() {
@@ -76,15 +79,15 @@ impl<R: Read> Tar<R> {
             let kind = header.entry_type();
             let size = if has_content(kind) { number_of(&header, header.entry_size(), |old| &old.size)? } else { 0 };
             if kind.is_pax_local_extensions() {
-                let records = self.header_content(size, &mut left)?;
+                let records = self.header_content(size, &mut header_budget)?;
                 extra.read_pax(&records)?;
             } else if kind.is_gnu_longname() {
-                extra.path = Some(until_nul(self.header_content(size, &mut left)?));
+                extra.path = Some(until_nul(self.header_content(size, &mut header_budget)?));
             } else if kind.is_gnu_longlink() {
-                extra.link = Some(until_nul(self.header_content(size, &mut left)?));
+                extra.link = Some(until_nul(self.header_content(size, &mut header_budget)?));
             } else if kind.is_pax_global_extensions() {
                 // Comments for the whole archive, such as git's commit. They are skipped, but count towards the limit.
-                self.take_header(size, &mut left)?;
+                self.begin_extended_header(size, &mut header_budget)?;
             } else {
                 return self.entry(&header, extra, size).map(Some);
             }
@@ -116,7 +119,7 @@ impl<R: Read> Tar<R> {
             xattrs: extra.xattrs,
             offset: self.position,
         };
-        self.begin(size)?;
+        self.begin_content(size)?;
         Ok(entry)
     }
 
@@ -147,7 +150,7 @@ impl<R: Read> Tar<R> {
         Ok(Some(header.clone()))
     }
 
-    fn begin(&mut self, size: u64) -> Result<(), ImageError> {
+    fn begin_content(&mut self, size: u64) -> Result<(), ImageError> {
         self.padding = (BLOCK as u64 - size % BLOCK as u64) % BLOCK as u64;
         if self.position.checked_add(size).and_then(|end| end.checked_add(BLOCK as u64)).is_none() {
             return Err(malformed("an entry claims more bytes than can be"));
@@ -156,19 +159,19 @@ impl<R: Read> Tar<R> {
         Ok(())
     }
 
-    /// Starts to read a header that comes before the entry's own. These headers share one limit, because their content
-    /// stays in memory until the entry comes.
-    fn take_header(&mut self, size: u64, left: &mut u64) -> Result<(), ImageError> {
-        *left = left.checked_sub(size.saturating_add(BLOCK as u64)).ok_or_else(|| {
+    /// Starts to read an extended header, and subtracts its size from `header_budget`. All extended headers of an entry
+    /// share one limit, because their content stays in memory until the entry comes.
+    fn begin_extended_header(&mut self, size: u64, header_budget: &mut u64) -> Result<(), ImageError> {
+        *header_budget = header_budget.checked_sub(size.saturating_add(BLOCK as u64)).ok_or_else(|| {
             let detail = "the headers of an entry".to_owned();
             ImageError::TooBig { limit: self.max_header, unit: "header bytes", detail }
         })?;
-        self.begin(size)
+        self.begin_content(size)
     }
 
-    /// Reads a header that describes the next entry.
-    fn header_content(&mut self, size: u64, left: &mut u64) -> Result<Vec<u8>, ImageError> {
-        self.take_header(size, left)?;
+    /// Reads the content of an extended header.
+    fn header_content(&mut self, size: u64, header_budget: &mut u64) -> Result<Vec<u8>, ImageError> {
+        self.begin_extended_header(size, header_budget)?;
         let mut content = Vec::new();
         Read::take(&mut *self, size).read_to_end(&mut content).map_err(from_io)?;
         Ok(content)
@@ -184,17 +187,17 @@ impl<R: Read + Seek> Tar<R> {
 
 impl<R: Read> Read for Tar<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let most = usize::try_from(self.content_left).unwrap_or(usize::MAX).min(buffer.len());
-        if most == 0 {
+        let max_bytes = usize::try_from(self.content_left).unwrap_or(usize::MAX).min(buffer.len());
+        if max_bytes == 0 {
             return Ok(0);
         }
-        let got = self.inner.read(&mut buffer[..most])?;
-        if got == 0 {
+        let count = self.inner.read(&mut buffer[..max_bytes])?;
+        if count == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        self.content_left -= got as u64;
-        self.position += got as u64;
-        Ok(got)
+        self.content_left -= count as u64;
+        self.position += count as u64;
+        Ok(count)
     }
 }
 
@@ -266,14 +269,15 @@ fn time(text: &[u8]) -> Option<(i64, u32)> {
     Some((whole, nanos))
 }
 
-/// A number in a header, which the tar crate has read. A blank field is zero, as in other tar readers.
+/// The number in a header's `field`. `parsed` is the tar crate's result for it. The crate refuses a blank field, but
+/// here it is zero, as in other tar readers.
 fn number_of<T: Default>(
     header: &Header,
-    read: io::Result<T>,
+    parsed: io::Result<T>,
     field: fn(&tar::OldHeader) -> &[u8],
 ) -> Result<T, ImageError> {
     let blank = || field(header.as_old()).iter().all(|byte| matches!(byte, 0 | b' '));
-    read.or_else(|error| if blank() { Ok(T::default()) } else { Err(ImageError::Archive(error)) })
+    parsed.or_else(|error| if blank() { Ok(T::default()) } else { Err(ImageError::Archive(error)) })
 }
 
 /// Whether an entry has content. Links, directories, devices and pipes have none, even if their header gives a size.
@@ -329,7 +333,7 @@ fn skip_seeking<R: Read + Seek>(reader: &mut R, bytes: u64) -> io::Result<()> {
 /// Converts a reader's error. It may wrap an [`ImageError`] of a reader below this one.
 pub(super) fn from_io(error: io::Error) -> ImageError {
     match error.downcast::<ImageError>() {
-        Ok(ours) => ours,
+        Ok(image_error) => image_error,
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => cut_short(),
         Err(error) => ImageError::Archive(error),
     }

@@ -1,6 +1,9 @@
 //! Creates files below one directory and never outside of it. The kernel resolves each path from the directory's
 //! descriptor with `RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS`. The last part of a path is never followed if it is a
 //! symlink.
+//!
+//! The directory is an unpacked layer of an image. overlayfs stacks such layers, and two marks let a layer hide files
+//! of the layers below: a *whiteout* hides one name, and an *opaque* directory hides all content under its path.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -108,14 +111,14 @@ impl Dir {
             Err(error) if is_missing_or_no_dir(&error) => {}
             result => return Ok((result?, 0)),
         }
-        let (mut dir, mut made) = (self.open(b"")?, 0);
+        let (mut dir, mut created_dirs) = (self.open(b"")?, 0);
         for name in path.split(|b| *b == b'/') {
             let found = dir.kind_of(name)?;
             if found == EntryKind::Whiteout {
                 dir.remove(name)?;
             }
             dir = if matches!(found, EntryKind::Nothing | EntryKind::Whiteout) {
-                made += 1;
+                created_dirs += 1;
                 dir.make_dir(name)?
             } else {
                 dir.open(name)?
@@ -126,7 +129,7 @@ impl Dir {
                 dir.make_opaque()?;
             }
         }
-        Ok((dir, made))
+        Ok((dir, created_dirs))
     }
 
     /// Resolves the symlinks in a path. Each leads to the same place as in a container that has this directory as its
@@ -136,34 +139,34 @@ impl Dir {
         use std::os::unix::ffi::OsStrExt as _;
         // Reversed, because names are taken from the end.
         let names = |path: &[u8]| path.split(|byte| *byte == b'/').rev().map(<[u8]>::to_vec).collect::<Vec<_>>();
-        let (mut left, mut way, mut links, mut looked_up) = (names(path), Vec::new(), 0, 0);
-        while let Some(name) = left.pop() {
-            looked_up += 1;
+        let (mut remaining, mut resolved, mut links, mut lookups) = (names(path), Vec::new(), 0, 0);
+        while let Some(name) = remaining.pop() {
+            lookups += 1;
             match name.as_slice() {
                 b"" | b"." => continue,
                 b".." => {
-                    way.pop();
+                    resolved.pop();
                     continue;
                 }
                 _ => {}
             }
-            match self.open(&way.join(&b'/')).and_then(|dir| dir.read_link(&name)) {
+            match self.open(&resolved.join(&b'/')).and_then(|dir| dir.read_link(&name)) {
                 Ok(Some(target)) => {
                     links += 1;
                     if links > MAX_LINKS {
                         return Err(Errno::ELOOP.into());
                     }
                     if target.as_bytes().starts_with(b"/") {
-                        way.clear();
+                        resolved.clear();
                     }
-                    left.extend(names(target.as_bytes()));
+                    remaining.extend(names(target.as_bytes()));
                 }
-                Ok(None) => way.push(name),
-                Err(error) if is_missing_or_no_dir(&error) => way.push(name),
+                Ok(None) => resolved.push(name),
+                Err(error) if is_missing_or_no_dir(&error) => resolved.push(name),
                 Err(error) => return Err(error),
             }
         }
-        Ok((way.join(&b'/'), looked_up))
+        Ok((resolved.join(&b'/'), lookups))
     }
 
     /// The kind of file that has this name.
@@ -217,7 +220,7 @@ impl Dir {
         }
     }
 
-    /// Whether this directory hides that of the layers below (it is opaque).
+    /// Whether this directory hides the content that the layers below have in it.
     pub(super) fn is_opaque(&self) -> bool {
         use xattr::FileExt as _;
         let mark = self.0.try_clone().and_then(|fd| File::from(fd).get_xattr("trusted.overlay.opaque"));
@@ -230,7 +233,7 @@ impl Dir {
         use std::os::unix::fs::MetadataExt as _;
         use xattr::FileExt as _;
         let file = File::from(self.0.try_clone()?);
-        let about = file.metadata()?;
+        let metadata = file.metadata()?;
         let mut xattrs = Vec::new();
         for name in file.list_xattr()?.filter(|name| is_image_xattr(name.as_bytes())) {
             if let Some(value) = file.get_xattr(&name)? {
@@ -238,8 +241,8 @@ impl Dir {
             }
         }
         xattrs.sort();
-        let mtime = (about.mtime(), about.mtime_nsec());
-        Ok(Attributes { uid: about.uid(), gid: about.gid(), mode: about.mode() & 0o7777, mtime, xattrs })
+        let mtime = (metadata.mtime(), metadata.mtime_nsec());
+        Ok(Attributes { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() & 0o7777, mtime, xattrs })
     }
 
     /// Makes a symlink. Its target is not checked.

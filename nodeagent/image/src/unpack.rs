@@ -1,8 +1,12 @@
 //! Unpacks a layer into a directory that overlayfs can use as a lower directory.
 //!
 //! Nothing in a layer is trusted. The agent refuses entries and links that lead out of the layer's directory, and
-//! leaves out devices. It limits sizes and numbers before it uses them. Both digests cover exactly the bytes that were
+//! leaves out devices. It limits sizes and numbers before it uses them. While it unpacks, it computes the digests of
+//! the compressed bytes (the *blob*) and of the tar (the *diff id*). So both cover exactly the bytes that were
 //! unpacked.
+//!
+//! Two kinds of entries delete files of the layers below: the *whiteout* `.wh.NAME` hides NAME, and `.wh..wh..opq`
+//! makes its directory *opaque*, which hides all lower content of that directory.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -25,11 +29,12 @@ use super::{Digest, ImageError, zstd};
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
-/// Prefix of aufs' own metadata files, which mean nothing to overlayfs.
+/// Prefix of the metadata files of aufs, a file system that old versions of docker used. They mean nothing to
+/// overlayfs.
 const AUFS: &[u8] = b".wh..wh.";
 const READ_BUFFER_BYTES: usize = 128 << 10;
-/// Number of names that the agent looks up for free while it resolves the links in one path. Each further name counts
-/// as an entry, because a path through many links takes as much time as many entries.
+/// Resolving the symlinks in one path may take this many look-ups of names. Each further look-up counts against the
+/// limit for entries, because a path through many links takes as much time as many entries.
 const FREE_LOOKUPS: u64 = 16;
 
 /// The limits for the layers of one archive, and how much these layers have used of them so far.
@@ -85,13 +90,13 @@ pub(super) fn unpack(
     let mut tar = Tar::new(&mut stream, max_header);
     let free_directory_bytes = tar.inner_mut().budget.limits.directory_bytes;
     let (dir_times, implied) = Default::default();
-    let mut writer = Writer { top, layer: label, bytes: 0, dir_times, implied, free_directory_bytes, looked_up: 0 };
+    let mut writer = Writer { top, layer: label, bytes: 0, dir_times, implied, free_directory_bytes, lookups: 0 };
     while let Some(entry) = tar.next()? {
         tar.count_entries(label, 1)?;
-        // It is enough to count implied directories and links after each entry, because one path has a few thousand at
-        // most.
+        // Implied directories and look-ups are counted after the work is done. That is safe, because one path causes a
+        // few thousand at most.
         let implied = writer.write(&entry, &mut tar)?;
-        tar.count_entries(label, implied + std::mem::take(&mut writer.looked_up))?;
+        tar.count_entries(label, implied + std::mem::take(&mut writer.lookups))?;
     }
     let is_complete = tar.is_complete();
     writer.finish()?;
@@ -118,10 +123,10 @@ struct HashingReader<R> {
 
 impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let got = self.inner.read(buffer)?;
-        self.hash.update(&buffer[..got]);
-        self.bytes += got as u64;
-        Ok(got)
+        let count = self.inner.read(buffer)?;
+        self.hash.update(&buffer[..count]);
+        self.bytes += count as u64;
+        Ok(count)
     }
 }
 
@@ -177,9 +182,9 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
         Ok((Digest::from_hash(&hash.finalize()), Digest::from_hash(&diff.finalize())))
     }
 
-    /// Checks the limits against the bytes that really come out, because a bomb's headers can lie.
-    fn check(&mut self, got: usize) -> Result<(), ImageError> {
-        self.budget.bytes += got as u64;
+    /// Counts decompressed bytes against the limits. The sizes in the headers of a decompression bomb can lie.
+    fn count_bytes(&mut self, count: usize) -> Result<(), ImageError> {
+        self.budget.bytes += count as u64;
         let Budget { limits, bytes, packed_bytes, .. } = *self.budget;
         if bytes > limits.unpacked_bytes {
             let detail = "the layers, unpacked".to_owned();
@@ -201,21 +206,21 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
 
 impl<R: Read> Read for Stream<'_, '_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let got = match &mut self.coding {
+        let count = match &mut self.coding {
             Compression::Plain(reader) => reader.read(buffer)?,
             Compression::Gzip(decoder, hash) => {
-                let got = decoder.read(buffer)?;
-                hash.update(&buffer[..got]);
-                got
+                let count = decoder.read(buffer)?;
+                hash.update(&buffer[..count]);
+                count
             }
             Compression::Zstd(decoder, hash) => {
-                let got = decoder.read(buffer)?;
-                hash.update(&buffer[..got]);
-                got
+                let count = decoder.read(buffer)?;
+                hash.update(&buffer[..count]);
+                count
             }
         };
-        self.check(got).map_err(io::Error::other)?;
-        Ok(got)
+        self.count_bytes(count).map_err(io::Error::other)?;
+        Ok(count)
     }
 }
 
@@ -233,8 +238,8 @@ struct Writer<'a> {
     implied: BTreeSet<Vec<u8>>,
     /// Bytes of memory that `dir_times` and `implied` may still use.
     free_directory_bytes: usize,
-    /// Names that were looked up because of links, and count as entries.
-    looked_up: u64,
+    /// The look-ups beyond [`FREE_LOOKUPS`] for the current entry.
+    lookups: u64,
 }
 
 /// Parent directory and name of a path in the layer; `None` for the top directory.
@@ -246,15 +251,15 @@ impl Writer<'_> {
         ImageError::Refused { layer: self.layer.to_owned(), entry, reason: reason.into() }
     }
 
-    /// Converts an error of the kernel. If a file or link is in the way, the archive is wrong. Any other error is the
-    /// disk's.
+    /// Converts an error of the kernel. If a file or link blocks the entry's path, the entry is refused. Other errors
+    /// are reported as I/O errors.
     fn failed(&self, entry: &Entry, operation: &'static str) -> impl FnOnce(io::Error) -> ImageError + use<> {
         let refused = self.refuse(entry, "a file or a circle of links lies on its way");
         let path = Path::new(OsStr::from_bytes(&entry.path)).to_owned();
         move |source| match source.raw_os_error() {
             Some(_) if is_blocked(&source) => refused,
             _ => match source.downcast::<ImageError>() {
-                Ok(ours) => ours,
+                Ok(image_error) => image_error,
                 Err(error) => io_error(operation, &path)(error),
             },
         }
@@ -266,23 +271,23 @@ impl Writer<'_> {
             if entry.kind.is_dir() {
                 let meta = self.meta(entry)?;
                 self.top.set_meta(&meta).map_err(self.failed(entry, "set metadata of"))?;
-                self.note_time(Vec::new(), meta.mtime)?;
+                self.record_time(Vec::new(), meta.mtime)?;
             }
             return Ok(0);
         };
-        let mut made = self.top.open_or_make(&parent);
-        if made.as_ref().is_err_and(is_blocked) {
+        let mut parent_dir = self.top.open_or_make(&parent);
+        if parent_dir.as_ref().is_err_and(is_blocked) {
             parent = self.resolve_links(entry, &parent)?;
-            made = self.top.open_or_make(&parent);
+            parent_dir = self.top.open_or_make(&parent);
         }
-        let (dir, implied) = made.map_err(self.failed(entry, "make the directory of"))?;
-        self.note_implied(&parent, implied)?;
+        let (dir, implied) = parent_dir.map_err(self.failed(entry, "make the directory of"))?;
+        self.record_implied(&parent, implied)?;
         if name == OPAQUE {
             dir.make_opaque().map_err(self.failed(entry, "mark as opaque the directory of"))?;
         } else if name.starts_with(AUFS) {
             // Metadata of aufs is left out.
-        } else if let Some(gone) = name.strip_prefix(WHITEOUT) {
-            self.whiteout(entry, &dir, gone)?;
+        } else if let Some(hidden_name) = name.strip_prefix(WHITEOUT) {
+            self.whiteout(entry, &dir, hidden_name)?;
         } else {
             self.create(entry, &dir, (&parent, &name), content)?;
         }
@@ -292,30 +297,30 @@ impl Writer<'_> {
     /// Resolves the links in a path, as they work in a container with this layer. Some packages have files below /lib
     /// although /lib is a link to /usr/lib, and some builders put these paths into a layer unchanged.
     fn resolve_links(&mut self, entry: &Entry, path: &[u8]) -> Result<Vec<u8>, ImageError> {
-        let (way, looked_up) = self.top.resolve_links(path).map_err(self.failed(entry, "follow the links to"))?;
-        self.looked_up += looked_up.saturating_sub(FREE_LOOKUPS);
-        Ok(way)
+        let (resolved, lookups) = self.top.resolve_links(path).map_err(self.failed(entry, "follow the links to"))?;
+        self.lookups += lookups.saturating_sub(FREE_LOOKUPS);
+        Ok(resolved)
     }
 
     /// Records the last `count` directories of a path as implied.
-    fn note_implied(&mut self, mut path: &[u8], count: u64) -> Result<(), ImageError> {
+    fn record_implied(&mut self, mut path: &[u8], count: u64) -> Result<(), ImageError> {
         for _ in 0..count {
             self.reserve_memory(size_of::<Vec<u8>>() + path.len())?;
             self.implied.insert(path.to_vec());
-            path = path.iter().rposition(|byte| *byte == b'/').map_or(&[], |at| &path[..at]);
+            path = path.iter().rposition(|byte| *byte == b'/').map_or(&[], |slash| &path[..slash]);
         }
         Ok(())
     }
 
-    fn note_time(&mut self, path: Vec<u8>, mtime: TimeSpec) -> Result<(), ImageError> {
+    fn record_time(&mut self, path: Vec<u8>, mtime: TimeSpec) -> Result<(), ImageError> {
         self.reserve_memory(size_of::<(Vec<u8>, TimeSpec)>() + path.len())?;
         self.dir_times.push((path, mtime));
         Ok(())
     }
 
-    /// Takes memory from the limit for directories.
-    fn reserve_memory(&mut self, takes: usize) -> Result<(), ImageError> {
-        self.free_directory_bytes = self.free_directory_bytes.checked_sub(takes).ok_or_else(|| ImageError::TooBig {
+    /// Subtracts from `free_directory_bytes`. Fails if too little is left.
+    fn reserve_memory(&mut self, bytes: usize) -> Result<(), ImageError> {
+        self.free_directory_bytes = self.free_directory_bytes.checked_sub(bytes).ok_or_else(|| ImageError::TooBig {
             limit: (self.dir_times.len() + self.implied.len()) as u64,
             unit: "directories with paths as long as these",
             detail: format!("layer {}", self.layer),
@@ -331,9 +336,8 @@ impl Writer<'_> {
         content: &mut impl Read,
     ) -> Result<(), ImageError> {
         if entry.kind.is_character_special() || entry.kind.is_block_special() {
-            // Images of whole systems contain devices in /dev, but a container has its own /dev. Nobody could open the
-            // image's devices: only a privileged container's root is mounted with devices, and that container has those
-            // of the node.
+            // Devices are skipped. Images of whole systems have some in /dev, but no container needs them: an ordinary
+            // container cannot open devices on its root file system, and a privileged one has the node's.
             return Ok(());
         }
         let meta = self.meta(entry)?;
@@ -343,17 +347,17 @@ impl Writer<'_> {
         }
         let failed = self.failed(entry, "unpack");
         if entry.kind.is_dir() {
-            let made = if found == EntryKind::Dir { dir.open(name) } else { dir.make_dir(name) };
-            let made = made.map_err(failed)?;
-            made.set_meta(&meta).map_err(self.failed(entry, "set metadata of"))?;
+            let subdir = if found == EntryKind::Dir { dir.open(name) } else { dir.make_dir(name) };
+            let subdir = subdir.map_err(failed)?;
+            subdir.set_meta(&meta).map_err(self.failed(entry, "set metadata of"))?;
             if found == EntryKind::Whiteout {
                 // This layer deleted the directory of the layers below and made a new one, so nothing of the old one
                 // may show.
-                made.make_opaque().map_err(self.failed(entry, "mark as opaque"))?;
+                subdir.make_opaque().map_err(self.failed(entry, "mark as opaque"))?;
             }
             let path = join(parent, name);
             self.implied.remove(&path);
-            self.note_time(path, meta.mtime)?;
+            self.record_time(path, meta.mtime)?;
         } else if entry.kind.is_file() || entry.kind.is_contiguous() {
             let mut file = dir.make_file(name).map_err(failed)?;
             self.bytes += io::copy(content, &mut file).map_err(self.failed(entry, "write"))?;
@@ -399,14 +403,14 @@ impl Writer<'_> {
 
     /// Applies a whiteout, which hides a name of the layers below. A file that this layer itself has under the name
     /// stays.
-    fn whiteout(&self, entry: &Entry, dir: &Dir, gone: &[u8]) -> Result<(), ImageError> {
-        if matches!(gone, b"" | b"." | b"..") {
+    fn whiteout(&self, entry: &Entry, dir: &Dir, hidden_name: &[u8]) -> Result<(), ImageError> {
+        if matches!(hidden_name, b"" | b"." | b"..") {
             return Err(self.refuse(entry, "the whiteout names no file"));
         }
-        match dir.kind_of(gone).map_err(self.failed(entry, "look at"))? {
-            EntryKind::Nothing => dir.make_whiteout(gone).map_err(self.failed(entry, "make the whiteout")),
+        match dir.kind_of(hidden_name).map_err(self.failed(entry, "look at"))? {
+            EntryKind::Nothing => dir.make_whiteout(hidden_name).map_err(self.failed(entry, "make the whiteout")),
             EntryKind::Dir => dir
-                .open(gone)
+                .open(hidden_name)
                 .and_then(|hidden| hidden.make_opaque())
                 .map_err(self.failed(entry, "mark as opaque the directory named by")),
             EntryKind::Whiteout | EntryKind::Other => Ok(()),

@@ -31,7 +31,7 @@ enum PathStep {
     Continue(PathBuf),
 }
 
-/// The file that a name stands for in several combined directories.
+/// The result of looking up one name in the same directory of all layers.
 enum Lookup {
     Nothing,
     Dirs(Vec<Dir>),
@@ -61,7 +61,7 @@ impl View {
         for _ in 0..=MAX_LINKS {
             match self.walk(&path)? {
                 PathStep::End(file) => return Ok(file),
-                PathStep::Continue(instead) => path = instead,
+                PathStep::Continue(rewritten) => path = rewritten,
             }
         }
         Ok(None)
@@ -69,52 +69,52 @@ impl View {
 
     /// Follows a path up to its end, or to the first symlink or `..`.
     fn walk(&self, path: &Path) -> io::Result<PathStep> {
-        let (mut here, mut dirs) = (PathBuf::new(), None::<Vec<Dir>>);
+        let (mut current, mut dirs) = (PathBuf::new(), None::<Vec<Dir>>);
         let mut names = path.components();
         for _ in 0..MAX_NAMES {
             let name = match names.next() {
                 Some(Component::Normal(name)) => name,
                 Some(Component::ParentDir) => {
                     // The parent of the root is the root.
-                    here.pop();
-                    return Ok(PathStep::Continue(here.join(names.as_path())));
+                    current.pop();
+                    return Ok(PathStep::Continue(current.join(names.as_path())));
                 }
                 Some(_) => continue,
                 None => break,
             };
-            let seen = look_up(dirs.as_deref().unwrap_or(&self.0), name.as_bytes())?;
-            dirs = match seen {
-                Lookup::Dirs(below) => Some(below),
+            let lookup = look_up(dirs.as_deref().unwrap_or(&self.0), name.as_bytes())?;
+            dirs = match lookup {
+                Lookup::Dirs(subdirs) => Some(subdirs),
                 // An absolute target begins at the image's root.
-                Lookup::Link(target) => return Ok(PathStep::Continue(here.join(target).join(names.as_path()))),
+                Lookup::Link(target) => return Ok(PathStep::Continue(current.join(target).join(names.as_path()))),
                 Lookup::File(file) => return Ok(PathStep::End(Some(file).filter(|_| names.next().is_none()))),
                 Lookup::Nothing => break,
             };
-            here.push(name);
+            current.push(name);
         }
         Ok(PathStep::End(None))
     }
 }
 
-/// Looks up a name in combined directories, the uppermost first.
+/// Looks up a name in `dirs`: the same directory in each layer that has it, the uppermost first.
 fn look_up(dirs: &[Dir], name: &[u8]) -> io::Result<Lookup> {
-    let mut below: Vec<Dir> = Vec::new();
+    let mut subdirs: Vec<Dir> = Vec::new();
     for dir in dirs {
         match dir.kind_of(name)? {
             EntryKind::Nothing => continue,
-            EntryKind::Dir => below.push(dir.open(name)?),
-            EntryKind::Other if below.is_empty() => {
+            EntryKind::Dir => subdirs.push(dir.open(name)?),
+            EntryKind::Other if subdirs.is_empty() => {
                 let target = dir.read_link(name)?;
                 return target.map_or_else(|| dir.open_file(name).map(Lookup::File), |target| Ok(Lookup::Link(target)));
             }
             // This file hides the name in the layers below.
             EntryKind::Whiteout | EntryKind::Other => break,
         }
-        if below.last().is_some_and(Dir::is_opaque) {
+        if subdirs.last().is_some_and(Dir::is_opaque) {
             break;
         }
     }
-    Ok(if below.is_empty() { Lookup::Nothing } else { Lookup::Dirs(below) })
+    Ok(if subdirs.is_empty() { Lookup::Nothing } else { Lookup::Dirs(subdirs) })
 }
 
 #[cfg(test)]

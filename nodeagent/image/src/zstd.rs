@@ -5,16 +5,16 @@ use std::io::{self, BufRead, ErrorKind, Read};
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-const FRAME: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+const FRAME_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The last three bytes of a skippable frame's magic number. The first byte is `50` to `5f`.
-const SKIPPED: [u8; 3] = [0x2a, 0x4d, 0x18];
+const SKIPPABLE_MAGIC: [u8; 3] = [0x2a, 0x4d, 0x18];
 /// The largest window of a frame: the earlier output that the decoder has to keep in memory. Tools that build images
-/// use half of this at most.
+/// use at most 32 MiB.
 const MAX_WINDOW_BYTES: u64 = 64 << 20;
 
 /// Whether content begins like something that a [`Decoder`] can read.
 pub(super) fn is_begin(head: &[u8]) -> bool {
-    head.starts_with(&FRAME) || matches!(head, [0x50..=0x5f, rest @ ..] if rest.starts_with(&SKIPPED))
+    head.starts_with(&FRAME_MAGIC) || matches!(head, [0x50..=0x5f, rest @ ..] if rest.starts_with(&SKIPPABLE_MAGIC))
 }
 
 /// A reader that returns the decompressed content.
@@ -44,7 +44,7 @@ impl<R: BufRead> Decoder<R> {
                 let skipped = io::copy(&mut self.inner.by_ref().take(length.into()), &mut io::sink())?;
                 if skipped < length.into() { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
             }
-            begun => begun.map_err(malformed),
+            result => result.map_err(malformed),
         }
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct PullAttempt<'a> {
     pub(super) image: &'a Reference,
     pub(super) idle_timeout: Duration,
     pub(super) credentials: Option<Credentials>,
-    /// The pod's credentials, if these are shown and not the node's.
+    /// Set if `credentials` belong to the pod and not to the node.
     pub(super) pod_credentials: Option<PodCredentials>,
     /// The credential helper that keeps the login for the image, if docker's config.json names one.
     pub(super) helper: Option<String>,
@@ -85,7 +85,7 @@ impl PullAttempt<'_> {
             return Err(ImageError::TooBig { limit, unit: "bytes", detail: format!("config {}", blob.digest) }.into());
         }
         let mut partial = PartialBlob::new(Vec::new());
-        self.content(blob, &mut partial, Path::new(""), |_| {}).await?;
+        self.download(blob, &mut partial, Path::new(""), |_| {}).await?;
         Ok(partial.into)
     }
 
@@ -100,7 +100,7 @@ impl PullAttempt<'_> {
             }
         };
         let fetched =
-            self.content(layer, started, &file, |bytes| blob.received_bytes.store(bytes, Ordering::Relaxed)).await;
+            self.download(layer, started, &file, |bytes| blob.received_bytes.store(bytes, Ordering::Relaxed)).await;
         match &fetched {
             Ok(()) => *partial = None,
             Err(PullError::Image(_)) => {
@@ -114,63 +114,63 @@ impl PullAttempt<'_> {
         fetched
     }
 
-    /// Fetches the rest of a blob's content and compares it with the digest. Limits its size and its time. `place` is
-    /// the file's path for errors. `on_progress` is called with the number of bytes that have arrived.
-    async fn content(
+    /// Fetches the rest of a blob's content and compares it with the digest. Limits the blob's size and the download's
+    /// duration. `path` is the file's path for errors. `on_progress` gets the number of bytes that have arrived.
+    async fn download(
         &self,
         blob: &Descriptor,
         partial: &mut PartialBlob<impl AsyncWrite + Unpin>,
-        place: &Path,
+        path: &Path,
         on_progress: impl Fn(u64),
     ) -> Result<(), PullError> {
-        let most = self.idle_timeout * 4 + Duration::from_secs(blob.size / MIN_BYTES_PER_S);
+        let time_limit = self.idle_timeout * 4 + Duration::from_secs(blob.size / MIN_BYTES_PER_S);
         let fetching = async {
             let mut retries = Retries::default();
             // The digest decides whether the blob is complete: some connections end with an error after the last byte,
             // and some manifests promise more bytes than the blob has.
             while partial.bytes < blob.size && partial.digest() != blob.digest {
                 let before = partial.bytes;
-                let end = self.answer(blob, partial, &mut retries, (place, &on_progress)).await?;
+                let end = self.answer(blob, partial, &mut retries, (path, &on_progress)).await?;
                 if partial.bytes - before >= MIN_PROGRESS_BYTES {
                     retries = Retries::default();
                 } else if partial.bytes < blob.size && partial.digest() != blob.digest {
                     self.client.wait(&mut retries, end).await.map_err(self.blob_error(blob))?;
                 }
             }
-            partial.into.flush().await.map_err(io_error("write", place))?;
+            partial.into.flush().await.map_err(io_error("write", path))?;
             on_progress(partial.bytes);
             let (expected, actual) = (&blob.digest, partial.digest());
             if *expected == actual { Ok(()) } else { Err(archive::mismatch("blob", expected, &actual).into()) }
         };
-        let slow = |_| Err(self.blob_error(blob)(RegistryError::TimedOut(most)));
-        tokio::time::timeout(most, fetching).await.unwrap_or_else(slow)
+        let slow = |_| Err(self.blob_error(blob)(RegistryError::TimedOut(time_limit)));
+        tokio::time::timeout(time_limit, fetching).await.unwrap_or_else(slow)
     }
 
-    /// Reads one answer with the rest of a blob. Returns how the answer ended, as an error for the case that bytes are
-    /// missing.
+    /// Requests the rest of a blob once, and appends the answer to `partial`. The error inside `Ok` says why the answer
+    /// ended. It matters only if the blob is still incomplete.
     async fn answer(
         &self,
         blob: &Descriptor,
         partial: &mut PartialBlob<impl AsyncWrite + Unpin>,
         retries: &mut Retries,
-        (place, on_progress): (&Path, &impl Fn(u64)),
+        (path, on_progress): (&Path, &impl Fn(u64)),
     ) -> Result<RegistryError, PullError> {
         let answer = self.client.blob(blob.digest.as_str(), partial.bytes, retries).await;
-        let (mut answer, mut repeated) = answer.map_err(self.blob_error(blob))?;
+        let (mut answer, mut bytes_to_skip) = answer.map_err(self.blob_error(blob))?;
         loop {
             let chunk = match answer.chunk().await {
                 Ok(Some(chunk)) => chunk,
                 Ok(None) => return Ok(RegistryError::Truncated { bytes: partial.bytes, of_bytes: blob.size }),
                 Err(error) => return Ok(error.into()),
             };
-            let known = usize::try_from(repeated).unwrap_or(usize::MAX).min(chunk.len());
-            repeated -= known as u64;
-            let new = &chunk[known..];
+            let skipped = usize::try_from(bytes_to_skip).unwrap_or(usize::MAX).min(chunk.len());
+            bytes_to_skip -= skipped as u64;
+            let new = &chunk[skipped..];
             if partial.bytes + new.len() as u64 > blob.size {
                 let detail = format!("blob {} is longer than its manifest says", blob.digest);
                 return Err(ImageError::TooBig { limit: blob.size, unit: "bytes", detail }.into());
             }
-            partial.write(new, place).await?;
+            partial.write(new, path).await?;
             on_progress(partial.bytes);
         }
     }

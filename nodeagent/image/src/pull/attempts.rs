@@ -1,4 +1,4 @@
-//! The attempts of one pull, in order.
+//! The attempts of one image pull, in order. An attempt asks one registry or mirror, with one set of credentials.
 
 use std::collections::VecDeque;
 
@@ -16,8 +16,8 @@ pub(super) struct PullAttempts<'a> {
 }
 
 impl<'a> PullAttempts<'a> {
-    pub(super) fn new(image: &'a Reference, left: VecDeque<PullAttempt<'a>>) -> Self {
-        Self { image, remaining: left, errors: Vec::new() }
+    pub(super) fn new(image: &'a Reference, remaining: VecDeque<PullAttempt<'a>>) -> Self {
+        Self { image, remaining, errors: Vec::new() }
     }
 
     pub(super) fn next(&mut self) -> Option<PullAttempt<'a>> {

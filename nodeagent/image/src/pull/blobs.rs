@@ -1,4 +1,4 @@
-//! The blobs of layers that pulls are fetching.
+//! The blobs (the downloaded files of image layers) that pulls are fetching.
 //!
 //! A blob that several pulls need at the same time is fetched once. When a pull fails, its blobs are kept for a while,
 //! complete or not, so that the next attempt continues the download. Otherwise a large image would never arrive over an
@@ -20,7 +20,8 @@ use crate::layout::run_blocking;
 use crate::registries::Credentials;
 use crate::{Digest, ImageError, ImageStore};
 
-/// How long the blobs of a failed pull are kept: twice the longest pause between two attempts of a pod.
+/// How long the blobs of a failed pull are kept. A pod repeats a failed pull after at most five minutes, so its next
+/// attempt still finds them.
 const KEEP_TIME: Duration = Duration::from_secs(600);
 
 /// Identifies a blob. The digest alone is not enough: a pull from a fast registry must not wait for a slow one, and a
@@ -38,14 +39,14 @@ pub(super) struct Blobs {
     store: Arc<ImageStore>,
     all: Mutex<HashMap<Key, Weak<Blob>>>,
     /// Blobs of failed pulls, each with the time when it is dropped.
-    kept: Mutex<Vec<(Arc<Blob>, Instant)>>,
+    retained: Mutex<Vec<(Arc<Blob>, Instant)>>,
 }
 
 /// A blob that is being fetched or is complete.
 #[derive(Debug)]
 pub(super) struct Blob {
-    /// The repository of the first pull that needed the blob. Another repository's manifest can name the blob although
-    /// that repository does not have it.
+    /// The repository of the first pull that needed the blob. A pull from another repository may share the download,
+    /// but then has no proof that its own repository has the blob.
     pub(super) repository: String,
     dir: PathBuf,
     /// Set when the blob is complete and matches its digest.
@@ -69,13 +70,13 @@ impl<W: AsyncWrite + Unpin> PartialBlob<W> {
         Self { into, hash: Sha256::new(), bytes: 0 }
     }
 
-    /// Adds content. `place` is the file's path for errors.
-    pub(super) async fn write(&mut self, mut content: &[u8], place: &Path) -> Result<(), ImageError> {
+    /// Adds content. `path` is the file's path for errors.
+    pub(super) async fn write(&mut self, mut content: &[u8], path: &Path) -> Result<(), ImageError> {
         while !content.is_empty() {
             // A cancelled write has written nothing.
-            let written = self.into.write(content).await.map_err(io_error("write", place))?;
+            let written = self.into.write(content).await.map_err(io_error("write", path))?;
             if written == 0 {
-                return Err(io_error("write", place)(std::io::ErrorKind::WriteZero.into()));
+                return Err(io_error("write", path)(std::io::ErrorKind::WriteZero.into()));
             }
             self.hash.update(&content[..written]);
             self.bytes += written as u64;
@@ -106,8 +107,8 @@ impl Drop for Blob {
 
 impl Blobs {
     pub(super) fn new(store: Arc<ImageStore>) -> Self {
-        let (all, kept) = Default::default();
-        Self { store, all, kept }
+        let (all, retained) = Default::default();
+        Self { store, all, retained }
     }
 
     pub(super) fn get(&self, key: Key, repository: &str) -> Result<Arc<Blob>, ImageError> {
@@ -126,39 +127,39 @@ impl Blobs {
     /// Keeps the blobs of a failed pull for the next attempt.
     pub(super) fn keep(self: &Arc<Self>, blobs: Vec<Arc<Blob>>) {
         let until = Instant::now() + KEEP_TIME;
-        let some = blobs.into_iter().filter(|blob| blob.received_bytes.load(Ordering::Relaxed) > 0);
-        let some: Vec<_> = some.map(|blob| (blob, until)).collect();
-        if some.is_empty() {
+        let nonempty = blobs.into_iter().filter(|blob| blob.received_bytes.load(Ordering::Relaxed) > 0);
+        let nonempty: Vec<_> = nonempty.map(|blob| (blob, until)).collect();
+        if nonempty.is_empty() {
             return;
         }
-        drop(self.take_kept(|blob, _| some.iter().any(|(newer, _)| Arc::ptr_eq(newer, blob))));
-        self.kept().extend(some);
+        drop(self.take_retained(|blob, _| nonempty.iter().any(|(newer, _)| Arc::ptr_eq(newer, blob))));
+        self.retained().extend(nonempty);
         let all = Arc::downgrade(self);
         tokio::spawn(async move {
             tokio::time::sleep_until(until.into()).await;
             if let Some(all) = all.upgrade() {
-                drop(all.take_kept(|_, until| until <= Instant::now()));
+                drop(all.take_retained(|_, until| until <= Instant::now()));
             }
         });
     }
 
     /// Stops keeping these blobs, because the store has their layers.
     pub(super) fn release(&self, blobs: &[Arc<Blob>]) {
-        drop(self.take_kept(|blob, _| blobs.iter().any(|used| Arc::ptr_eq(used, blob))));
+        drop(self.take_retained(|blob, _| blobs.iter().any(|used| Arc::ptr_eq(used, blob))));
     }
 
     /// Drops all kept blobs. Returns whether there were any.
     pub(super) fn drop_kept(&self) -> bool {
-        !self.take_kept(|_, _| true).is_empty()
+        !self.take_retained(|_, _| true).is_empty()
     }
 
-    /// Takes the matching blobs out of `kept`. The caller drops them after the lock is released, because that deletes
-    /// their files.
-    fn take_kept(&self, which: impl Fn(&Arc<Blob>, Instant) -> bool) -> Vec<(Arc<Blob>, Instant)> {
-        self.kept().extract_if(.., |(blob, until)| which(blob, *until)).collect()
+    /// Takes the matching blobs out of `retained`. The caller drops them after the lock is released, because that
+    /// deletes their files.
+    fn take_retained(&self, predicate: impl Fn(&Arc<Blob>, Instant) -> bool) -> Vec<(Arc<Blob>, Instant)> {
+        self.retained().extract_if(.., |(blob, until)| predicate(blob, *until)).collect()
     }
 
-    fn kept(&self) -> MutexGuard<'_, Vec<(Arc<Blob>, Instant)>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn retained(&self) -> MutexGuard<'_, Vec<(Arc<Blob>, Instant)>> {
+        self.retained.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,8 +1,9 @@
 //! Pulls images from registries (OCI distribution specification 1.1, and Docker's registry v2 before it).
 //!
 //! The steps of a pull: fetch the manifest and the config, find out which layers are missing on the node, fetch these
-//! into an oci-layout on disk, and load that layout into the store. So every image enters the store in the same way. A
-//! blob that several pulls need at the same time is fetched once.
+//! into a temporary directory (the *layout*, in OCI's format for archives), and load the layout into the image store.
+//! So every image enters the store in the same way. A *blob* is a file of the registry, named by its digest. A blob
+//! that several pulls need at the same time is fetched once.
 //!
 //! For each image the agent tries the registry's mirrors first and then the registry itself, each with all credentials
 //! that match, see `PullAttempts`.
@@ -46,8 +47,8 @@ const LAYERS_PER_REGISTRY: usize = 2 * LAYERS_AT_A_TIME;
 const MAX_INDEX_DEPTH: usize = 3;
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-/// The media type of the config of an artifact without a config (OCI image specification, "Guidelines for Artifact
-/// Usage").
+/// The media type of the placeholder `{}` that an artifact has in place of a config (OCI image specification,
+/// "Guidelines for Artifact Usage").
 const EMPTY_CONFIG: &str = "application/vnd.oci.empty.v1+json";
 /// The end of an encrypted layer's media type.
 const ENCRYPTED: &str = "+encrypted";
@@ -70,7 +71,7 @@ struct Manifest {
     artifact_type: Option<String>,
     /// Whether the config has to name this node's architecture, because the index does not say which platform the
     /// manifest is for.
-    must_fit: bool,
+    requires_native_arch: bool,
 }
 
 impl Puller {
@@ -113,9 +114,9 @@ impl Puller {
         }
     }
 
-    /// Whether the registry still has the image `here` under this reference and gives it to holders of `keys`. If so,
-    /// pods with these credentials may use the image from now on. A digest in the reference cannot change, so the agent
-    /// asks the registry about it only if `must_ask`.
+    /// Whether `reference` still stands for the image `local_image` in the registry, and the registry accepts the
+    /// credentials for it. If so, records that pods with the accepted credentials may use the image. A reference with a
+    /// digest cannot change its meaning, so the agent asks the registry about it only if `must_ask`.
     ///
     /// # Errors
     /// As [`Puller::pull`].
@@ -123,20 +124,20 @@ impl Puller {
         &self,
         reference: &str,
         keys: &Keyring,
-        here: &ImageRecord,
+        local_image: &ImageRecord,
         must_ask: bool,
     ) -> Result<bool, PullError> {
         let image = Reference::parse(reference).map_err(PullError::Reference)?;
         if let Some(digest) = image.digest.as_ref().filter(|_| !must_ask) {
-            return Ok(here.has_manifest(digest));
+            return Ok(local_image.has_manifest(digest));
         }
         let (digest, pod_credentials) = self.fetch_digest(&image, keys).await?;
-        if !here.has_manifest(&digest)
-            || !here.access.repository_may_grant(&here.id, &image.repository, pod_credentials.as_ref())
+        if !local_image.has_manifest(&digest)
+            || !local_image.access.repository_may_grant(&local_image.id, &image.repository, pod_credentials.as_ref())
         {
             return Ok(false);
         }
-        let (store, id) = (self.store.clone(), here.id.clone());
+        let (store, id) = (self.store.clone(), local_image.id.clone());
         let note = move || store.note_access(&id, (&image, &digest), pod_credentials.as_ref());
         tokio::task::spawn_blocking(note).await.map_err(|error| PullError::Http(error.to_string()))??;
         Ok(true)
@@ -178,24 +179,24 @@ impl Puller {
     fn attempts<'a>(&self, image: &'a Reference, keys: &Keyring) -> Result<PullAttempts<'a>, PullError> {
         let path = image.repository.split_once('/').map_or(image.repository.as_str(), |(_, path)| path);
         let own = registry_of(image);
-        let mut left = VecDeque::new();
+        let mut queue = VecDeque::new();
         let node_keyring = run_blocking(|| self.registries.node_credentials());
         for (address, is_mirror) in self.addresses(own) {
             let registry = address.name();
             let repository = format!("{registry}/{path}");
             let of_node = node_keyring.for_repository(&repository);
-            let given = pod_credentials_for(&registry, path, keys)
+            let of_pod = pod_credentials_for(&registry, path, keys)
                 .into_iter()
                 .map(|pod_credentials| (Some(pod_credentials.credentials.clone()), Some(pod_credentials)));
-            let mut all: Vec<_> = given.chain(of_node.into_iter().map(|own| (Some(own.clone()), None))).collect();
+            let mut all: Vec<_> = of_pod.chain(of_node.into_iter().map(|own| (Some(own.clone()), None))).collect();
             if all.is_empty() {
                 all.push((None, None));
             }
             let helper = keys.helper_of(&repository).or_else(|| node_keyring.helper_of(&repository));
-            let wanted = RequestedImage { path, mirror_of: is_mirror.then_some(own) };
+            let requested = RequestedImage { path, mirror_of: is_mirror.then_some(own) };
             for (credentials, pod_credentials) in all {
-                left.push_back(PullAttempt {
-                    client: self.client(&address, wanted, credentials.clone())?,
+                queue.push_back(PullAttempt {
+                    client: self.client(&address, requested, credentials.clone())?,
                     registry: registry.clone(),
                     is_mirror,
                     image,
@@ -206,32 +207,34 @@ impl Puller {
                 });
             }
         }
-        Ok(PullAttempts::new(image, left))
+        Ok(PullAttempts::new(image, queue))
     }
 
     fn client(
         &self,
         address: &Address,
-        wanted: RequestedImage<'_>,
+        requested: RequestedImage<'_>,
         credentials: Option<Credentials>,
     ) -> Result<Registry, PullError> {
         let Registries { idle_timeout, certs_dir, .. } = &self.registries;
-        let made = || {
+        let build_clients = || {
             Clients::new(*idle_timeout, certs_dir.clone())
                 .map(Arc::new)
                 .map_err(|error| minipod_daemon::report::chain(&error))
         };
-        let clients = self.clients.get_or_init(made).clone().map_err(PullError::Http)?;
-        let named = |source| PullError::Registry { registry: address.name(), operation: "reach it".to_owned(), source };
-        Registry::new(clients, address, wanted, &self.registries, credentials).map_err(named)
+        let clients = self.clients.get_or_init(build_clients).clone().map_err(PullError::Http)?;
+        let registry_error =
+            |source| PullError::Registry { registry: address.name(), operation: "reach it".to_owned(), source };
+        Registry::new(clients, address, requested, &self.registries, credentials).map_err(registry_error)
     }
 
     async fn pull_from(&self, attempt: &PullAttempt<'_>, progress: &Progress) -> Result<ImageRecord, PullError> {
         let mut layout = run_blocking(|| Layout::create(&self.store))?;
-        let Manifest { config, layers, artifact_type, must_fit } = self.fetch_manifests(attempt, &layout).await?;
+        let Manifest { config, layers, artifact_type, requires_native_arch } =
+            self.fetch_manifests(attempt, &layout).await?;
         let config_bytes = attempt.small_blob(&config, self.store.limits().metadata_bytes).await?;
         run_blocking(|| layout.write(&config.digest, &config_bytes))?;
-        let diff_ids = archive::diff_ids(&config_bytes, &config.digest, must_fit);
+        let diff_ids = archive::diff_ids(&config_bytes, &config.digest, requires_native_arch);
         if let Some(kind) = type_of_artifact(&config, artifact_type.as_deref(), diff_ids.is_ok()) {
             return Err(ImageError::Unsupported(format!(
                 "{} is an artifact of type {kind}, not an image",
@@ -242,8 +245,8 @@ impl Puller {
         let diff_ids = diff_ids?;
         let missing: Vec<&Descriptor> = run_blocking(|| {
             let (repository, pod_credentials) = (&attempt.image.repository, attempt.pod_credentials.as_ref());
-            let mut is_here = |diff: &Digest| layout.reuse_layer(diff, repository, pod_credentials);
-            let mut is_missing = |number: usize| !diff_ids.get(number).is_some_and(&mut is_here);
+            let mut try_reuse = |diff: &Digest| layout.reuse_layer(diff, repository, pod_credentials);
+            let mut is_missing = |number: usize| !diff_ids.get(number).is_some_and(&mut try_reuse);
             layers.iter().enumerate().filter(|(number, _)| is_missing(*number)).map(|(_, layer)| layer).collect()
         });
         self.check_size(attempt, layers.len(), &missing)?;
@@ -257,8 +260,9 @@ impl Puller {
             self.blobs.get(Key { registry, credentials, digest: layer.digest.clone() }, &attempt.image.repository)
         };
         let blobs: Vec<Arc<Blob>> = run_blocking(|| missing.iter().map(blob).collect::<Result<_, _>>())?;
-        let is_of_another = |blob: &Arc<Blob>| blob.repository != attempt.image.repository;
-        layout.reused.need_same_credentials |= attempt.pod_credentials.is_some() && blobs.iter().any(is_of_another);
+        let is_of_other_repository = |blob: &Arc<Blob>| blob.repository != attempt.image.repository;
+        layout.reused.need_same_credentials |=
+            attempt.pod_credentials.is_some() && blobs.iter().any(is_of_other_repository);
         progress
             .begin(blobs.iter().zip(&missing).map(|(blob, layer)| (blob.received_bytes.clone(), layer.size)).collect());
         let slots = self.download_slots_of(&attempt.registry);
@@ -306,7 +310,7 @@ impl Puller {
     /// layers.
     async fn fetch_manifests(&self, attempt: &PullAttempt<'_>, layout: &Layout) -> Result<Manifest, PullError> {
         let mut reference = attempt.manifest_reference();
-        let mut must_fit = false;
+        let mut requires_native_arch = false;
         let mut expected = attempt.image.digest.clone();
         for depth in 0..=MAX_INDEX_DEPTH {
             let answer = attempt.client.manifest(&reference, self.store.limits().metadata_bytes).await;
@@ -322,10 +326,10 @@ impl Puller {
             })?;
             match archive::parse_manifest(&format!("manifest {digest}"), &media_type, &bytes)? {
                 ManifestContent::Image { config, layers } => {
-                    return Ok(Manifest { config, layers, artifact_type, must_fit });
+                    return Ok(Manifest { config, layers, artifact_type, requires_native_arch });
                 }
                 ManifestContent::Index(inner) => {
-                    must_fit = !inner.has_platform();
+                    requires_native_arch = !inner.has_platform();
                     reference = inner.digest.to_string();
                     expected = Some(inner.digest);
                 }
@@ -355,15 +359,15 @@ async fn fetch_layer(
 ) -> Result<(), PullError> {
     let fetch = || async {
         // An error is impossible, because this semaphore is never closed.
-        let _place = slots.acquire().await;
+        let _permit = slots.acquire().await;
         attempt.fetch(layer, blob).await
     };
     blob.fetched.get_or_try_init(fetch).await?;
-    let place = layout.blob_file(&layer.digest);
-    tokio::fs::hard_link(blob.file(), &place)
+    let link = layout.blob_file(&layer.digest);
+    tokio::fs::hard_link(blob.file(), &link)
         .await
         .or_else(|error| if error.kind() == std::io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
-        .map_err(io_error("link", &place))?;
+        .map_err(io_error("link", &link))?;
     Ok(())
 }
 

@@ -43,7 +43,7 @@ impl Address {
         }
         let parts: Vec<&str> = path.trim_matches('/').split('/').filter(|part| !part.is_empty()).collect();
         let (api, prefix) = match parts.iter().position(|part| *part == "v2") {
-            Some(at) => (&parts[..at], &parts[at + 1..]),
+            Some(index) => (&parts[..index], &parts[index + 1..]),
             None => (&[][..], &parts[..]),
         };
         if let Some(bad) = prefix.iter().find(|part| !reference::is_valid_component(part)) {
@@ -57,8 +57,8 @@ impl Address {
 
     /// Reads a mirror's address in all its possible meanings, in the order in which the agent tries them.
     ///
-    /// The path of an address without `v2` is first taken as the beginning of image names. minipod 0.1.0 took it as the
-    /// path before the API, so the agent tries that second.
+    /// A path without `v2` is ambiguous. For `host/cache` the agent first tries `host/v2/cache/NAME`. Then it tries
+    /// `host/cache/v2/NAME`, which was the meaning in minipod 0.1.0.
     ///
     /// # Errors
     /// As [`Address::parse`].
@@ -70,8 +70,8 @@ impl Address {
             return Ok(vec![address?]);
         }
         match (address, Self::parse(&format!("{text}/v2"))) {
-            (Ok(address), below) => Ok(std::iter::once(address).chain(below).collect()),
-            (Err(_), Ok(below)) => Ok(vec![below]),
+            (Ok(address), legacy) => Ok(std::iter::once(address).chain(legacy).collect()),
+            (Err(_), Ok(legacy)) => Ok(vec![legacy]),
             (Err(problem), Err(_)) => Err(problem),
         }
     }
@@ -123,8 +123,8 @@ fn is_host(text: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     let is_name = !host.is_empty() && host.bytes().all(is_word);
     // Excludes texts such as 1.2.3.400, which is neither a name nor an address.
-    let is_in_urls = reqwest::Url::parse(&format!("https://{host}/")).is_ok();
-    (is_name || reference::is_registry(host)) && is_in_urls && port.is_none_or(|port| port.parse::<u16>().is_ok())
+    let is_url_host = reqwest::Url::parse(&format!("https://{host}/")).is_ok();
+    (is_name || reference::is_registry(host)) && is_url_host && port.is_none_or(|port| port.parse::<u16>().is_ok())
 }
 
 fn joined(first: &str, second: &str) -> String {

@@ -10,7 +10,8 @@ use crate::keyring::Keyring;
 struct File {
     #[serde(default)]
     auths: BTreeMap<String, Entry>,
-    /// The credential helper with the logins of those `auths` whose entries are empty.
+    /// The default credential helper, a program that stores passwords for docker. It has the logins for the empty
+    /// entries of `auths`.
     creds_store: Option<String>,
     /// Credential helpers by registry.
     #[serde(default)]
@@ -39,9 +40,9 @@ pub(super) fn read(text: &[u8]) -> Result<Keyring, String> {
         keys.note_helper(&registry, &helper);
     }
     for (registry, entry) in file.auths {
-        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
-        let token = given(entry.identitytoken);
-        let pair = match (given(entry.username), given(entry.password), given(entry.auth)) {
+        let non_empty = |text: Option<String>| text.filter(|text| !text.is_empty());
+        let token = non_empty(entry.identitytoken);
+        let pair = match (non_empty(entry.username), non_empty(entry.password), non_empty(entry.auth)) {
             (None, None, None) => {
                 if let Some(helper) = file.creds_store.as_ref().filter(|_| token.is_none()) {
                     keys.note_helper(&registry, helper);
@@ -55,11 +56,12 @@ pub(super) fn read(text: &[u8]) -> Result<Keyring, String> {
                     .and_then(|text| text.split_once(':').map(|(user, word)| (user.to_owned(), word.to_owned())));
                 Some(pair.ok_or_else(|| incomplete(&registry))?)
             }
-            // The entry has a token, and only the name of its user beside it.
+            // An entry with a token needs no complete pair of user and password.
             _ if token.is_some() => None,
             _ => return Err(incomplete(&registry)),
         };
-        // Beside a token, the password is empty or the one for which the user got the token. An empty one is dropped.
+        // An entry with a token may also have the real password, which is worth a second try, or an empty one, which is
+        // not.
         let pair = pair.filter(|(_, password)| token.is_none() || !password.is_empty());
         found.extend(token.map(|token| (registry.clone(), Credentials::of_identity_token(token))));
         found.extend(pair.map(|(user, password)| (registry, Credentials { user, password })));

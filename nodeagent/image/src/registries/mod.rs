@@ -51,8 +51,8 @@ impl std::fmt::Debug for Credentials {
 pub struct Registries {
     /// `host[:port]` of registries that the agent contacts without TLS.
     pub plain_http: Vec<String>,
-    /// Whether the agent may use plain HTTP for a registry without TLS, if the image's own name places that registry on
-    /// this machine.
+    /// Whether the agent may fall back to plain HTTP for an image such as `localhost:5000/app`, whose name has a
+    /// loopback host. It does not apply to mirrors.
     pub plain_http_on_loopback: bool,
     /// By registry: the mirrors to try before it, in order.
     pub mirrors: BTreeMap<String, Vec<Address>>,

@@ -52,8 +52,9 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     Some(date.duration_since(now).unwrap_or_default())
 }
 
-/// The reason in an error's text, after `: `. Empty if the text contains none. Registries send JSON (OCI distribution
-/// specification, "Error Codes"). The HTML page of a proxy says no more than the status, so it is left out.
+/// The reason in the body of an error answer, as `: REASON`. Empty if the body contains none. Registries send JSON (OCI
+/// distribution specification, "Error Codes"). The HTML page of a proxy says no more than the status, so it is left
+/// out.
 fn reason_in(status: StatusCode, text: &[u8]) -> String {
     #[derive(serde::Deserialize)]
     struct Refusal {

@@ -35,8 +35,8 @@ impl Clients {
     /// When TLS cannot be set up.
     pub(crate) fn new(idle_timeout: Duration, certs_dir: PathBuf) -> Result<Self, reqwest::Error> {
         let named = build_with_system_roots(|| client_builder(idle_timeout))?;
-        let elsewhere = build_with_system_roots(|| client_builder(idle_timeout).dns_resolver(RemoteOnlyResolver))?;
-        Ok(Self { named, redirected: elsewhere, idle_timeout, certs_dir })
+        let redirected = build_with_system_roots(|| client_builder(idle_timeout).dns_resolver(RemoteOnlyResolver))?;
+        Ok(Self { named, redirected, idle_timeout, certs_dir })
     }
 
     /// A client that uses the operator's certificates for this host; `None` if there are none.
@@ -64,7 +64,8 @@ fn client_builder(idle_timeout: Duration) -> ClientBuilder {
         .user_agent(concat!("minipod/", env!("CARGO_PKG_VERSION")))
 }
 
-/// Resolves host names, but leaves out this machine's own addresses.
+/// Resolves host names, but leaves out the addresses of [`is_local_address`], so that a registry cannot redirect the
+/// agent to them.
 #[derive(Debug)]
 struct RemoteOnlyResolver;
 
@@ -72,16 +73,16 @@ impl Resolve for RemoteOnlyResolver {
     fn resolve(&self, name: Name) -> Resolving {
         Box::pin(async move {
             let all = tokio::net::lookup_host((name.as_str(), 0)).await?;
-            let others: Vec<SocketAddr> = all.filter(|address| !is_local_address(address.ip())).collect();
-            if others.is_empty() {
+            let remote: Vec<SocketAddr> = all.filter(|address| !is_local_address(address.ip())).collect();
+            if remote.is_empty() {
                 return Err("the name stands for an address of this machine itself".into());
             }
-            Ok(Box::new(others.into_iter()) as Addrs)
+            Ok(Box::new(remote.into_iter()) as Addrs)
         })
     }
 }
 
-/// Whether an address belongs to this machine or is link-local, like the metadata address of a cloud.
+/// Whether an address is loopback, unspecified, broadcast or link-local (like the metadata address of a cloud).
 pub(super) fn is_local_address(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(v4) => v4.is_loopback() || v4.is_unspecified() || v4.is_link_local() || v4.is_broadcast(),

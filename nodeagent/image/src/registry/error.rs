@@ -74,8 +74,8 @@ pub enum RegistryError {
     Malformed(&'static str),
 }
 
-/// The agent does not trust a registry's certificate: no known authority has signed it, or it is for another host or
-/// another time.
+/// The agent does not trust a registry's certificate: no known authority has signed it, it is for another host, or it
+/// is expired or not valid yet.
 #[derive(Debug, thiserror::Error)]
 #[error("{host} is not trusted: {why}{}", certificate_hint(certs_dir.as_deref()))]
 pub struct Untrusted {
@@ -87,29 +87,30 @@ pub struct Untrusted {
     pub certs_dir: Option<PathBuf>,
 }
 
-fn certificate_hint(place: Option<&Path>) -> String {
-    place.map_or_else(String::new, |place| {
+fn certificate_hint(certs_dir: Option<&Path>) -> String {
+    certs_dir.map_or_else(String::new, |certs_dir| {
         format!(
             "; if it is the right one, put its authority's certificate, or its own, into {}/ca.crt",
-            place.display()
+            certs_dir.display()
         )
     })
 }
 
 impl Untrusted {
-    /// Describes a TLS error. `place` is the directory of the operator's certificates for `host`.
-    pub(super) fn new(host: String, error: &rustls::Error, place: PathBuf) -> Self {
-        let (why, place) = match error {
-            rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-                ("no authority that this node knows has signed its certificate (UnknownIssuer)".to_owned(), Some(place))
-            }
+    /// Describes a TLS error. `certs_dir` is the directory of the operator's certificates for `host`.
+    pub(super) fn new(host: String, error: &rustls::Error, certs_dir: PathBuf) -> Self {
+        let (why, certs_dir) = match error {
+            rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => (
+                "no authority that this node knows has signed its certificate (UnknownIssuer)".to_owned(),
+                Some(certs_dir),
+            ),
             error if is_authority(error) => {
-                ("its certificate is self-signed, and this node does not have it".to_owned(), Some(place))
+                ("its certificate is self-signed, and this node does not have it".to_owned(), Some(certs_dir))
             }
             rustls::Error::InvalidCertificate(why) => (why.to_string(), None),
             other => (other.to_string(), None),
         };
-        Self { host, why, certs_dir: place }
+        Self { host, why, certs_dir }
     }
 }
 

@@ -1,10 +1,12 @@
 //! The HTTP client for one registry: requests, credentials and tokens (OCI distribution specification 1.1, and Docker's
 //! token authentication).
 //!
-//! Any manifest can name any registry, so the agent trusts none of them. Every answer except a layer has a limit in
-//! bytes and in time. A registry may ask for credentials once per request. The agent checks the target of each
-//! redirection: it must speak TLS, and must not be this machine itself (its services, a cloud's metadata address),
-//! unless the node's operator has named that host.
+//! A pod can name any registry, so the agent trusts none of them. Every answer except a layer has a limit in bytes and
+//! in time. A registry may ask for credentials once per request. The agent checks the target of each redirection: it
+//! must speak TLS, and must not be this machine itself (its services, a cloud's metadata address). Hosts that the
+//! node's operator has configured are exempt from this check.
+//!
+//! The *idle timeout* is how long a registry may send nothing. The other time limits are derived from it.
 
 mod answer;
 mod challenge;
@@ -34,9 +36,9 @@ use super::registries::{Address, Credentials, Registries};
 const MAX_REDIRECTS: usize = 10;
 /// Maximum size of the answer to a token request. Real answers have a few kilobytes.
 const MAX_TOKEN_BYTES: u64 = 1 << 20;
-/// Time limit for a complete answer that is not a layer, in multiples of the silence that is allowed.
+/// Time limit for a complete answer that is not a layer, in idle timeouts.
 const SMALL_ANSWER_TIMEOUTS: u32 = 4;
-/// The first pause before a retry is the allowed silence divided by this: 250 ms for 30 s.
+/// The first pause before a retry is the idle timeout divided by this: 250 ms for 30 s.
 const FIRST_PAUSE_DIVISOR: u32 = 120;
 /// The client id that the agent sends to token servers that use OAuth.
 const CLIENT_ID: &str = "minipod";
@@ -89,6 +91,7 @@ pub(super) struct Registry {
     may_use_http: bool,
     /// Whether the agent has fallen back to plain HTTP.
     uses_http: AtomicBool,
+    /// Whether the registry has answered during this pull. Only then is a failed connection worth a retry.
     has_answered: AtomicBool,
 }
 
@@ -100,7 +103,7 @@ impl Registry {
     pub(super) fn new(
         clients: Arc<Clients>,
         address: &Address,
-        wanted: RequestedImage<'_>,
+        image: RequestedImage<'_>,
         registries: &Registries,
         credentials: Option<Credentials>,
     ) -> Result<Self, RegistryError> {
@@ -111,25 +114,25 @@ impl Registry {
         let (scheme, slash) = (if has_tls { "https" } else { "http" }, if address.api.is_empty() { "" } else { "/" });
         let base = Url::parse(&format!("{scheme}://{server}/{}{slash}v2/", address.api));
         let base = base.map_err(|_| RegistryError::Malformed("its name is no host"))?;
-        // The registry's name must have a port. Without one, HTTP uses another port than HTTPS, and another program may
-        // listen there.
-        let may_be_plain = registries.plain_http_on_loopback
-            && wanted.mirror_of.is_none()
+        // The fallback to HTTP needs an explicit port. Otherwise it would move from port 443 to port 80, where another
+        // program may listen.
+        let may_use_http = registries.plain_http_on_loopback
+            && image.mirror_of.is_none()
             && address.is_loopback()
             && base.port().is_some();
-        let (trusting, proof, is_plain, has_answered) = Default::default();
+        let (clients_with_certs, authorization, uses_http, has_answered) = Default::default();
         Ok(Self {
             clients,
             base,
             host: address.host.clone(),
-            clients_with_certs: trusting,
+            clients_with_certs,
             plain_http,
-            repository: address.repository(wanted.path),
-            mirror_of: wanted.mirror_of.map(str::to_owned),
+            repository: address.repository(image.path),
+            mirror_of: image.mirror_of.map(str::to_owned),
             credentials,
-            authorization: proof,
-            may_use_http: may_be_plain,
-            uses_http: is_plain,
+            authorization,
+            may_use_http,
+            uses_http,
             has_answered,
         })
     }
@@ -171,8 +174,8 @@ impl Registry {
         retries: &mut Retries,
     ) -> Result<(Response, u64), RegistryError> {
         let answer = self.request(Method::GET, &format!("blobs/{digest}"), from, retries).await?;
-        let before = if answer.status() == StatusCode::PARTIAL_CONTENT { 0 } else { from };
-        Ok((answer, before))
+        let bytes_to_skip = if answer.status() == StatusCode::PARTIAL_CONTENT { 0 } else { from };
+        Ok((answer, bytes_to_skip))
     }
 
     /// Waits before the request that failed with `error` is repeated.
@@ -195,26 +198,26 @@ impl Registry {
         Ok(())
     }
 
-    /// Limits the time for a complete answer. The timeout for silence is not enough: a registry could send one byte now
-    /// and then.
+    /// Limits the time for a complete answer. The idle timeout is not enough: a registry could send one byte now and
+    /// then.
     async fn with_timeout<T>(
         &self,
         answer: impl Future<Output = Result<T, RegistryError>>,
     ) -> Result<T, RegistryError> {
-        let most = self.clients.idle_timeout * SMALL_ANSWER_TIMEOUTS;
-        tokio::time::timeout(most, answer).await.unwrap_or(Err(RegistryError::TimedOut(most)))
+        let time_limit = self.clients.idle_timeout * SMALL_ANSWER_TIMEOUTS;
+        tokio::time::timeout(time_limit, answer).await.unwrap_or(Err(RegistryError::TimedOut(time_limit)))
     }
 
     /// Sends a request for the content from the byte `from` on, and repeats it while a retry can help.
     async fn request(
         &self,
         method: Method,
-        what: &str,
+        resource: &str,
         from: u64,
         retries: &mut Retries,
     ) -> Result<Response, RegistryError> {
         loop {
-            let error = match self.with_timeout(self.request_once(&method, what, from)).await {
+            let error = match self.with_timeout(self.request_once(&method, resource, from)).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
@@ -227,16 +230,16 @@ impl Registry {
 
     /// Sends a request, and once more with credentials if the registry asks for them. If that is refused too, the
     /// request fails.
-    async fn request_once(&self, method: &Method, what: &str, from: u64) -> Result<Response, RegistryError> {
-        let url = self.url(what)?;
-        let known = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let mut answer = self.send(method, url.clone(), known, from).await?;
+    async fn request_once(&self, method: &Method, resource: &str, from: u64) -> Result<Response, RegistryError> {
+        let url = self.url(resource)?;
+        let cached = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut answer = self.send(method, url.clone(), cached, from).await?;
         // Only the registry itself may ask for credentials. A server that it redirected to must not get them, nor
         // choose the server for tokens (CVE-2020-15157).
         if answer.status() == StatusCode::UNAUTHORIZED && self.is_own_host(answer.url()) {
-            let proof = self.authorize(answer.headers()).await?;
-            *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = Some(proof.clone());
-            answer = self.send(method, url, Some(proof), from).await?;
+            let authorization = self.authorize(answer.headers()).await?;
+            *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = Some(authorization.clone());
+            answer = self.send(method, url, Some(authorization), from).await?;
         }
         match answer.status() {
             status if status.is_success() => Ok(answer),
@@ -246,8 +249,8 @@ impl Registry {
         }
     }
 
-    fn url(&self, what: &str) -> Result<Url, RegistryError> {
-        let path = format!("{}/{what}", self.repository);
+    fn url(&self, resource: &str) -> Result<Url, RegistryError> {
+        let path = format!("{}/{resource}", self.repository);
         let mut url =
             self.api_url().join(&path).map_err(|_| RegistryError::Malformed("the image's name is no path"))?;
         if let Some(registry) = &self.mirror_of {
@@ -266,13 +269,12 @@ impl Registry {
         base
     }
 
-    /// Called when `host` has answered without TLS. Switches to plain HTTP and returns true if `host` is the registry
-    /// itself and plain HTTP is allowed: the image's own name places the registry on this machine, and the operator has
-    /// no certificates for it.
+    /// Switches to plain HTTP after `host` has answered without TLS, if `may_use_http` allows it. Returns whether it
+    /// has switched. `host` must be the registry itself, and the operator must have no certificates for it.
     fn fall_back_to_http(&self, host: &str) -> bool {
-        let may =
+        let is_allowed =
             self.may_use_http && host == host_of(&self.base) && matches!(self.client_with_certs(&self.base), Ok(None));
-        may && !self.uses_http.swap(true, Ordering::Relaxed)
+        is_allowed && !self.uses_http.swap(true, Ordering::Relaxed)
     }
 
     /// Sends a request and follows its redirections. Only the registry itself receives the credentials or token.
@@ -280,7 +282,7 @@ impl Registry {
         &self,
         method: &Method,
         mut url: Url,
-        proof: Option<Authorization>,
+        authorization: Option<Authorization>,
         from: u64,
     ) -> Result<Response, RegistryError> {
         for _ in 0..=MAX_REDIRECTS {
@@ -288,17 +290,17 @@ impl Registry {
             if from > 0 {
                 request = request.header(RANGE, format!("bytes={from}-"));
             }
-            if let Some(proof) = proof.as_ref().filter(|_| self.is_own_host(&url)) {
-                request = proof.apply_to(request);
+            if let Some(authorization) = authorization.as_ref().filter(|_| self.is_own_host(&url)) {
+                request = authorization.apply_to(request);
             }
             let answer = request.send().await.map_err(|error| self.connection_error(&url, error))?;
             self.has_answered.store(true, Ordering::Relaxed);
             if !answer.status().is_redirection() {
                 return Ok(answer);
             }
-            let place = answer.headers().get(LOCATION).and_then(|place| place.to_str().ok());
-            let place = place.ok_or(RegistryError::Malformed("it sends us on without saying where to"))?;
-            url = url.join(place).map_err(|_| RegistryError::Malformed("where it sends us on to is no URL"))?;
+            let location = answer.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+            let location = location.ok_or(RegistryError::Malformed("it sends us on without saying where to"))?;
+            url = url.join(location).map_err(|_| RegistryError::Malformed("where it sends us on to is no URL"))?;
         }
         Err(RegistryError::ForbiddenRedirect { to: without_secrets(&url), why: "it has sent us about too often" })
     }
@@ -330,15 +332,15 @@ impl Registry {
             return Ok(None);
         }
         let host = host_of(url);
-        let mut known = self.clients_with_certs.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(client) = known.get(&host) {
+        let mut cached = self.clients_with_certs.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(client) = cached.get(&host) {
             return Ok(client.clone());
         }
         let mut client = self.clients.with_operator_certs(&host)?;
         if client.is_none() && self.is_own_host(url) && self.host != host {
             client = self.clients.with_operator_certs(&self.host)?;
         }
-        known.insert(host, client.clone());
+        cached.insert(host, client.clone());
         Ok(client)
     }
 
@@ -346,22 +348,22 @@ impl Registry {
     fn connection_error(&self, url: &Url, mut error: reqwest::Error) -> RegistryError {
         // The query may contain a signature that allows anybody to fetch the blob. The error appears in the pod's
         // events, which more people can read.
-        if let Some(asked) = error.url_mut() {
-            asked.set_query(None);
+        if let Some(request_url) = error.url_mut() {
+            request_url.set_query(None);
         }
         let host = host_of(url);
-        let place = self.clients.certs_dir.join(if self.is_own_host(url) { &self.host } else { &host });
-        let unanswered = |host, place, source| {
-            RegistryError::ConnectionClosed(Box::new(ConnectionClosed { host, certs_dir: place, source }))
+        let certs_dir = self.clients.certs_dir.join(if self.is_own_host(url) { &self.host } else { &host });
+        let unanswered = |host, certs_dir, source| {
+            RegistryError::ConnectionClosed(Box::new(ConnectionClosed { host, certs_dir, source }))
         };
         let broke_off = error.is_request() && !error.is_connect() && !error.is_timeout();
         match tls_error(&error) {
             Some(why @ rustls::Error::InvalidCertificate(_)) => {
-                RegistryError::Untrusted(Box::new(Untrusted::new(host, why, place)))
+                RegistryError::Untrusted(Box::new(Untrusted::new(host, why, certs_dir)))
             }
             Some(rustls::Error::InvalidMessage(_)) => RegistryError::NoTls(host),
-            Some(rustls::Error::AlertReceived(_)) => unanswered(host, place, error),
-            None if broke_off && url.scheme() == "https" => unanswered(host, place, error),
+            Some(rustls::Error::AlertReceived(_)) => unanswered(host, certs_dir, error),
+            None if broke_off && url.scheme() == "https" => unanswered(host, certs_dir, error),
             _ => RegistryError::Http(error),
         }
     }
@@ -377,7 +379,8 @@ impl Registry {
         url.scheme() == "http" && self.plain_http.iter().any(named)
     }
 
-    /// Gets what the registry asks for: the credentials themselves, or a token from the server that it names.
+    /// Answers the registry's `WWW-Authenticate` headers: with the credentials themselves (Basic), or with a token from
+    /// the server that the header names (Bearer).
     async fn authorize(&self, headers: &HeaderMap) -> Result<Authorization, RegistryError> {
         let texts = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|text| text.to_str().ok());
         let challenges: Vec<Challenge<'_>> = texts.filter_map(Challenge::read).collect();
@@ -420,21 +423,21 @@ impl Registry {
     fn token_request(&self, mut realm: Url, service: Option<&str>) -> Result<RequestBuilder, RegistryError> {
         let client = self.client_for(&realm)?;
         let scope = format!("repository:{}:pull", self.repository);
-        let mut wanted = vec![("scope", scope.as_str())];
-        wanted.extend(service.map(|service| ("service", service)));
+        let mut parameters = vec![("scope", scope.as_str())];
+        parameters.extend(service.map(|service| ("service", service)));
         let Some(identity) = self.credentials.as_ref().and_then(Credentials::identity_token) else {
-            realm.query_pairs_mut().extend_pairs(wanted);
+            realm.query_pairs_mut().extend_pairs(parameters);
             let request = client.get(realm);
             return Ok(match &self.credentials {
                 Some(credentials) => Authorization::Basic(credentials.clone()).apply_to(request),
                 None => request,
             });
         };
-        wanted.extend([("grant_type", "refresh_token"), ("client_id", CLIENT_ID), ("refresh_token", identity)]);
+        parameters.extend([("grant_type", "refresh_token"), ("client_id", CLIENT_ID), ("refresh_token", identity)]);
         // A form has the same encoding as a URL's query.
         let mut form = realm.clone();
         form.set_query(None);
-        form.query_pairs_mut().extend_pairs(wanted);
+        form.query_pairs_mut().extend_pairs(parameters);
         let form = form.query().unwrap_or_default().to_owned();
         Ok(client.post(realm).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form))
     }

@@ -23,12 +23,12 @@ pub(crate) struct Retries {
 }
 
 impl Retries {
-    /// How long to wait after `error` before the next request. `None`: a retry would not help. `first` is the first
-    /// pause. `has_answered` says whether the registry has answered during this pull. If not, its name is probably
-    /// wrong.
+    /// Counts a failure, and returns how long to wait before the next request. `None`: a retry would not help. `first`
+    /// is the first pause. A failed connection is repeated only if the registry `has_answered` during this pull,
+    /// because otherwise the registry's name is probably wrong.
     pub(super) fn pause(&mut self, error: &RegistryError, has_answered: bool, first: Duration) -> Option<Duration> {
         self.failed += 1;
-        let asked_for = match error {
+        let requested_pause = match error {
             RegistryError::Status { status, retry_after, .. } if is_transient(*status) => {
                 retry_after.unwrap_or_default()
             }
@@ -38,8 +38,8 @@ impl Retries {
             RegistryError::Truncated { .. } => Duration::ZERO,
             _ => return None,
         };
-        let pause = asked_for.max(first * 2_u32.pow(self.failed - 1));
-        (self.failed < MAX_REQUESTS && asked_for <= MAX_PAUSE).then_some(pause)
+        let pause = requested_pause.max(first * 2_u32.pow(self.failed - 1));
+        (self.failed < MAX_REQUESTS && requested_pause <= MAX_PAUSE).then_some(pause)
     }
 }
 

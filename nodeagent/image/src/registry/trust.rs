@@ -35,9 +35,9 @@ pub(super) fn tls(certs: Certs) -> Result<ClientConfig, Error> {
     Ok(config)
 }
 
-/// Accepts certificates that the authorities have signed, and also the `pinned` certificates themselves. A pinned
-/// certificate may be marked as an authority's, as openssl marks self-signed ones. The usual verification refuses a
-/// server with such a certificate.
+/// Accepts a certificate that one of the `authorities` has signed, or that is one of the operator's (`pinned`). The
+/// second case is for self-signed certificates: openssl marks them as an authority's (`CA:TRUE`), and the usual
+/// verification refuses a server with such a certificate.
 #[derive(Debug)]
 struct WithPinned {
     authorities: Arc<dyn ServerCertVerifier>,
@@ -55,8 +55,7 @@ impl ServerCertVerifier for WithPinned {
     ) -> Result<ServerCertVerified, Error> {
         let verified = self.authorities.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         match verified {
-            // This error means that the certificate's dates are right, because the verifier checks them before the
-            // issuer.
+            // Only the host name is left to check. The verifier checks the dates before the issuer, so they are valid.
             Err(error) if lacks_an_issuer(&error) && self.pinned.iter().any(|pinned| pinned == end_entity) => {
                 verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
                 Ok(ServerCertVerified::assertion())

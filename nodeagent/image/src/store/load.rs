@@ -1,6 +1,9 @@
 //! Adds images to the store. The steps of a load: read the archive's structure, unpack the layers that the node lacks,
 //! flush them to disk, and write the images' records. Only the last step makes the images visible. A layer that is
 //! already on the node is not unpacked again if the image may use it (see `can_reuse`).
+//!
+//! A pull ends with a load too: its archive is the directory of downloaded files. A layer has two digests: that of its
+//! *blob*, the file as it arrives, and the *diff id* of its uncompressed tar. The store names layers by diff id.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::Permissions;
@@ -25,20 +28,20 @@ use crate::{Digest, ImageError, ImageRecord, implied};
 /// The state of one load.
 struct Load<'a, 'l> {
     /// A temporary directory for unfinished files.
-    work: &'a Path,
+    work_dir: &'a Path,
     source: &'a Archive,
     budget: Budget<'l>,
-    /// Layers that this load holds, so that they are not removed before its end.
-    held: &'a mut Vec<Digest>,
+    /// Layers that this load has pinned: the store does not remove them before the load ends.
+    pinned: &'a mut Vec<Digest>,
     options: &'a LoadOptions,
-    /// Layers that the archive's images may use without another proof: this load has unpacked them from the archive, or
-    /// the pull found them on the node and did not fetch them.
+    /// Layers that the archive's images may use without a check of permissions: this load has unpacked them from the
+    /// archive, or the pull has checked them already.
     usable_layers: HashSet<Digest>,
 }
 
 /// Records the origin of an image. A registry decides which pods may use a pulled image. All pods may use an image that
 /// was loaded from a file.
-fn note_origin(record: &mut ImageRecord, options: &LoadOptions) {
+fn record_origin(record: &mut ImageRecord, options: &LoadOptions) {
     let id = record.id.clone();
     if let Some(reference) = &options.pulled {
         if let Some(digest) = record.manifest_digest.clone() {
@@ -64,14 +67,14 @@ impl ImageStore {
     /// See [`ImageError`]. The store is then unchanged, unless the disk failed while the store wrote the images'
     /// records.
     pub fn load(&self, archive: &Path, options: &LoadOptions) -> Result<Vec<ImageRecord>, ImageError> {
-        let work = self.layers.temporary_dir()?;
-        let mut held = Vec::new();
-        let loaded = self.load_in(&work, archive, options, &mut held);
-        self.layers.release(&held);
+        let work_dir = self.layers.temporary_dir()?;
+        let mut pinned = Vec::new();
+        let loaded = self.load_in(&work_dir, archive, options, &mut pinned);
+        self.layers.unpin(&pinned);
         // Removes the layers of an archive that was refused, and of images that were removed during the load.
-        let removed = self.move_out(&held, &work).map(drop);
+        let removed = self.move_out(&pinned, &work_dir).map(drop);
         if let Err(error) =
-            removed.and_then(|()| minipod_podshim::remove::tree(&work).map_err(io_error("remove", &work)))
+            removed.and_then(|()| minipod_podshim::remove::tree(&work_dir).map_err(io_error("remove", &work_dir)))
         {
             tracing::warn!(
                 error = minipod_daemon::report::chain(&error),
@@ -81,7 +84,7 @@ impl ImageStore {
         loaded
     }
 
-    /// Like [`ImageStore::load`], on a separate thread, when fewer than `LOADS_AT_A_TIME` other loads run.
+    /// Like [`ImageStore::load`], on a separate thread. Waits until fewer than `LOADS_AT_A_TIME` other loads run.
     ///
     /// # Errors
     /// See [`ImageStore::load`].
@@ -91,14 +94,14 @@ impl ImageStore {
         options: LoadOptions,
     ) -> Result<Vec<ImageRecord>, ImageError> {
         let failed = io_error("load", &archive);
-        let turn = match self.load_slots.clone().acquire_owned().await {
-            Ok(turn) => turn,
+        let permit = match self.load_slots.clone().acquire_owned().await {
+            Ok(permit) => permit,
             Err(closed) => return Err(failed(io::Error::other(closed))),
         };
         let store = self.clone();
         let loading = tokio::task::spawn_blocking(move || {
             // The slot becomes free when the work ends, even if the caller no longer waits for the result.
-            let _turn = turn;
+            let _permit = permit;
             store.load(&archive, &options)
         });
         loading.await.unwrap_or_else(|error| Err(failed(io::Error::other(error))))
@@ -106,34 +109,34 @@ impl ImageStore {
 
     fn load_in(
         &self,
-        work: &Path,
+        work_dir: &Path,
         archive: &Path,
         options: &LoadOptions,
-        held: &mut Vec<Digest>,
+        pinned: &mut Vec<Digest>,
     ) -> Result<Vec<ImageRecord>, ImageError> {
         let limits = &self.options.limits;
         let mut archive = archive.to_owned();
         if archive.is_file() && unpack::is_compressed(&archive).map_err(io_error("read", &archive))? {
-            let plain = work.join("archive");
+            let plain = work_dir.join("archive");
             unpack::inflate(&archive, &plain, limits)?;
             archive = plain;
         }
         let source = Archive::open(&archive, limits)?;
         let planned = archive::plan(&source, options, limits)?;
         // One budget for all images: an archive of many images has the same limits as an archive of one.
-        let own = options.reused_layers.layers.clone();
-        let mut load = Load { work, source: &source, budget: Budget::new(limits), held, options, usable_layers: own };
+        let usable_layers = options.reused_layers.layers.clone();
+        let mut load = Load { work_dir, source: &source, budget: Budget::new(limits), pinned, options, usable_layers };
         let mut loaded = Vec::new();
         for image in planned {
             let mut record = self.load_image(&mut load, image)?;
-            note_origin(&mut record, options);
+            record_origin(&mut record, options);
             loaded.push(record);
         }
         // A record must never name a layer that a power cut could still damage.
-        self.layers.flush(load.held)?;
+        self.layers.flush(load.pinned)?;
         // Only now do the images become visible: all images of the archive, or some of them if the agent crashes
         // between two renames.
-        let _changing = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _records_guard = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
         loaded.into_iter().map(|record| self.publish(record)).collect()
     }
 
@@ -173,9 +176,10 @@ impl ImageStore {
     }
 
     fn load_layer(&self, load: &mut Load<'_, '_>, layer: &PlannedLayer) -> Result<(Digest, u64), ImageError> {
-        let turn = layer.diff.as_ref().map(|diff| self.hold(load, diff));
+        let unpack_lock = layer.diff.as_ref().map(|diff| self.pin(load, diff));
         // Several loads may need the layer. The first one that gets the lock unpacks it for all.
-        let mut blobs = turn.as_ref().map(|turn| turn.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut blobs =
+            unpack_lock.as_ref().map(|unpack_lock| unpack_lock.lock().unwrap_or_else(PoisonError::into_inner));
         if let (Some(diff), Some(blobs)) = (&layer.diff, &blobs)
             && let Some(bytes) = self.layers.bytes(diff)
             && self.can_reuse(load, layer, diff, blobs)
@@ -183,7 +187,7 @@ impl ImageStore {
             return Ok((diff.clone(), bytes));
         }
         let label = layer.diff.as_ref().map_or_else(|| "of the root file system".to_owned(), Digest::to_string);
-        let (dir, fs) = new_layer(load.work)?;
+        let (dir, fs) = new_layer(load.work_dir)?;
         let unpacked = unpack::unpack(load.source.read(&layer.name)?, &label, &fs, &mut load.budget)?;
         if let Some(blob) = layer.blob.as_ref().filter(|blob| **blob != unpacked.blob) {
             return Err(archive::mismatch("layer blob", blob, &unpacked.blob));
@@ -195,7 +199,7 @@ impl ImageStore {
             if !unpacked.is_complete {
                 return Err(ImageError::Malformed(format!("layer {label} has no end: it is cut short")));
             }
-            self.hold(load, &unpacked.diff);
+            self.pin(load, &unpacked.diff);
         }
         implied::write(&dir, &unpacked.implied)?;
         write_size(&dir, unpacked.bytes)?;
@@ -215,21 +219,21 @@ impl ImageStore {
         let repository = pulled.as_ref().map_or("", |reference| reference.repository.as_str());
         // The pull has fetched the layer's blob and compared it with its digest. An earlier load has unpacked a blob
         // with the same digest, and the result was this layer. So unpacking the blob again would give the same layer.
-        let has_come = || pulled.is_some() && layer.blob.as_ref().is_some_and(|blob| blobs.contains(blob));
+        let has_fetched_same_blob = || pulled.is_some() && layer.blob.as_ref().is_some_and(|blob| blobs.contains(blob));
         load.usable_layers.contains(diff)
-            || has_come()
+            || has_fetched_same_blob()
             || self.layer_access(diff, repository, pod_credentials.as_ref()) == Some(LayerAccess::RepositoryUsers)
     }
 
     /// Makes the extra layer for an image whose layers lack entries for some of their directories (see `implied.rs`).
     fn load_implied(&self, load: &mut Load<'_, '_>, layers: &[Digest]) -> Result<Option<Digest>, ImageError> {
-        let places: Vec<PathBuf> = layers.iter().rev().map(|layer| self.layers.layer_dir(layer)).collect();
-        let Some(right) = implied::corrected_dirs(&places, self.options.limits.directory_bytes)? else {
+        let layer_dirs: Vec<PathBuf> = layers.iter().rev().map(|layer| self.layers.layer_dir(layer)).collect();
+        let Some(corrected) = implied::corrected_dirs(&layer_dirs, self.options.limits.directory_bytes)? else {
             return Ok(None);
         };
-        let (dir, fs) = new_layer(load.work)?;
-        let diff = right.create_in(&fs)?;
-        self.hold(load, &diff);
+        let (dir, fs) = new_layer(load.work_dir)?;
+        let diff = corrected.create_in(&fs)?;
+        self.pin(load, &diff);
         if self.layers.bytes(&diff).is_none() {
             write_size(&dir, 0)?;
             self.layers.move_in(&dir, &diff)?;
@@ -237,9 +241,9 @@ impl ImageStore {
         Ok(Some(diff))
     }
 
-    fn hold(&self, load: &mut Load<'_, '_>, layer: &Digest) -> Arc<UnpackLock> {
-        load.held.push(layer.clone());
-        self.layers.hold(layer)
+    fn pin(&self, load: &mut Load<'_, '_>, layer: &Digest) -> Arc<UnpackLock> {
+        load.pinned.push(layer.clone());
+        self.layers.pin(layer)
     }
 
     /// Writes the record, and removes its names from the images that had them before.
@@ -249,9 +253,8 @@ impl ImageStore {
             if other.id == record.id {
                 let mut access = other.access.clone();
                 if access.is_empty() {
-                    // Empty permissions mean that all pods may use the image. The new record has permissions of its
-                    // own, and merged with those, an empty list would no longer mean anything. So each repository of
-                    // the image first gets a permission for all pods.
+                    // An old record without permissions allows all pods. The merge below would lose that meaning, so it
+                    // becomes an explicit permission for all pods in each repository.
                     for name in other.repositories() {
                         access.grant(&record.id, &name, None);
                     }
@@ -274,8 +277,8 @@ impl ImageStore {
             }
         }
         record.names.sort();
-        // The new record comes first. After a crash between the two writes both images have the name, and the younger
-        // one counts.
+        // The new record is written first. After a crash between the writes two images have the name, and look-ups
+        // choose the one that was loaded last.
         self.write_record(&record)?;
         self.note_used(&HashSet::from([record.id.clone()]));
         for other in changed {
@@ -297,14 +300,14 @@ impl ImageStore {
     where
         S: Stream<Item = io::Result<Vec<u8>>> + Unpin + Send,
     {
-        let work = run_blocking(|| self.layers.temporary_dir())?;
-        let archive = work.join("archive");
+        let work_dir = run_blocking(|| self.layers.temporary_dir())?;
+        let archive = work_dir.join("archive");
         let loaded = match self.save_upload(&mut chunks, &archive).await {
             Ok(()) => self.load_queued(archive, options).await,
             Err(error) => Err(error),
         };
-        if let Err(error) = tokio::fs::remove_dir_all(&work).await {
-            tracing::warn!(dir = %work.display(), %error, "remove an upload; the next start does it");
+        if let Err(error) = tokio::fs::remove_dir_all(&work_dir).await {
+            tracing::warn!(dir = %work_dir.display(), %error, "remove an upload; the next start does it");
         }
         loaded
     }
@@ -329,8 +332,8 @@ impl ImageStore {
 }
 
 /// Makes the directories of an empty layer: its own, and `fs` for its files.
-fn new_layer(work: &Path) -> Result<(PathBuf, PathBuf), ImageError> {
-    let dir = work.join("layer");
+fn new_layer(work_dir: &Path) -> Result<(PathBuf, PathBuf), ImageError> {
+    let dir = work_dir.join("layer");
     // The directory still exists if another load was faster and had already moved in the same layer.
     if dir.exists() {
         minipod_podshim::remove::tree(&dir).map_err(io_error("remove", &dir))?;

@@ -1,4 +1,7 @@
 //! The image store: opening it, and finding, listing, saving and removing images. `store/load.rs` adds images.
+//!
+//! Each image has a *record*, a JSON file with its names, config and layers. The layers are unpacked directories, which
+//! images share. A *load* adds the images of an archive. A *pull* downloads an image from a registry and then loads it.
 
 mod load;
 
@@ -48,7 +51,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            // The largest images in common use (PyTorch for ROCm) have half of that.
+            // The largest images in common use (PyTorch for ROCm) have about 32 GiB.
             archive_bytes: 64 << 30,
             unpacked_bytes: 128 << 30,
             entries: 2_000_000,
@@ -91,7 +94,7 @@ pub enum LoadKind {
 #[derive(Debug, Clone, Default)]
 pub struct ReusedLayers {
     pub(super) layers: HashSet<Digest>,
-    /// Some of these layers are only for pods that show the same credentials.
+    /// True if only pods with the pulling pod's credentials may use some of these layers.
     pub(super) need_same_credentials: bool,
 }
 
@@ -138,7 +141,8 @@ pub struct ImageStore {
 }
 
 impl ImageStore {
-    /// Opens the store below `data_dir`, creating it if needed. Removes what a crash left, and reads the records.
+    /// Opens the store below `data_dir`, creating it if needed. Removes the leftovers of a crash, and reads the
+    /// records.
     ///
     /// # Errors
     /// When the directory cannot be used, or another process has locked it ([`ImageError::Locked`]).
@@ -208,7 +212,7 @@ impl ImageStore {
     /// # Errors
     /// When the record cannot be written.
     pub fn untag(&self, reference: &str) -> Result<Option<ImageRecord>, ImageError> {
-        let _changing = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _records_guard = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let name = Reference::parse(reference).ok().filter(|r| r.digest.is_none()).and_then(|r| r.name());
         let Some((name, found)) = name.zip(self.find(reference)) else { return Ok(None) };
         if found.names.len() < 2 || !found.names.contains(&name) {
@@ -218,8 +222,8 @@ impl ImageStore {
         record.names.retain(|other| *other != name);
         record.pulled.remove(&name);
         // When a repository loses its last name, the image's digests in that repository go too.
-        let left: HashSet<String> = record.repositories().collect();
-        record.digests.retain(|repository, _| left.contains(repository));
+        let remaining: HashSet<String> = record.repositories().collect();
+        record.digests.retain(|repository, _| remaining.contains(repository));
         self.write_record(&record)?;
         Ok(Some(ImageRecord { names: vec![name], ..ImageRecord::clone(&found) }))
     }
@@ -284,14 +288,15 @@ impl ImageStore {
         }
     }
 
-    /// Removes an image, unless a pod took it or it was loaded again after `seen_ms` (see [`ImageStore::now_ms`]).
-    /// Returns the image and the bytes of the layers that were removed with it, or `None` when the image stays. Blocks.
+    /// Removes an image that the caller saw unused at the time `seen_ms` (see [`ImageStore::now_ms`]). Returns the
+    /// image and the bytes of the layers that were removed with it. Returns `None` and removes nothing if the image was
+    /// used or loaded again since then. Blocks.
     ///
     /// # Errors
     /// When a file cannot be removed.
     pub fn remove_unused(&self, id: &Digest, seen_ms: u64) -> Result<Option<(ImageRecord, u64)>, ImageError> {
         let record = {
-            let _changing = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
+            let _records_guard = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
             let Some(record) = self.hide(id, seen_ms) else { return Ok(None) };
             let file = self.record_file(id);
             if let Err(error) = std::fs::remove_file(&file) {
@@ -316,7 +321,7 @@ impl ImageStore {
         (name, digest): (&Reference, &Digest),
         pod_credentials: Option<&PodCredentials>,
     ) -> Result<(), ImageError> {
-        let with_it = || {
+        let updated_record = || {
             // If the image was removed meanwhile, the next pod that needs it pulls it.
             let mut record = ImageRecord::clone(&*self.find(id.as_str())?);
             // Empty permissions mean that all pods may use the image. A first entry would restrict it to some pods.
@@ -325,12 +330,12 @@ impl ImageStore {
             record.note_pulled(name, digest);
             (is_granted || record.pulled != before).then_some(record)
         };
-        if with_it().is_none() {
+        if updated_record().is_none() {
             return Ok(());
         }
-        let _changing = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _records_guard = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
         // Computed again under the lock, because the record may have changed since.
-        with_it().map_or(Ok(()), |record| self.write_record(&record))
+        updated_record().map_or(Ok(()), |record| self.write_record(&record))
     }
 
     /// Writes images as one archive that [`ImageStore::load`], skopeo and docker can read. The reference decides which
@@ -386,9 +391,9 @@ impl ImageStore {
         &self.layers
     }
 
-    /// The pods that may use a layer of this node in an image of `repository`, if the registry gives that image for
-    /// `pod_credentials`. If several images have the layer, the widest permission counts. `None`: the layer has to be
-    /// fetched.
+    /// Decides whether a pull from `repository` with `pod_credentials` may reuse a layer of this node. Returns the pods
+    /// that may use the layer in the pulled image. If several images have the layer, the widest permission counts.
+    /// `None`: the pull has to fetch the layer.
     pub(super) fn layer_access(
         &self,
         layer: &Digest,
@@ -396,8 +401,8 @@ impl ImageStore {
         pod_credentials: Option<&PodCredentials>,
     ) -> Option<LayerAccess> {
         let all = self.all();
-        let having = all.iter().filter(|image| image.layers.contains(layer));
-        having.filter_map(|image| image.access.layer_access(&image.id, repository, pod_credentials)).max()
+        let with_layer = all.iter().filter(|image| image.layers.contains(layer));
+        with_layer.filter_map(|image| image.access.layer_access(&image.id, repository, pod_credentials)).max()
     }
 
     /// The limits for loads.
@@ -428,17 +433,17 @@ impl ImageStore {
 
     fn write_record(&self, record: &ImageRecord) -> Result<(), ImageError> {
         let bytes = serde_json::to_vec(record).unwrap_or_default();
-        let place = self.record_file(&record.id);
-        let fresh = place.with_extension("new");
+        let path = self.record_file(&record.id);
+        let temporary = path.with_extension("new");
         // Records contain hashes of credentials, so other users of the node must not read them.
         let mut create = File::options();
         create.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = create.open(&fresh).map_err(io_error("create", &fresh))?;
-        file.write_all(&bytes).map_err(io_error("write", &fresh))?;
+        let mut file = create.open(&temporary).map_err(io_error("create", &temporary))?;
+        file.write_all(&bytes).map_err(io_error("write", &temporary))?;
         if self.options.durable {
-            file.sync_all().map_err(io_error("flush", &fresh))?;
+            file.sync_all().map_err(io_error("flush", &temporary))?;
         }
-        std::fs::rename(&fresh, &place).map_err(io_error("move in", &place))?;
+        std::fs::rename(&temporary, &path).map_err(io_error("move in", &path))?;
         if self.options.durable {
             layers::flush_dir(&self.root.join("images"))?;
         }
