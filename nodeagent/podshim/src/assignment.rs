@@ -1,11 +1,13 @@
-//! The message with which the agent assigns a pod to a *spare*: a supervisor that the agent has started before there
-//! was a pod for it. It contains the pod's command line and three file descriptors: the pod's socket, its lock and the
-//! file for error messages. The socket between the agent and the spare keeps message boundaries.
+//! The message with which the agent assigns a pod to a *spare*. A supervisor is the process that runs the containers of
+//! one pod, and a spare is a supervisor that the agent has started in advance.
+//!
+//! The message contains the supervisor's command line for the pod, and three file descriptors: the pod's socket, its
+//! lock and the file for error messages. It needs no length field, because the socket keeps message boundaries.
 
 /// The first argument of a spare supervisor.
 pub const SPARE: &str = "--spare";
-/// A spare sends this byte when it is ready, with the network namespace of the pod's first sandbox if it has prepared
-/// one. Old versions of the supervisor do not know spares and never send it.
+/// A spare sends this byte when it is ready. If it has prepared a network namespace for the pod, the namespace's
+/// descriptor comes with the byte. Old versions of the supervisor do not know spares and never send it.
 pub const READY: u8 = b'r';
 /// Mount options of the tmpfs at each pod's /dev/shm, with the usual 64 MiB. The kernel charges a page to the container
 /// that uses it first. Spares prepare such a tmpfs.

@@ -1,4 +1,7 @@
 //! Cleans up after the death of a supervisor, so that nothing of its pod keeps running.
+//!
+//! The *supervisor* (also `shim`) is the process that runs the containers of one pod. It keeps a lock file, its state
+//! and its events in the pod's run directory, `dir` below. A *run* is one execution of a container.
 
 use std::fs::File;
 use std::io;
@@ -72,8 +75,8 @@ pub fn saved_events(dir: &Path) -> Vec<Event> {
     all.filter(|event| event.sequence > acknowledged).collect()
 }
 
-/// The ends of runs that the supervisor had seen but not reported when it died, because their output was not completely
-/// written.
+/// The results of runs that had ended, but had no event yet when the supervisor died. The supervisor sends that event
+/// only after the run's output is in the log.
 #[must_use]
 pub fn unreported_ends(dir: &Path) -> Vec<Ended> {
     saved_state(dir).into_iter().flat_map(|state| state.runs).filter_map(|run| run.unreported_end).collect()

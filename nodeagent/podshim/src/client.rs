@@ -1,4 +1,6 @@
-//! A connection to the supervisor, either the agent's own or one that serves a single program.
+//! A connection to a pod's supervisor, as the supervisor sees it. The agent has one connection for requests and events.
+//! It opens another one for each *session*: a program that runs in a container (exec), or a user who is attached to a
+//! container's main process.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::fd::OwnedFd;
@@ -38,7 +40,7 @@ pub struct Client {
     pub interest: EpollFlags,
 }
 
-/// The program of a connection, or the container that a user is attached to.
+/// The state of a session. For an attached user, "the program" is the container's main process.
 #[derive(Debug)]
 pub struct ExecSession {
     /// The process id in the node's PID namespace.
@@ -63,7 +65,7 @@ pub struct ExecSession {
     pub read_bytes: u64,
     /// The container's cgroup. `None` for attached users.
     pub group: Option<Group>,
-    /// For an attached user: the container to whose main process the streams belong.
+    /// For an attached user: the container's name. `None` for exec.
     pub attached: Option<String>,
     /// Whether the streams are a terminal. `outputs[0]` reads from it, and `input` writes to it.
     pub terminal: bool,

@@ -1,4 +1,6 @@
-//! Saves the supervisor's events before it sends them, and its state after every change.
+//! Saves the events and the state of a pod's supervisor, so that the agent can read them if the supervisor dies. An
+//! event says, for example, that a container has started or ended. It is saved before it is sent, and kept until the
+//! agent acknowledges its sequence number. The state is saved after every change.
 //!
 //! The files are not flushed to disk. If the supervisor dies, everything written is still there. If the machine fails,
 //! the pod ends anyway.
@@ -12,8 +14,8 @@ use minipod_podshim::protocol::{Event, EventKind, State, files, put_frame};
 use minipod_podshim::replace::replace;
 use prost::Message as _;
 
-/// The largest number of unacknowledged events; each run has two. At this number, the supervisor starts no more
-/// containers until the agent acknowledges some.
+/// The largest number of unacknowledged events. At this number, the supervisor starts no more containers until the
+/// agent acknowledges some. Each run of a container causes two events: its start and its end.
 const MAX_PENDING: usize = 1024;
 
 /// When the file has this size and all its events are acknowledged, the supervisor starts a new one.

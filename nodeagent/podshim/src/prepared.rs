@@ -1,8 +1,9 @@
-//! Resources that a spare supervisor prepares in advance: the parts of a sandbox and of containers that are the same
-//! for every pod.
+//! Resources that are the same for every pod, made in advance so that a pod starts faster. A *spare* makes them: a pod
+//! supervisor that has no pod yet. A *sandbox* is the set of namespaces and the `/dev/shm` that a pod's containers
+//! share.
 //!
-//! They exist only as file descriptors of this process and are mounted nowhere, so they disappear with it. The first
-//! sandbox uses what fits its pod, and the rest is closed.
+//! The resources exist only as file descriptors of this process and are mounted nowhere, so they disappear with it. The
+//! pod's first sandbox uses the namespaces that fit the pod, and the others are closed.
 
 use std::fs::File;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
@@ -22,9 +23,9 @@ use crate::logs::Logger;
 use crate::sys::Tree;
 
 /// The number of prepared `/dev` trees, one per container. Four are enough for an init container and an app with two
-/// helpers.
+/// sidecars.
 const DEV_TREES: usize = 4;
-/// The namespaces that all containers of a sandbox share, with the files of this process's own ones.
+/// The kinds of namespaces that all containers of a sandbox share, each with its path in /proc.
 const SHARED_NAMESPACES: [(CloneFlags, &str); 3] = [
     (CloneFlags::CLONE_NEWNET, "/proc/self/ns/net"),
     (CloneFlags::CLONE_NEWUTS, "/proc/self/ns/uts"),
@@ -42,7 +43,7 @@ pub struct Prepared {
     pub cgroups: Option<Cgroups>,
     /// Namespaces for the first sandbox.
     pub namespaces: Option<Namespaces>,
-    /// `/dev` trees for containers that have the node's users.
+    /// `/dev` trees for containers without a user namespace.
     pub devs: Vec<Tree>,
     /// The thread that writes logs.
     pub logger: Option<Logger>,
@@ -71,25 +72,25 @@ impl Namespaces {
     }
 }
 
-/// Enters namespaces, runs `make` and returns to this process's own namespaces. If the return fails, the process
+/// Enters namespaces, runs `work` and returns to this process's own namespaces. If the return fails, the process
 /// aborts, because everything that it makes later would be in the wrong place.
 ///
 /// # Errors
 /// If a namespace cannot be entered. The process is then back in its own namespaces.
-pub fn run_within<T>(namespaces: &[(CloneFlags, OwnedFd)], make: impl FnOnce() -> T) -> std::io::Result<T> {
+pub fn run_within<T>(namespaces: &[(CloneFlags, OwnedFd)], work: impl FnOnce() -> T) -> std::io::Result<T> {
     let own =
         |kind: CloneFlags| SHARED_NAMESPACES.iter().find(|(known, _)| *known == kind).map(|(_, path)| File::open(path));
     let own_namespaces = namespaces.iter().filter_map(|(kind, _)| Some(own(*kind)?.map(|own| (*kind, own))));
     let own_namespaces = own_namespaces.collect::<std::io::Result<Vec<_>>>()?;
     let entered = namespaces.iter().try_for_each(|(kind, namespace)| setns(namespace.as_fd(), *kind));
-    let made = entered.map(|()| make());
+    let result = entered.map(|()| work());
     for (kind, own) in &own_namespaces {
         if let Err(errno) = setns(own.as_fd(), *kind) {
             eprintln!("return to the own namespaces: {errno}");
             std::process::abort();
         }
     }
-    Ok(made?)
+    Ok(result?)
 }
 
 impl Prepared {
@@ -101,7 +102,7 @@ impl Prepared {
     pub fn create() -> Result<Self, String> {
         let mut prepared = Self { cgroups: Cgroups::detect().ok(), ..Self::default() };
         let own_namespaces = OwnNamespaces::open().map_err(|error| format!("open the own namespaces: {error}"))?;
-        if let Err(error) = prepared.make() {
+        if let Err(error) = prepared.create_resources() {
             eprintln!("a spare supervisor has less in stock: {error}");
         }
         own_namespaces.enter().map_err(|errno| format!("return to the own namespaces: {errno}"))?;
@@ -111,13 +112,13 @@ impl Prepared {
     }
 
     /// Makes the resources. Afterwards this process is still in the new namespaces, also after an error.
-    fn make(&mut self) -> Result<(), String> {
+    fn create_resources(&mut self) -> Result<(), String> {
         let text = |Failure(refused): Failure| {
             format!("{} {}: {}", refused.step, refused.object, Errno::from_raw(refused.errno))
         };
         let kinds: CloneFlags = SHARED_NAMESPACES.iter().map(|(kind, _)| *kind).collect();
         unshare(kinds | CloneFlags::CLONE_NEWNS).map_err(|errno| format!("make namespaces: {errno}"))?;
-        // Open the mount namespace now, as long as it contains /proc.
+        // Open the namespaces now, because the steps below remove /proc.
         let (shared, memory) = open_namespaces().map_err(|error| format!("open the new namespaces: {error}"))?;
         rootfs::make_mounts_private().map_err(text)?;
         for _ in 0..DEV_TREES {

@@ -1,4 +1,4 @@
-//! Starts the supervisor's program so that a container cannot modify it.
+//! Starts the program of a pod's supervisor (the parent of the pod's containers) so that no container can modify it.
 //!
 //! A container can execute `/proc/self/exe` of the supervisor and then reach the program's file through that process
 //! (CVE-2019-5736). So the agent starts the supervisor from a separate read-only mount that is attached to no

@@ -17,8 +17,8 @@ use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use crate::lookup::open_within;
 
-/// The recursion goes down this many levels, because each takes a descriptor and a function call. Directories below are
-/// moved up to the top first.
+/// Maximum depth of the recursion, because each level takes a descriptor and a stack frame. A deeper directory is
+/// renamed into the top directory, and removed from there.
 const MAX_DEPTH: usize = 32;
 
 /// Removes a directory with everything in it. Does not follow links, and does not enter mounted file systems.
@@ -27,7 +27,7 @@ const MAX_DEPTH: usize = 32;
 /// When the directory does not exist, something is mounted in it, or the file system refuses. A part of it may be
 /// removed then.
 pub fn tree(path: &Path) -> io::Result<()> {
-    let top = open(path, directory() | OFlag::O_NOFOLLOW, Mode::empty())?;
+    let top = open(path, dir_flags() | OFlag::O_NOFOLLOW, Mode::empty())?;
     content(&top)?;
     std::fs::remove_dir(path)
 }
@@ -43,18 +43,18 @@ pub fn content(top: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-fn directory() -> OFlag {
+fn dir_flags() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC
 }
 
 /// Opens the directory again, so that it is read from the beginning.
-fn dup(dir: impl AsFd) -> io::Result<OwnedFd> {
-    below(dir.as_fd(), c".")
+fn reopen(dir: impl AsFd) -> io::Result<OwnedFd> {
+    open_child(dir.as_fd(), c".")
 }
 
-fn below(dir: BorrowedFd<'_>, name: &CStr) -> io::Result<OwnedFd> {
-    let only = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_XDEV;
-    Ok(open_within(dir, name, OpenHow::new().flags(directory() | OFlag::O_NOFOLLOW).resolve(only))?)
+fn open_child(dir: BorrowedFd<'_>, name: &CStr) -> io::Result<OwnedFd> {
+    let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_XDEV;
+    Ok(open_within(dir, name, OpenHow::new().flags(dir_flags() | OFlag::O_NOFOLLOW).resolve(resolve))?)
 }
 
 struct Remover<'a> {
@@ -67,7 +67,7 @@ impl Remover<'_> {
     /// Removes all entries that one reading of the directory finds. Returns whether there were any.
     fn empty(&mut self, dir: &OwnedFd, depth: usize) -> io::Result<bool> {
         let mut found = false;
-        for entry in Dir::from_fd(dup(dir)?)?.iter() {
+        for entry in Dir::from_fd(reopen(dir)?)?.iter() {
             let entry = entry?;
             let name = entry.file_name();
             if matches!(name.to_bytes(), b"." | b"..") {
@@ -86,7 +86,7 @@ impl Remover<'_> {
     fn remove_dir(&mut self, parent: &OwnedFd, name: &CStr, depth: usize) -> io::Result<()> {
         loop {
             match unlinkat(parent, name, UnlinkatFlags::RemoveDir) {
-                Err(Errno::ENOTEMPTY | Errno::EEXIST) if depth < MAX_DEPTH => match below(parent.as_fd(), name) {
+                Err(Errno::ENOTEMPTY | Errno::EEXIST) if depth < MAX_DEPTH => match open_child(parent.as_fd(), name) {
                     // Another thread removes the same directory and was faster.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                     dir => {
@@ -107,7 +107,7 @@ impl Remover<'_> {
             match renameat2(parent, name, self.top, new.as_str(), RenameFlags::RENAME_NOREPLACE) {
                 Err(Errno::EEXIST) => {}
                 Err(Errno::ENOENT) => return Ok(()),
-                done => return Ok(done?),
+                result => return Ok(result?),
             }
         }
     }
@@ -125,10 +125,10 @@ mod tests {
     /// Makes nested directories, each one through the descriptor of its parent. The deepest ones have no usable path,
     /// because it would be too long.
     fn deep(at: &Path, levels: usize) {
-        let mut dir = open(at, directory(), Mode::empty()).expect("open");
+        let mut dir = open(at, dir_flags(), Mode::empty()).expect("open");
         for _ in 0..levels {
             mkdirat(&dir, "d", Mode::S_IRWXU).expect("make");
-            dir = openat(&dir, "d", directory(), Mode::empty()).expect("open");
+            dir = openat(&dir, "d", dir_flags(), Mode::empty()).expect("open");
             drop(openat(&dir, "f", OFlag::O_CREAT | OFlag::O_WRONLY, Mode::S_IRUSR).expect("make"));
         }
     }

@@ -1,5 +1,5 @@
-//! A spare supervisor: the agent starts it before there is a pod, so that the next pod need not wait for the process to
-//! start.
+//! A *supervisor* is the process that runs the containers of one pod. A *spare* is a supervisor that the agent starts
+//! before there is a pod, so that the next pod need not wait for the process to start.
 //!
 //! The spare's stdin is a socket to the agent. The agent sends the command line and the file descriptors of a pod
 //! there, and from then on the spare is that pod's supervisor. If the agent dies earlier, the spare ends too.
@@ -21,9 +21,9 @@ pub fn is_spare(words: &[String]) -> bool {
     words.first().is_some_and(|word| word == SPARE) && words.iter().skip(1).all(|word| word.trim().is_empty())
 }
 
-/// Waits for a pod. Returns `None` if the agent has ended. `network` is the network namespace of the pod's first
-/// sandbox. The agent gets it at once, so that it can set up the network while the sandbox is being made. Sandboxes
-/// with the node's network or with their own user ids do not use it.
+/// Waits for a pod. Returns `None` if the agent has ended. `network` is a network namespace that the spare has
+/// prepared. The agent gets it at once, so that it can set up the pod's network in parallel with the rest of the pod's
+/// start. Pods with the node's network or with a user namespace do not use it.
 ///
 /// # Errors
 /// If stdin is not a socket, or the received message does not describe a pod.
@@ -40,9 +40,9 @@ pub fn wait_for_pod(network: Option<BorrowedFd<'_>>) -> Result<Option<(Args, Inh
     else {
         return Ok(None);
     };
-    let [listener, lock, complaints] =
+    let [listener, lock, error_file] =
         <[OwnedFd; 3]>::try_from(descriptors).map_err(|got| format!("a pod came with {} descriptors", got.len()))?;
-    nix::unistd::dup2_stderr(&complaints).map_err(|errno| format!("take stderr: {errno}"))?;
+    nix::unistd::dup2_stderr(&error_file).map_err(|errno| format!("take stderr: {errno}"))?;
     let args = parse(words.iter().cloned())?;
     if let Err(error) = set_command_line(&words) {
         // The error only leaves the wrong command line in the list of processes.
@@ -63,14 +63,14 @@ fn receive(socket: &OwnedFd) -> nix::Result<Option<Assignment>> {
 /// If the memory is too short, the end is cut off.
 pub fn set_command_line(words: &[String]) -> std::io::Result<()> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
-    let wrong =
+    let malformed =
         || std::io::Error::new(std::io::ErrorKind::InvalidData, "/proc/self/stat has no place of the arguments");
-    let (start, end) = argument_memory(&stat).ok_or_else(wrong)?;
+    let (start, end) = argument_memory(&stat).ok_or_else(malformed)?;
     let name = std::env::args().next().unwrap_or_default();
-    let room = usize::try_from(end.saturating_sub(start)).unwrap_or(0);
+    let size = usize::try_from(end.saturating_sub(start)).unwrap_or(0);
     let mut memory = File::options().write(true).open("/proc/self/mem")?;
     memory.seek(SeekFrom::Start(start))?;
-    memory.write_all(&command_line(&name, words, room))
+    memory.write_all(&command_line(&name, words, size))
 }
 
 /// Reads the fields `arg_start` and `arg_end` of proc_pid_stat(5).
@@ -82,14 +82,14 @@ fn argument_memory(stat: &str) -> Option<(u64, u64)> {
     fields.next()?.ok().zip(fields.next()?.ok())
 }
 
-/// Encodes the command line as the kernel does, in exactly `room` bytes. The last byte is zero.
-fn command_line(name: &str, words: &[String], room: usize) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(room);
+/// Encodes the command line as the kernel does, in exactly `size` bytes. The last byte is zero.
+fn command_line(name: &str, words: &[String], size: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(size);
     for word in std::iter::once(name).chain(words.iter().map(String::as_str)) {
         bytes.extend_from_slice(word.as_bytes());
         bytes.push(0);
     }
-    bytes.resize(room, 0);
+    bytes.resize(size, 0);
     if let Some(last) = bytes.last_mut() {
         *last = 0;
     }

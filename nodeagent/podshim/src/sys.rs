@@ -1,6 +1,9 @@
 //! System calls that the crate nix does not offer, or that a process must not use through nix after clone3. For
 //! example, glibc's `setresuid` asks all threads of the process to change too. A process from clone3 has only one
 //! thread, but glibc does not know this.
+//!
+//! The caller is a pod's *supervisor*, the process that runs the pod's containers, or one of its children before exec.
+//! A node has many supervisors, so some functions here serve to save memory.
 
 use std::ffi::CString;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -134,7 +137,7 @@ pub struct Ended {
 }
 
 /// Collects the exit code of an ended child. With `waits`, waits until a child ends; otherwise returns `None` if none
-/// has ended. nix does not support real-time signals and would lose a child that was killed by one.
+/// has ended. This does not use nix's `waitpid`, which would lose a child that a real-time signal has killed.
 pub fn reap(waits: bool) -> Result<Option<Ended>> {
     let mut status = 0;
     // SAFETY: the kernel writes one int to `status`.
@@ -195,9 +198,9 @@ pub fn reset_ignored_signals() {
         // SAFETY: SIG_DFL runs no code of this program. The kernel and glibc refuse some signals, such as KILL and
         // STOP, which is no problem.
         unsafe {
-            let mut known: libc::sigaction = std::mem::zeroed();
-            let asked = libc::sigaction(signal, ptr::null(), &raw mut known);
-            if asked == 0 && known.sa_sigaction == libc::SIG_IGN {
+            let mut action: libc::sigaction = std::mem::zeroed();
+            let result = libc::sigaction(signal, ptr::null(), &raw mut action);
+            if result == 0 && action.sa_sigaction == libc::SIG_IGN {
                 libc::signal(signal, libc::SIG_DFL);
             }
         }
@@ -290,9 +293,13 @@ pub fn capabilities() -> Result<(u64, u64, u64)> {
     let mut data = [CapData::default(); 2];
     // SAFETY: version 3 reads one header and writes two data structures, and these have that size.
     Errno::result(unsafe { libc::syscall(libc::SYS_capget, &raw mut header, data.as_mut_ptr()) })?;
-    let whole = |low: u32, high: u32| u64::from(low) | u64::from(high) << 32;
+    let join_halves = |low: u32, high: u32| u64::from(low) | u64::from(high) << 32;
     let [a, b] = data;
-    Ok((whole(a.effective, b.effective), whole(a.permitted, b.permitted), whole(a.inheritable, b.inheritable)))
+    Ok((
+        join_halves(a.effective, b.effective),
+        join_halves(a.permitted, b.permitted),
+        join_halves(a.inheritable, b.inheritable),
+    ))
 }
 
 /// Sets the effective, permitted and inheritable capabilities of this process.
@@ -322,8 +329,8 @@ pub fn set_user(uid: u32, gid: u32, groups: &[u32]) -> Result<()> {
     Ok(())
 }
 
-/// Sets the user and group with which this process accesses files. The kernel then removes the capabilities for files,
-/// so this restores them.
+/// Sets the user and group with which this process accesses files (setfsuid(2)). The kernel drops capabilities such as
+/// CAP_DAC_OVERRIDE at this change, so the function restores them.
 pub fn act_as(id: u32) -> Result<()> {
     let (effective, permitted, inheritable) = capabilities()?;
     let (user, group) = (Uid::from_raw(id), Gid::from_raw(id));

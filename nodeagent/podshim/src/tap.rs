@@ -1,4 +1,8 @@
-//! Copies a container's output to attached users. The log thread uses this, so it must not allocate memory.
+//! Copies a container's output to attached users. Each user has a pipe per stream, a *tap*. This code runs on the log
+//! thread, which must not allocate memory (`logs/mod.rs` says why).
+//!
+//! A tap can exist from the container's start, before anybody has attached. It keeps the output for the *first client*,
+//! who would otherwise miss the first lines.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
@@ -31,44 +35,44 @@ pub struct FirstClient(AtomicU8);
 
 impl FirstClient {
     /// The client has attached, or no output is kept.
-    const NOT_AWAITED: u8 = 0;
+    const INACTIVE: u8 = 0;
     /// Output is kept as long as the pipe has room.
-    const AWAITED: u8 = 1;
-    /// As [`Self::AWAITED`], but the container waits when the pipe is full.
-    const NEEDED: u8 = 2;
+    const BUFFERING: u8 = 1;
+    /// As [`Self::BUFFERING`], but the container waits when the pipe is full.
+    const BLOCKING: u8 = 2;
     /// The pipe was full, and output was lost.
-    const MISSED: u8 = 3;
+    const OVERFLOWED: u8 = 3;
 
-    /// Starts to keep output. With `holds`, the container waits when the pipe is full.
-    pub fn start_keeping(&self, holds: bool) {
-        self.0.store(if holds { Self::NEEDED } else { Self::AWAITED }, Ordering::Relaxed);
+    /// Starts to keep output. With `blocks_when_full`, the container waits when the pipe is full.
+    pub fn start_keeping(&self, blocks_when_full: bool) {
+        self.0.store(if blocks_when_full { Self::BLOCKING } else { Self::BUFFERING }, Ordering::Relaxed);
     }
 
     /// Stops keeping output. Returns whether all output since the container's start is in the pipe.
     pub fn stop_keeping(&self) -> bool {
-        matches!(self.0.swap(Self::NOT_AWAITED, Ordering::Relaxed), Self::AWAITED | Self::NEEDED)
+        matches!(self.0.swap(Self::INACTIVE, Ordering::Relaxed), Self::BUFFERING | Self::BLOCKING)
     }
 
-    fn is_needed(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == Self::NEEDED
+    fn is_blocking(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == Self::BLOCKING
     }
 
     /// Records that output is lost.
     fn record_loss(&self) {
         // The exchange fails if the client has just attached. The client then counts as an ordinary slow one.
-        let _ = self.0.compare_exchange(Self::AWAITED, Self::MISSED, Ordering::Relaxed, Ordering::Relaxed);
+        let _ = self.0.compare_exchange(Self::BUFFERING, Self::OVERFLOWED, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
-/// Sends the bytes to all attached users. Waits for slow ones, at most `patience_ms` for all together. Only for a
-/// required first client does it wait without a limit. Users who have disconnected are removed.
-pub fn copy_to_all(taps: &mut [Option<Tap>], bytes: &[u8], patience_ms: u64, first: &FirstClient) {
+/// Sends the bytes to all attached users, and removes those who have disconnected. Waits for slow users, at most
+/// `timeout_ms` for all together. In the state [`FirstClient::BLOCKING`] the wait has no limit.
+pub fn copy_to_all(taps: &mut [Option<Tap>], bytes: &[u8], timeout_ms: u64, first_client: &FirstClient) {
     let mut deadline_ms = None;
-    for place in taps {
-        let Some(tap) = place else { continue };
+    for slot in taps {
+        let Some(tap) = slot else { continue };
         tap.lags = tap.lags && sys::unread_bytes(tap.pipe.as_fd()).is_ok_and(|unread| unread > 0);
-        if !tap.lags && !copy_to(tap, bytes, patience_ms, &mut deadline_ms, first) {
-            *place = None;
+        if !tap.lags && !copy_to(tap, bytes, timeout_ms, &mut deadline_ms, first_client) {
+            *slot = None;
         }
     }
 }
@@ -77,9 +81,9 @@ pub fn copy_to_all(taps: &mut [Option<Tap>], bytes: &[u8], patience_ms: u64, fir
 fn copy_to(
     tap: &mut Tap,
     mut bytes: &[u8],
-    patience_ms: u64,
+    timeout_ms: u64,
     deadline_ms: &mut Option<u64>,
-    first: &FirstClient,
+    first_client: &FirstClient,
 ) -> bool {
     while !bytes.is_empty() {
         match tap.pipe.write(bytes) {
@@ -87,13 +91,13 @@ fn copy_to(
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 let now_ms = now_ms();
-                let left_ms = deadline_ms.get_or_insert(now_ms + patience_ms).saturating_sub(now_ms);
+                let left_ms = deadline_ms.get_or_insert(now_ms + timeout_ms).saturating_sub(now_ms);
                 let mut fds = [PollFd::new(tap.pipe.as_fd(), PollFlags::POLLOUT)];
                 let ready = left_ms > 0 && poll(&mut fds, u16::try_from(left_ms).unwrap_or(u16::MAX)) != Ok(0);
-                if !ready && first.is_needed() {
+                if !ready && first_client.is_blocking() {
                     *deadline_ms = None;
                 } else if !ready {
-                    first.record_loss();
+                    first_client.record_loss();
                     tap.lags = true;
                     return true;
                 }

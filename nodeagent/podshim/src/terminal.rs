@@ -36,8 +36,8 @@ pub fn open_below(root: &str, owner: u32, window: Window) -> Step<(OwnedFd, Owne
     let root = open(root, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty());
     let root = root.node("open", "the container's root")?;
     let resolve = ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS;
-    let looked_at = openat2(&root, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve));
-    check_multiplexer(&looked_at.container("find", path)?)?;
+    let handle = openat2(&root, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve));
+    check_multiplexer(&handle.container("find", path)?)?;
     // Open it again by its path. The descriptor with O_PATH could only be opened through /proc, and the kernel would
     // find no devpts there.
     let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
@@ -51,10 +51,10 @@ pub fn open_below(root: &str, owner: u32, window: Window) -> Step<(OwnedFd, Owne
 }
 
 fn check_multiplexer(file: &OwnedFd) -> Step<()> {
-    let about = fstat(file).node("look at", "/dev/pts/ptmx")?;
-    let is_device = SFlag::from_bits_truncate(about.st_mode & SFlag::S_IFMT.bits()) == SFlag::S_IFCHR;
+    let stat = fstat(file).node("look at", "/dev/pts/ptmx")?;
+    let is_device = SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits()) == SFlag::S_IFCHR;
     let kind = fstatfs(file).node("look at", "/dev/pts/ptmx")?.filesystem_type().0;
-    if is_device && (major(about.st_rdev), minor(about.st_rdev)) == PTMX && kind == DEVPTS_MAGIC {
+    if is_device && (major(stat.st_rdev), minor(stat.st_rdev)) == PTMX && kind == DEVPTS_MAGIC {
         return Ok(());
     }
     let failure = Failure::container("make a terminal", "/dev/pts/ptmx", Errno::ENODEV);

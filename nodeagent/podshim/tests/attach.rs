@@ -49,7 +49,7 @@ fn the_first_user_gets_all_output_since_the_start() {
     let mut pod = Pod::new();
     let from_start = |name: &str| Attach { name: name.into(), stdin: true, from_start: true, ..Attach::default() };
     let numbers: String = (1..=200_000).map(|number| format!("{number}\n")).collect();
-    // This is far more than the pipes can hold. A container that exists for one client must wait for it.
+    // This is far more than the pipes can hold. A container with `stdin_once` must wait for its client.
     let mut spec = pod.spec("once", "echo err >&2; seq 1 200000");
     (spec.stdin, spec.stdin_once) = (true, true);
     pod.start(spec);
@@ -82,7 +82,7 @@ fn the_first_user_gets_all_output_since_the_start() {
     user.input(Input::Stdin(b"x\n".to_vec()));
     assert!(user.finish().0.ends_with(b"got x\r\n"));
 
-    // A container that does not exist for one client must not wait.
+    // A container without `stdin_once` must not wait for a client.
     let mut spec = pod.spec("server", "seq 1 200000; read line");
     spec.stdin = true;
     pod.start(spec);

@@ -63,15 +63,15 @@ fn a_container_full_of_processes_says_so() {
     pod.start(spec);
     until("its processes", || pod.output("a", 0), |output| output == "full\n");
     match pod.exec("a", &["true"], false) {
-        // Version 1 allows existing processes to join the cgroup beyond its limit.
+        // Cgroup version 1 allows existing processes to join the cgroup beyond its limit.
         Ok(mut process) => assert_eq!(process.finish().2, 0),
         Err(refused) => assert!(refused.detail.contains("as many processes"), "{refused:?}"),
     }
     pod.stop();
 }
 
-/// With cgroup version 2, containers with systemd, k3s or Docker do this: their cgroup enables controllers for its
-/// children and then accepts no processes itself.
+/// The container's cgroup enables controllers for its children, and then accepts no processes itself. With cgroup
+/// version 2, containers with systemd, k3s or Docker do this.
 #[test]
 fn a_container_may_have_moved_its_processes_to_a_group_below() {
     let mut pod = Pod::new();

@@ -1,4 +1,5 @@
-//! The life of the supervisor: agents that disconnect and return, and the deaths of all kinds of processes.
+//! The life of a pod's supervisor, the process that runs the pod's containers: agents that disconnect and return, and
+//! the deaths of all kinds of processes.
 
 mod support;
 

@@ -1,4 +1,5 @@
-//! Spare supervisors, which start before there is a pod.
+//! A supervisor is the process that runs the containers of one pod. These tests cover *spares*: supervisors that start
+//! before there is a pod, and prepare namespaces for it.
 
 mod support;
 

@@ -36,17 +36,17 @@ pub(super) fn create_v2(dir: &Path) -> Result<(), FileError> {
 fn enable_controllers(dir: &Path) -> Result<(), FileError> {
     let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
     let words = |text: &str| text.split_ascii_whitespace().map(str::to_owned).collect::<Vec<_>>();
-    let (there, on) = (words(&read("cgroup.controllers")), words(&read("cgroup.subtree_control")));
+    let (available, enabled) = (words(&read("cgroup.controllers")), words(&read("cgroup.subtree_control")));
     let path = dir.join("cgroup.subtree_control");
     for name in V2_CONTROLLERS {
-        if !there.iter().any(|word| word == name) || on.iter().any(|word| word == name) {
+        if !available.iter().any(|word| word == name) || enabled.iter().any(|word| word == name) {
             continue;
         }
         let word = format!("+{name}");
         let mut result = write_value(&path, &word);
         if result.as_ref().is_err_and(is_busy) {
-            // A cgroup that has processes cannot enable controllers. If the agent runs in a container, the top cgroup
-            // contains the agent itself, so move its processes.
+            // A cgroup that has processes cannot enable controllers. This happens if the agent runs in a container: the
+            // top cgroup then contains the agent itself.
             move_processes_down(dir)?;
             result = write_value(&path, &word);
         }
@@ -57,14 +57,14 @@ fn enable_controllers(dir: &Path) -> Result<(), FileError> {
 
 /// Moves the processes of a cgroup to a new one below it.
 fn move_processes_down(dir: &Path) -> Result<(), FileError> {
-    let below = dir.join("minipod-init");
-    match fs::create_dir(&below) {
+    let child = dir.join("minipod-init");
+    match fs::create_dir(&child) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            return Err(file_error("create cgroup", &below)(error));
+            return Err(file_error("create cgroup", &child)(error));
         }
         _ => {}
     }
-    let procs = below.join("cgroup.procs");
+    let procs = child.join("cgroup.procs");
     for pid in own_pids(dir) {
         match write_value(&procs, &pid.to_string()) {
             Err(error) if error.raw_os_error() != Some(libc::ESRCH) => {

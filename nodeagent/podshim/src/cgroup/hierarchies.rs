@@ -22,11 +22,12 @@ pub enum Cgroups {
 }
 
 impl Cgroups {
-    /// If this process has its own cgroup namespace but sees the machine's whole hierarchy, this mounts the hierarchy
-    /// of its own cgroup over it. This happens to an agent in a Docker container with `-v
-    /// /sys/fs/cgroup:/sys/fs/cgroup`. The kernel lets no process leave the namespace (the mount option nsdelegate,
-    /// which systemd sets), so no pod could start in a cgroup outside it. Call this before creating cgroups. Child
-    /// processes see the new mount too.
+    /// Makes the cgroup mount show only this process's cgroup namespace, if it shows the machine's whole hierarchy.
+    /// Call this before creating cgroups. Child processes see the new mount too.
+    ///
+    /// An agent in a Docker container with `-v /sys/fs/cgroup:/sys/fs/cgroup` needs this. It would create the pods'
+    /// cgroups outside its namespace, and no pod could start there: the kernel lets no process leave the namespace (the
+    /// mount option nsdelegate, which systemd sets).
     ///
     /// # Errors
     /// If the hierarchy cannot be mounted.
@@ -76,11 +77,11 @@ impl Cgroups {
         if v1.iter().any(|(name, _)| *name == "pids") {
             v1.retain(|(name, _)| *name != "freezer");
         }
-        let full = v2.filter(|point| {
+        let usable_v2 = v2.filter(|point| {
             let text = v2_controllers(point);
             has(&text, "memory") && has(&text, "pids")
         });
-        match full {
+        match usable_v2 {
             Some(point) => Some(Self::V2(point)),
             None if v1.is_empty() => None,
             None => Some(Self::V1(v1)),
@@ -96,10 +97,10 @@ impl Cgroups {
     /// The cgroup `root`, which contains all pods.
     #[must_use]
     pub fn root(&self, root: &str) -> Group {
-        let at = |point: &PathBuf| point.join(root);
+        let dir_in = |point: &PathBuf| point.join(root);
         match self {
-            Self::V1(points) => Group { v2: false, dirs: points.iter().map(|(name, p)| (*name, at(p))).collect() },
-            Self::V2(point) => Group { v2: true, dirs: vec![("", at(point))] },
+            Self::V1(points) => Group { v2: false, dirs: points.iter().map(|(name, p)| (*name, dir_in(p))).collect() },
+            Self::V2(point) => Group { v2: true, dirs: vec![("", dir_in(point))] },
         }
     }
 }

@@ -77,11 +77,11 @@ pub(super) fn has_cpuset(limits: &Limits) -> bool {
     !limits.cpuset_cpus.is_empty() || !limits.cpuset_mems.is_empty()
 }
 
-/// Fills in the cpuset files of version 1. Values without a limit are copied from the parent, starting at the top of
-/// the hierarchy.
+/// Fills in the cpuset files of cgroup version 1, because no process can join a cgroup while they are empty. A value
+/// that `limits` lacks is copied from the parent.
 pub(super) fn fill_cpuset(dir: &Path, limits: &Limits) -> Result<(), FileError> {
     for (file, wanted) in [("cpuset.cpus", &limits.cpuset_cpus), ("cpuset.mems", &limits.cpuset_mems)] {
-        let present = inherited(dir, file)?;
+        let present = inherit_if_empty(dir, file)?;
         if !wanted.is_empty() && present != *wanted {
             let path = dir.join(file);
             write_value(&path, wanted).map_err(file_error("set", &path))?;
@@ -91,7 +91,7 @@ pub(super) fn fill_cpuset(dir: &Path, limits: &Limits) -> Result<(), FileError> 
 }
 
 /// Reads a cpuset file. If the file is empty, first fills it with the parent's value.
-fn inherited(dir: &Path, file: &str) -> Result<String, FileError> {
+fn inherit_if_empty(dir: &Path, file: &str) -> Result<String, FileError> {
     let path = dir.join(file);
     let value = fs::read_to_string(&path).map_err(file_error("read", &path))?.trim().to_owned();
     if !value.is_empty() {
@@ -99,10 +99,10 @@ fn inherited(dir: &Path, file: &str) -> Result<String, FileError> {
     }
     let parent = dir.parent().filter(|parent| parent.join(file).exists());
     let Some(parent) = parent else { return Ok(value) };
-    let value = inherited(parent, file)?;
+    let value = inherit_if_empty(parent, file)?;
     write_value(&path, &value).map_err(file_error("set", &path))?;
-    // With this setting, the kernel fills new cgroups below this one by itself, in a fifth of the time. If the setting
-    // fails, this function fills them.
+    // An optimization: the kernel then fills new child cgroups itself, five times as fast as this function. So an error
+    // can be ignored.
     let _ = write_value(&dir.join("cgroup.clone_children"), "1");
     Ok(value)
 }

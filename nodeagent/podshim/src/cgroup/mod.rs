@@ -1,12 +1,14 @@
-//! The cgroups of a pod: `<root>/<uid>/<container>.<attempt>` and `<root>/<uid>/pause`, in every hierarchy that minipod
-//! uses.
+//! The cgroups of a pod, in every hierarchy that minipod uses. `<root>/<uid>/<container>.<attempt>` is for one run of a
+//! container, and `<root>/<uid>/pause` for the process that holds the pod's namespaces. The pod's supervisor, which
+//! starts these processes, stays in its parent's cgroup.
 //!
 //! minipod uses cgroup version 2 if it has the controllers memory and pids. Otherwise it uses version 1, with the
 //! controllers cpu, cpuacct, memory, pids and cpuset, as far as they are mounted. Java reads its limits only if it
 //! finds cpu, cpuacct, memory and cpuset. So a container gets cgroups for these controllers even if they limit nothing.
-//! Each hierarchy costs some time per container, because creating, joining and removing a cgroup take locks of the
-//! whole machine. So minipod uses the freezer controller only if pids is missing: one of the two must keep killed
-//! containers from creating new processes. The supervisor itself stays in its parent's cgroup, outside the pod's.
+//!
+//! While a container is killed, either pids or freezer must keep it from creating new processes. minipod uses freezer
+//! only if pids is missing, because each hierarchy costs time: creating, joining and removing a cgroup take locks of
+//! the whole machine.
 
 mod dirs;
 mod hierarchies;
@@ -62,8 +64,8 @@ impl Group {
     /// controller's name is empty.
     #[must_use]
     pub fn directories(&self) -> Vec<(String, PathBuf)> {
-        let there = self.dirs.iter().filter(|(_, dir)| dir.is_dir());
-        there.map(|(controller, dir)| ((*controller).to_owned(), dir.clone())).collect()
+        let existing = self.dirs.iter().filter(|(_, dir)| dir.is_dir());
+        existing.map(|(controller, dir)| ((*controller).to_owned(), dir.clone())).collect()
     }
 
     /// Creates the cgroup and sets its limits. If it exists already, only sets the limits.
@@ -71,7 +73,7 @@ impl Group {
     /// # Errors
     /// If a directory cannot be created or a limit cannot be set.
     pub fn create(&self, limits: &Limits) -> Result<(), FileError> {
-        let mut killed = None;
+        let mut pids_max_to_reset = None;
         for (controller, dir) in &self.dirs {
             if self.v2 {
                 create_v2(dir)?;
@@ -79,19 +81,19 @@ impl Group {
             }
             match create_v1(dir) {
                 Ok(false) if *controller == "pids" && limits.pids_limit.is_none() => {
-                    killed = Some(dir.join("pids.max"))
+                    pids_max_to_reset = Some(dir.join("pids.max"))
                 }
                 // This cgroup would only show values to programs. If the node does not allow it, containers run without
                 // it.
                 Err(_) if is_informational(controller, limits) => {}
-                made => {
-                    made?;
+                result => {
+                    result?;
                 }
             }
         }
         self.set_limits(limits)?;
-        // `kill` has forbidden new processes in this cgroup. Allow them again.
-        killed.map_or(Ok(()), |path| write_value(&path, "max").map_err(file_error("set", &path)))
+        // The cgroup existed before, so `kill` may have set `pids.max` to 0. Allow new processes again.
+        pids_max_to_reset.map_or(Ok(()), |path| write_value(&path, "max").map_err(file_error("set", &path)))
     }
 
     /// Sets limits of an existing cgroup.
@@ -115,8 +117,8 @@ impl Group {
                 if !is_informational(controller, limits) {
                     return Err(error);
                 }
-                // No process can join a cgroup without processors, so remove it. An error means that a process joined
-                // it earlier, when it had some.
+                // No process can join a cgroup with an empty cpuset, so remove the cgroup. An error means that a
+                // process has joined it earlier, while it had processors.
                 let _ = fs::remove_dir(dir);
             }
         }
@@ -130,17 +132,18 @@ impl Group {
     pub fn replace_limits(&self, limits: &Limits) -> Result<(), FileError> {
         let mut settings: Vec<(PathBuf, String, bool)> = Vec::new();
         for (controller, dir) in &self.dirs {
-            let of = settings_of(controller, self.v2, limits).into_iter().chain(removals(controller, self.v2, limits));
-            settings.extend(of.map(|setting| (dir.join(setting.file), setting.value, setting.optional)));
+            let of_controller =
+                settings_of(controller, self.v2, limits).into_iter().chain(removals(controller, self.v2, limits));
+            settings.extend(of_controller.map(|setting| (dir.join(setting.file), setting.value, setting.optional)));
         }
         // Version 1: the limit of memory and swap together may never be below the memory limit. So when the limits
         // increase, the limit of both together must be set first.
-        let raise = match (limits.memory_limit_bytes, self.memory_limit_bytes()) {
+        let is_increase = match (limits.memory_limit_bytes, self.memory_limit_bytes()) {
             (None, _) => true,
             (Some(new), Some(old)) => new > old,
             (Some(_), None) => false,
         };
-        if raise {
+        if is_increase {
             settings.sort_by_key(|(path, ..)| !path.ends_with("memory.memsw.limit_in_bytes"));
         }
         for (path, value, optional) in settings {
@@ -156,10 +159,10 @@ impl Group {
     /// These limits, but with a CPU quota and memory limit that are not below the cgroup's present ones.
     #[must_use]
     pub fn at_least(&self, limits: &Limits) -> Limits {
-        let most = |new: Option<u64>, old: Option<u64>| new.zip(old).map(|(new, old)| new.max(old));
+        let larger = |new: Option<u64>, old: Option<u64>| new.zip(old).map(|(new, old)| new.max(old));
         Limits {
-            cpu_quota_us: most(limits.cpu_quota_us, self.cpu_quota_us()),
-            memory_limit_bytes: most(limits.memory_limit_bytes, self.memory_limit_bytes()),
+            cpu_quota_us: larger(limits.cpu_quota_us, self.cpu_quota_us()),
+            memory_limit_bytes: larger(limits.memory_limit_bytes, self.memory_limit_bytes()),
             ..limits.clone()
         }
     }
@@ -168,7 +171,7 @@ impl Group {
     /// kubelet counts the same way.
     #[must_use]
     pub fn working_set_bytes(&self) -> u64 {
-        let (usage, rested) = if self.v2 {
+        let (usage, inactive) = if self.v2 {
             ("memory.current", "inactive_file ")
         } else {
             ("memory.usage_in_bytes", "total_inactive_file ")
@@ -176,8 +179,8 @@ impl Group {
         let number = |text: &str| text.trim().parse::<u64>().ok();
         let used = self.memory_file(usage).as_deref().and_then(number).unwrap_or(0);
         let stat = self.memory_file("memory.stat").unwrap_or_default();
-        let rested = stat.lines().find_map(|line| number(line.strip_prefix(rested)?)).unwrap_or(0);
-        used.saturating_sub(rested)
+        let inactive = stat.lines().find_map(|line| number(line.strip_prefix(inactive)?)).unwrap_or(0);
+        used.saturating_sub(inactive)
     }
 
     /// The number of processes and threads in the cgroup and below it, or 0 if no controller counts them.
@@ -215,13 +218,13 @@ impl Group {
     /// If the cgroup does not exist.
     pub fn join_files(&self) -> Result<JoinFiles, FileError> {
         let mut joins = JoinFiles::default();
-        for (at, (controller, dir)) in self.dirs.iter().enumerate() {
+        for (index, (controller, dir)) in self.dirs.iter().enumerate() {
             if self.v2 {
                 joins.into = Some(File::open(dir).map_err(file_error("open", dir))?.into());
                 continue;
             }
             // Controllers of the same hierarchy share one directory, so join it only once.
-            if self.dirs.iter().take(at).any(|(_, known)| known == dir) {
+            if self.dirs.iter().take(index).any(|(_, known)| known == dir) {
                 continue;
             }
             let path = dir.join("tasks");
@@ -235,9 +238,9 @@ impl Group {
         Ok(joins)
     }
 
-    /// As [`Group::join_files`], for another process beside `pid`, which is in this cgroup or below it. In version 2, a
-    /// cgroup that enables controllers for its children can have no processes itself. A container that creates cgroups
-    /// (with Docker or systemd) has therefore moved its processes to one below.
+    /// As [`Group::join_files`], for a process that is to run in the same container as `pid`. A container with Docker
+    /// or systemd moves its processes to child cgroups and enables controllers for them. In version 2 no process can
+    /// join this cgroup then, so the new process joins the child cgroup of `pid`.
     ///
     /// # Errors
     /// If the cgroup does not exist.
@@ -290,9 +293,10 @@ impl Group {
             }
             let processes: Vec<(u32, Pidfd)> =
                 pids(dir).into_iter().filter_map(|pid| Some((pid, Pidfd::open(pid).ok()?))).collect();
-            // If a process id was reused before it was opened, the new process is not in the cgroup.
-            let still: HashSet<u32> = pids(dir).into_iter().collect();
-            for (_, process) in processes.iter().filter(|(pid, _)| still.contains(pid)) {
+            // List the processes again: a process id may have passed to a process outside the cgroup before it was
+            // opened.
+            let members: HashSet<u32> = pids(dir).into_iter().collect();
+            for (_, process) in processes.iter().filter(|(pid, _)| members.contains(pid)) {
                 let _ = process.signal(libc::SIGKILL);
             }
             if freezer {

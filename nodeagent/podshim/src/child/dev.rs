@@ -30,33 +30,33 @@ const DEV_LINKS: [(&str, &str); 6] = [
 /// The group `tty`. Terminals belong to it, so that its members can write to them.
 pub const TERMINALS_GROUP: u32 = 5;
 
-/// Makes a `/dev` that any container with the node's users can use. It is assembled at `place` in this process's mount
-/// namespace.
-pub fn spare_dev(place: OwnedFd) -> Step<Tree> {
-    let dev = make_dev(place, TERMINALS_GROUP)?;
+/// Makes a `/dev` in advance, for any container without a user namespace. Assembles it at `mount_point` in this
+/// process's mount namespace, and returns a detached copy.
+pub fn spare_dev(mount_point: OwnedFd) -> Step<Tree> {
+    let dev = make_dev(mount_point, TERMINALS_GROUP)?;
     let tree = sys::open_tree(dev.as_fd(), c"", true).node("copy", "/dev")?;
     sys::set_attributes(&tree, true, 0, libc::MS_PRIVATE).node("seal", "/dev")?;
     Ok(tree)
 }
 
-/// Mounts a new `/dev` at `place`. Terminals belong to the node's group `terminals`.
-pub fn make_dev(place: OwnedFd, terminals: u32) -> Step<Tree> {
+/// Mounts a new `/dev` at `mount_point`. Terminals get the group `tty_gid`, an id of the node.
+pub fn make_dev(mount_point: OwnedFd, tty_gid: u32) -> Step<Tree> {
     let options = file_system_options("mode=755,size=64k")?;
     let attributes = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC | MOUNT_ATTR_NODEV;
     let dev = sys::new_mount(c"tmpfs", &options, attributes).node("make tmpfs for", "/dev")?;
-    sys::attach(&dev, place).node("mount", "/dev")?;
+    sys::attach(&dev, mount_point).node("mount", "/dev")?;
     let node_dev = open_dir("/dev")?;
     for (name, major, minor) in DEVICES {
         let tree = open_device(node_dev.as_fd(), name, major, minor)?;
         let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
-        let place = openat(&dev, name, flags, Mode::from_bits_truncate(0o666)).node("make in", "/dev")?;
-        sys::attach(tree, place).node("mount device in", "/dev")?;
+        let mount_point = openat(&dev, name, flags, Mode::from_bits_truncate(0o666)).node("make in", "/dev")?;
+        sys::attach(tree, mount_point).node("mount device in", "/dev")?;
     }
     mkdirat(&dev, "pts", Mode::from_bits_truncate(0o755)).node("make", "/dev/pts")?;
-    let options = file_system_options(&format!("newinstance,ptmxmode=0666,mode=0620,gid={terminals}"))?;
+    let options = file_system_options(&format!("newinstance,ptmxmode=0666,mode=0620,gid={tty_gid}"))?;
     let pts = sys::new_mount(c"devpts", &options, MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC).node("make", "/dev/pts")?;
-    let place = openat(&dev, "pts", OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).node("open", "/dev/pts")?;
-    sys::attach(pts, place).node("mount on", "/dev/pts")?;
+    let mount_point = openat(&dev, "pts", OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).node("open", "/dev/pts")?;
+    sys::attach(pts, mount_point).node("mount on", "/dev/pts")?;
     for (to, name) in DEV_LINKS {
         symlinkat(to, &dev, name).node("make link in", "/dev")?;
     }
@@ -72,7 +72,7 @@ pub fn attach_node_devices(dev: &OwnedFd) -> Step<()> {
             let entry = entry.node("list", &path)?;
             let (name, kind) = (dir.join(entry.file_name()), entry.file_type().node("look at", entry.path())?);
             use std::os::unix::fs::FileTypeExt;
-            if kind.is_dir() && !["pts", "shm", "mqueue", "fd"].iter().any(|apart| name == Path::new(apart)) {
+            if kind.is_dir() && !["pts", "shm", "mqueue", "fd"].iter().any(|excluded| name == Path::new(excluded)) {
                 mkdirat(dev, &name, Mode::from_bits_truncate(0o755)).node("make", entry.path())?;
                 dirs.push(name);
             } else if (kind.is_char_device() || kind.is_block_device()) && name != Path::new("console") {
@@ -86,7 +86,7 @@ pub fn attach_node_devices(dev: &OwnedFd) -> Step<()> {
 fn attach_node_device(dev: &OwnedFd, name: &Path) -> Step<()> {
     let object = Path::new("/dev").join(name);
     let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let place = match openat(dev, name, flags, Mode::from_bits_truncate(0o600)) {
+    let mount_point = match openat(dev, name, flags, Mode::from_bits_truncate(0o600)) {
         // Every container already has this device.
         Err(Errno::EEXIST) => return Ok(()),
         result => result.node("make", &object)?,
@@ -95,11 +95,12 @@ fn attach_node_device(dev: &OwnedFd, name: &Path) -> Step<()> {
     match sys::open_tree(AT_FDCWD, &path, false) {
         // The device was removed after the directory was listed.
         Err(Errno::ENOENT) => Ok(()),
-        tree => tree.and_then(|tree| sys::attach(tree, place)).node("mount device", &object),
+        tree => tree.and_then(|tree| sys::attach(tree, mount_point)).node("mount device", &object),
     }
 }
 
-/// Opens a device of the node. Returns an error if it has other numbers.
+/// Returns a detached bind mount of a device of the node. Fails unless the file is the character device with these
+/// major and minor numbers.
 pub fn open_device(dev: BorrowedFd<'_>, name: &CStr, want_major: u64, want_minor: u64) -> Step<Tree> {
     let object = Path::new("/dev").join(OsStr::from_bytes(name.to_bytes()));
     let tree = sys::open_tree(dev, name, false).node("open device", &object)?;

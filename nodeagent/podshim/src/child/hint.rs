@@ -54,14 +54,14 @@ pub fn exists(file: &CStr) -> bool {
 }
 
 /// An explanation based on the file's first bytes and the node's processor type.
-fn not_a_program(head: &[u8], own: &str) -> Option<String> {
+fn not_a_program(head: &[u8], node_machine: &str) -> Option<String> {
     let script = "a script's first line names its interpreter, as in #!/bin/sh";
     match head {
         [] => Some("the file is empty".to_owned()),
         [0x7f, b'E', b'L', b'F', ..] => {
             let number = u16::from_le_bytes([*head.get(18)?, *head.get(19)?]);
             let machine = MACHINES.iter().find(|(known, _)| *known == number).map(|(_, name)| *name)?;
-            (machine != own).then(|| format!("it is a program for {machine}, and this node is {own}"))
+            (machine != node_machine).then(|| format!("it is a program for {machine}, and this node is {node_machine}"))
         }
         [0xef, 0xbb, 0xbf, b'#', b'!', ..] => {
             Some("a byte order mark stands before #!: save the script without one".to_owned())
@@ -71,18 +71,18 @@ fn not_a_program(head: &[u8], own: &str) -> Option<String> {
     }
 }
 
-/// Names the text that is longer than `most_bytes`, with its size. If there is none, returns the total size of all
-/// texts.
-fn too_long(argv: &[CString], env: &[CString], most_bytes: usize) -> String {
+/// Explains E2BIG: names the argument or variable that is longer than `max_bytes`, with its size. If there is none,
+/// gives their total size.
+fn too_long(argv: &[CString], env: &[CString], max_bytes: usize) -> String {
     let bytes = |text: &CString| text.as_bytes_with_nul().len();
-    let limit = format!("the kernel takes at most {} KiB for one", most_bytes >> 10);
-    if let Some(pair) = env.iter().find(|pair| bytes(pair) > most_bytes) {
+    let limit = format!("the kernel takes at most {} KiB for one", max_bytes >> 10);
+    if let Some(pair) = env.iter().find(|pair| bytes(pair) > max_bytes) {
         let name = pair.to_bytes().split(|byte| *byte == b'=').next().unwrap_or_default();
         let value_bytes = bytes(pair).saturating_sub(name.len() + 2);
         let name = String::from_utf8_lossy(name);
         return format!("the environment variable {name} has {value_bytes} bytes, and {limit}");
     }
-    if let Some((number, text)) = argv.iter().enumerate().find(|(_, text)| bytes(text) > most_bytes) {
+    if let Some((number, text)) = argv.iter().enumerate().find(|(_, text)| bytes(text) > max_bytes) {
         return format!("argument {number} has {} bytes, and {limit}", bytes(text) - 1);
     }
     let all: usize = argv.iter().chain(env).map(bytes).sum();

@@ -1,4 +1,6 @@
-//! Gives the process its final rights: limits, user, capabilities and filters. The order of the steps matters.
+//! Gives a container's new process its final rights before exec: limits, user, capabilities and filters. It starts with
+//! the rights of its parent, the pod's supervisor. The order matters, because later steps remove rights that earlier
+//! ones need.
 
 use minipod_podshim::protocol::{Capabilities, ContainerSpec, Rlimit};
 use nix::errno::Errno;
@@ -28,8 +30,8 @@ const RLIMITS: [&str; 16] = [
     "RTTIME",
 ];
 
-/// Sets the OOM score adjustment. Lowering it needs a right that the node may not have. In this case the process gets a
-/// warning and continues.
+/// Sets the OOM score adjustment. Lowering it needs a right that the node may not have. In this case the process
+/// reports a warning and continues.
 pub fn set_oom_score(score: i32, reporter: &mut Reporter) -> Step<()> {
     let path = "/proc/self/oom_score_adj";
     match std::fs::write(path, score.to_string()) {
@@ -83,8 +85,8 @@ pub fn set_rlimits(limits: &[Rlimit], reporter: &mut Reporter) -> Step<()> {
 
 /// Changes to the container's user and capabilities, and gives up all other rights.
 pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> Step<()> {
-    let wanted = spec.capabilities.unwrap_or_default();
-    let capabilities = permitted(wanted, reporter)?;
+    let requested = spec.capabilities.unwrap_or_default();
+    let capabilities = permitted(requested, reporter)?;
     let user = spec.user.clone().unwrap_or_default();
     // Without no_new_privs, loading a filter needs rights that the following steps remove.
     if !spec.no_new_privs && !spec.seccomp_filter.is_empty() {
@@ -98,8 +100,8 @@ pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> Step<()
         }
     }
     sys::keep_capabilities(true).node("keep capabilities", "")?;
-    let who = format!("{}:{}", user.uid, user.gid);
-    sys::set_user(user.uid, user.gid, &user.groups).node("become user", &who)?;
+    let uid_and_gid = format!("{}:{}", user.uid, user.gid);
+    sys::set_user(user.uid, user.gid, &user.groups).node("become user", &uid_and_gid)?;
     sys::set_capabilities(capabilities.effective, capabilities.permitted, capabilities.inheritable)
         .node("set capabilities", "")?;
     sys::clear_ambient().node("clear ambient capabilities", "")?;
@@ -122,19 +124,19 @@ fn load_filter(filter: &[u8]) -> Step<()> {
 }
 
 /// Limits the requested capabilities to those that the supervisor itself has.
-fn permitted(wanted: Capabilities, reporter: &mut Reporter) -> Step<Capabilities> {
+fn permitted(requested: Capabilities, reporter: &mut Reporter) -> Step<Capabilities> {
     let (_, own, _) = sys::capabilities().node("read own capabilities", "")?;
-    let missing = wanted.permitted & !own;
+    let missing = requested.permitted & !own;
     if missing != 0 {
         reporter.warn(format!("this node cannot give the capabilities {missing:#x}"));
     }
-    let permitted = wanted.permitted & own;
-    let inheritable = wanted.inheritable & own;
+    let permitted = requested.permitted & own;
+    let inheritable = requested.inheritable & own;
     Ok(Capabilities {
-        bounding: wanted.bounding,
+        bounding: requested.bounding,
         permitted,
-        effective: wanted.effective & permitted,
+        effective: requested.effective & permitted,
         inheritable,
-        ambient: wanted.ambient & permitted & inheritable,
+        ambient: requested.ambient & permitted & inheritable,
     })
 }

@@ -1,7 +1,12 @@
 //! The steps of a new process between clone3 and exec.
 //!
-//! The process starts as a copy of the supervisor with one thread. If a step fails, the process reports the step and
-//! the error to the supervisor. It ends with exec or `_exit` and never returns to the supervisor's loop.
+//! The process starts as a copy of the *supervisor*, the parent of all processes of a pod, with one thread. If a step
+//! fails, the process reports the step and the error to the supervisor. It ends with exec or `_exit` and never returns
+//! to the supervisor's loop. `.node(…)` and `.container(…)` name the step, and say which side is at fault.
+//!
+//! There are three kinds of children. [`pause`] becomes the *infra container*, which holds the namespaces that the
+//! pod's containers share (the *sandbox*). [`container`] becomes a container's main process. [`exec`] runs a further
+//! program in a running container.
 
 mod dev;
 mod hint;
@@ -60,7 +65,7 @@ pub struct Common {
     pub reporter: Reporter,
 }
 
-/// The memory that the containers of a sandbox share.
+/// The tmpfs that the containers of a sandbox share as `/dev/shm`.
 #[derive(Debug)]
 pub enum SharedMemory {
     /// There is none.
@@ -87,7 +92,7 @@ pub struct PauseChild<'a> {
 /// The needs of an infra container in its own user namespace.
 #[derive(Debug)]
 pub struct OwnUsers {
-    /// The supervisor sends a byte through this pipe when the namespace has its ids.
+    /// The supervisor sends a byte through this pipe when it has written the namespace's `uid_map` and `gid_map`.
     pub gate: OwnedFd,
     /// A procfs to set the kernel parameters. Root of the user namespace could not mount one itself.
     pub proc: OwnedFd,
@@ -102,7 +107,7 @@ pub struct ContainerChild<'a> {
     pub pause: BorrowedFd<'a>,
     /// The namespaces of the infra container to enter.
     pub namespaces: CloneFlags,
-    /// The pod's own users, if it has any.
+    /// The pod's user namespace, if it has one.
     pub users: Option<Users<'a>>,
     /// The directories of its cgroup, by controller.
     pub cgroups: Vec<(String, PathBuf)>,
@@ -169,7 +174,7 @@ pub fn pause(child: &PauseChild<'_>, common: &mut Common) -> Step<Infallible> {
     }
     common.reporter.send(&ChildReport { has_hostname: true, ..ChildReport::default() });
     // The supervisor can now start the containers, in parallel with the following steps.
-    join(&common.joins)?;
+    join_cgroups(&common.joins)?;
     chdir("/").node("enter", "/")?;
     begin_session(&common.stdio)?;
     sys::die_with_parent().node("bind the infra container's life to its supervisor", "")?;
@@ -191,19 +196,19 @@ fn set_sysctls(sysctls: &[Sysctl]) -> Step<()> {
     refused.try_for_each(|sysctl| set_sysctl(&proc, sysctl))
 }
 
-/// Sets the kernel parameters and becomes root of the user namespace. The kernel's version and the parameter decide who
-/// may write it: either the node's root, which this process still is except for its capabilities, or the namespace's
-/// root (for IPC parameters since Linux 6.9). So this tries both.
+/// Sets the kernel parameters and becomes root of the user namespace. Some parameters need the uid of the node's root,
+/// which this process still has. Others need the namespace's root (IPC parameters since Linux 6.9). So a refused
+/// parameter is tried again after the change of user.
 fn set_sysctls_and_become_root(proc: &OwnedFd, sysctls: &[Sysctl]) -> Step<()> {
-    let mut later = Vec::new();
+    let mut to_retry = Vec::new();
     for sysctl in sysctls {
         match set_sysctl(proc, sysctl) {
-            Err(Failure(refused)) if matches!(refused.errno, libc::EACCES | libc::EPERM) => later.push(sysctl),
+            Err(Failure(refused)) if matches!(refused.errno, libc::EACCES | libc::EPERM) => to_retry.push(sysctl),
             result => result?,
         }
     }
     sys::set_user(0, 0, &[]).node("become root of the pod's user namespace", "")?;
-    later.into_iter().try_for_each(|sysctl| set_sysctl(proc, sysctl))
+    to_retry.into_iter().try_for_each(|sysctl| set_sysctl(proc, sysctl))
 }
 
 fn set_sysctl(proc: &OwnedFd, sysctl: &Sysctl) -> Step<()> {
@@ -217,7 +222,7 @@ fn set_sysctl(proc: &OwnedFd, sysctl: &Sysctl) -> Step<()> {
 /// The steps of a container's main process.
 pub fn container(mut child: ContainerChild<'_>, common: &mut Common) -> Step<Infallible> {
     let spec = child.spec;
-    join(&common.joins)?;
+    join_cgroups(&common.joins)?;
     identity::set_apparmor_profile(&spec.apparmor_profile)?;
     let range = child.users.as_ref().map(|users| &users.range);
     let owner = node_id(range, spec.user.as_ref().map_or(0, |user| user.uid))?;
@@ -235,8 +240,8 @@ pub fn container(mut child: ContainerChild<'_>, common: &mut Common) -> Step<Inf
         false => None,
     };
     let dev = RefCell::new(child.dev.take());
-    let around = rootfs::MountResources { cgroups: &child.cgroups, memory, users: child.users.as_ref(), dev };
-    rootfs::enter(spec, &around)?;
+    let resources = rootfs::MountResources { cgroups: &child.cgroups, memory, users: child.users.as_ref(), dev };
+    rootfs::enter(spec, &resources)?;
     let mut more_env = Vec::new();
     if let (Some(window), Some(console)) = (spec.terminal, &child.console) {
         open_terminal(owner, window, (console, &mut common.stdio))?;
@@ -262,7 +267,7 @@ fn open_terminal(owner: u32, window: Window, (console, stdio): (&UnixStream, &mu
 
 /// The steps of a further program in a container.
 pub fn exec(child: &ExecChild<'_>, common: &mut Common) -> Step<Infallible> {
-    join(&common.joins)?;
+    join_cgroups(&common.joins)?;
     identity::set_apparmor_profile(&child.spec.apparmor_profile)?;
     let owner = node_id(child.range.as_ref(), child.spec.user.as_ref().map_or(0, |user| user.uid))?;
     users::chown_streams(&common.stdio, owner)?;
@@ -290,7 +295,7 @@ fn exec_program(
     begin_session(&common.stdio)?;
     let env = spec.env.iter().chain(more_env).map(|pair| c_text("env", pair)).collect::<Step<Vec<_>>>()?;
     let texts = argv.iter().map(|text| c_text("argv", text)).collect::<Step<Vec<_>>>()?;
-    // Do this before the seccomp filter is loaded, so that the filter must allow only the program's own system calls.
+    // Do this before the seccomp filter is loaded, so that the filter need not allow this system call.
     sys::close_from_on_exec(3).node("close descriptors", "")?;
     identity::drop_privileges(spec, &mut common.reporter)?;
     run_program(&texts, &env)
@@ -316,7 +321,7 @@ fn run_program(argv: &[CString], env: &[CString]) -> Step<Infallible> {
         return Err(failure(program, errno));
     }
     let path = env.iter().rev().find_map(|pair| pair.to_bytes().strip_prefix(b"PATH=")).unwrap_or(b"/usr/bin:/bin");
-    let mut worst: Option<(CString, Errno)> = None;
+    let mut error_to_report: Option<(CString, Errno)> = None;
     for dir in path.split(|byte| *byte == b':') {
         let dir = if dir.is_empty() { std::ffi::OsStr::new(".") } else { std::ffi::OsStr::from_bytes(dir) };
         let Ok(candidate) = CString::new(PathBuf::from(dir).join(&name).into_os_string().into_encoded_bytes()) else {
@@ -324,24 +329,24 @@ fn run_program(argv: &[CString], env: &[CString]) -> Step<Infallible> {
         };
         let Err(errno) = execve(&candidate, argv, env);
         match errno {
-            Errno::ENOENT | Errno::ENOTDIR if worst.is_some() || !hint::exists(&candidate) => {}
+            Errno::ENOENT | Errno::ENOTDIR if error_to_report.is_some() || !hint::exists(&candidate) => {}
             // Another directory of PATH may have a file that can be executed. If not, the error is about this file.
             Errno::ENOENT | Errno::ENOTDIR | Errno::EACCES => {
-                if worst.as_ref().is_none_or(|(_, worst)| *worst != Errno::EACCES) {
-                    worst = Some((candidate, errno));
+                if error_to_report.as_ref().is_none_or(|(_, error_to_report)| *error_to_report != Errno::EACCES) {
+                    error_to_report = Some((candidate, errno));
                 }
             }
             errno => return Err(failure(&candidate, errno)),
         }
     }
-    Err(match worst {
+    Err(match error_to_report {
         Some((file, errno)) => failure(&file, errno),
         None => Failure::container("run the program", &name, Errno::ENOENT).because("it is not in the PATH either"),
     })
 }
 
 /// Joins the cgroups of version 1. For version 2, clone3 has done so already.
-fn join(joins: &JoinFiles) -> Step<()> {
+fn join_cgroups(joins: &JoinFiles) -> Step<()> {
     for tasks in &joins.tasks {
         write(tasks, b"0").node("join cgroup", format!("/proc/self/fd/{}", tasks.as_raw_fd()))?;
     }
@@ -351,12 +356,13 @@ fn join(joins: &JoinFiles) -> Step<()> {
 fn begin_session(stdio: &Stdio) -> Step<()> {
     setsid().node("begin a session", "")?;
     // dup2 clears close-on-exec only if the two descriptors differ. So first move the descriptors to numbers above 2.
-    let high = |fd: &OwnedFd| -> Step<File> {
+    let dup_above_stdio = |fd: &OwnedFd| -> Step<File> {
         let fd =
             nix::fcntl::fcntl(fd.as_fd(), nix::fcntl::FcntlArg::F_DUPFD_CLOEXEC(10)).node("copy a descriptor", "")?;
         Ok(sys::file_of(fd))
     };
-    let (stdin, stdout, stderr) = (high(&stdio.stdin)?, high(&stdio.stdout)?, high(&stdio.stderr)?);
+    let (stdin, stdout, stderr) =
+        (dup_above_stdio(&stdio.stdin)?, dup_above_stdio(&stdio.stdout)?, dup_above_stdio(&stdio.stderr)?);
     nix::unistd::dup2_stdin(&stdin).node("set up", "stdin")?;
     nix::unistd::dup2_stdout(&stdout).node("set up", "stdout")?;
     nix::unistd::dup2_stderr(&stderr).node("set up", "stderr")?;

@@ -27,18 +27,20 @@ fn single_directory(root: &Rootfs) -> Option<&String> {
     }
 }
 
-/// Covers an overlay's layers with mounts that show the pod's user ids (idmapped mounts). overlayfs finds these mounts
-/// under the layers' paths. They disappear together with the node's root. An overlayfs itself cannot be idmapped.
+/// For a pod with a user namespace: mounts an idmapped copy over each layer, which shows the files' owners as the pod's
+/// ids. An overlayfs itself cannot be idmapped, but it finds these copies under the layers' paths. They need no
+/// cleanup: they disappear when the process unmounts the node's root.
 pub fn idmap_layers(root: &Rootfs, users: &Users<'_>) -> Step<()> {
     if single_directory(root).is_some() {
         return Ok(());
     }
     let mut dirs: BTreeSet<&Path> = root.lowers.iter().map(Path::new).collect();
     if !root.upper.is_empty() {
-        // overlayfs requires that both are on the same mount, so cover their common parent.
+        // overlayfs requires that `upper` and `work` are on the same mount, so idmap their common parent.
         let (of_upper, of_work) = (Path::new(&root.upper).parent(), Path::new(&root.work).parent());
-        let apart = || Failure::node("use", &root.work, Errno::EINVAL).because("it is not beside the upper directory");
-        dirs.insert(of_upper.filter(|dir| of_work == Some(*dir)).ok_or_else(apart)?);
+        let not_siblings =
+            || Failure::node("use", &root.work, Errno::EINVAL).because("it is not beside the upper directory");
+        dirs.insert(of_upper.filter(|dir| of_work == Some(*dir)).ok_or_else(not_siblings)?);
     }
     for dir in dirs {
         let text = dir.to_string_lossy();
@@ -86,9 +88,9 @@ pub fn mount_root(root: &Rootfs, users: Option<&Users<'_>>) -> Step<OwnedFd> {
 fn mount_overlay(root: &Rootfs) -> Step<()> {
     // These descriptors are needed only for the mount call.
     let lowers = root.lowers.iter().map(|dir| open_dir(dir)).collect::<Step<Vec<OwnedFd>>>()?;
-    let written = open_upper(root)?;
+    let upper_and_work = open_upper(root)?;
     let mut options = format!("lowerdir={}", lowers.iter().map(fd_path).collect::<Vec<_>>().join(":"));
-    if let Some((upper, work)) = &written {
+    if let Some((upper, work)) = &upper_and_work {
         options.push_str(&format!(",upperdir={},workdir={}", fd_path(upper), fd_path(work)));
     }
     if options.len() + ",volatile".len() > MAX_OPTIONS_BYTES {
@@ -96,15 +98,16 @@ fn mount_overlay(root: &Rootfs) -> Step<()> {
         return Err(Failure::container("mount overlay", &root.target, Errno::E2BIG).because(&text));
     }
     let flags = if root.devices { MsFlags::empty() } else { MsFlags::MS_NODEV };
-    let with = |options: &str| mount(Some("overlay"), root.target.as_str(), Some("overlay"), flags, Some(options));
+    let mount_with =
+        |options: &str| mount(Some("overlay"), root.target.as_str(), Some("overlay"), flags, Some(options));
     let mut result = Err(Errno::EINVAL);
-    if written.is_some() {
-        // After a crash of the machine, everything that a container wrote is discarded. So overlayfs need not flush it
-        // to disk.
-        result = with(&format!("{options},volatile"));
+    if upper_and_work.is_some() {
+        // With `volatile`, overlayfs flushes nothing to disk. That is safe: after a crash of the machine the writable
+        // layer is discarded. Kernels without the option answer EINVAL.
+        result = mount_with(&format!("{options},volatile"));
     }
     if result == Err(Errno::EINVAL) {
-        result = with(&options);
+        result = mount_with(&options);
     }
     result.node("mount overlay", &root.target)
 }

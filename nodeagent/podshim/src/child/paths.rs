@@ -13,7 +13,7 @@ use nix::sys::stat::{FileStat, Mode, SFlag, fstat, mkdirat, umask};
 use super::report::{Failure, Step};
 
 /// The largest number of broken links on one path. The kernel itself follows at most 40 links.
-const MAX_DEAD_LINKS: usize = 40;
+const MAX_BROKEN_LINKS: usize = 40;
 
 /// Opens a path of the container. Links are resolved within its root.
 pub fn open_in_root(root: impl AsFd, path: &Path) -> Result<OwnedFd, Errno> {
@@ -29,17 +29,17 @@ fn resolve(root: impl AsFd, path: &Path, within: ResolveFlag) -> Result<OwnedFd,
 /// As [`open_in_root`], but creates missing directories and, at the end, a directory or an empty file. If the path
 /// exists, it must already be of this kind.
 pub fn open_mount_point(root: &OwnedFd, path: &str, ends_in_dir: bool) -> Step<OwnedFd> {
-    let wrong = |errno| Failure::container("make mount point", path, errno);
+    let failure = |errno| Failure::container("make mount point", path, errno);
     if !path.starts_with('/') {
-        return Err(wrong(Errno::EINVAL).because("it must be absolute"));
+        return Err(failure(Errno::EINVAL).because("it must be absolute"));
     }
     let missing = MissingParts { dir_mode: 0o755, ends_in_dir };
-    let place = open_or_make(root, Path::new(path), ResolveFlag::RESOLVE_IN_ROOT, missing).map_err(wrong)?;
+    let fd = open_or_make(root, Path::new(path), ResolveFlag::RESOLVE_IN_ROOT, missing).map_err(failure)?;
     // Without this check, the kernel would only report an invalid mount.
-    match (is_dir(&place).map_err(wrong)?, ends_in_dir) {
-        (true, false) => Err(wrong(Errno::EISDIR).because("what is mounted there is a file")),
-        (false, true) => Err(wrong(Errno::ENOTDIR).because("what is mounted there is a directory")),
-        _ => Ok(place),
+    match (is_dir(&fd).map_err(failure)?, ends_in_dir) {
+        (true, false) => Err(failure(Errno::EISDIR).because("what is mounted there is a file")),
+        (false, true) => Err(failure(Errno::ENOTDIR).because("what is mounted there is a directory")),
+        _ => Ok(fd),
     }
 }
 
@@ -57,10 +57,10 @@ pub struct MissingParts {
 /// at the same time.
 pub fn open_or_make(root: &OwnedFd, path: &Path, within: ResolveFlag, missing: MissingParts) -> Result<OwnedFd, Errno> {
     let mut path = path.to_owned();
-    for _ in 0..MAX_DEAD_LINKS {
+    for _ in 0..MAX_BROKEN_LINKS {
         match open_or_make_until_link(root, &path, within, missing)? {
-            Resolved::Opened(place) => return Ok(place),
-            Resolved::Link(instead) => path = instead,
+            Resolved::Opened(fd) => return Ok(fd),
+            Resolved::Link(rewritten) => path = rewritten,
         }
     }
     Err(Errno::ELOOP)
@@ -83,44 +83,45 @@ fn open_or_make_until_link(
         .filter(|part| matches!(part, Component::Normal(_) | Component::ParentDir))
         .map(Component::as_os_str)
         .collect();
-    let whole: PathBuf = [OsStr::new(".")].iter().chain(&names).collect();
-    match resolve(root, &whole, within) {
+    let full_path: PathBuf = [OsStr::new(".")].iter().chain(&names).collect();
+    match resolve(root, &full_path, within) {
         Err(Errno::ENOENT) => {}
         result => return result.map(Resolved::Opened),
     }
-    let mut so_far = PathBuf::new();
-    let mut here = resolve(root, Path::new("."), within)?;
-    for (at, name) in names.iter().enumerate() {
-        let before = so_far.clone();
-        so_far.push(name);
-        here = match resolve(root, &so_far, within) {
+    let mut prefix = PathBuf::new();
+    let mut current = resolve(root, Path::new("."), within)?;
+    for (index, name) in names.iter().enumerate() {
+        let parent_path = prefix.clone();
+        prefix.push(name);
+        current = match resolve(root, &prefix, within) {
             Err(Errno::ENOENT) => {
-                let made = if missing.ends_in_dir || at + 1 < names.len() {
+                let result = if missing.ends_in_dir || index + 1 < names.len() {
                     let mask = umask(Mode::empty());
-                    let made = mkdirat(&here, *name, Mode::from_bits_truncate(missing.dir_mode));
+                    let result = mkdirat(&current, *name, Mode::from_bits_truncate(missing.dir_mode));
                     umask(mask);
-                    made
+                    result
                 } else {
                     let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
-                    openat(&here, *name, flags, Mode::from_bits_truncate(0o644)).map(drop)
+                    openat(&current, *name, flags, Mode::from_bits_truncate(0o644)).map(drop)
                 };
-                match made {
-                    // Images of whole systems contain broken links, such as /etc/resolv.conf. In volumes they are not
-                    // followed.
+                match result {
+                    // The name exists but does not resolve, so it is a broken link. Images of whole systems have such
+                    // links, for example /etc/resolv.conf, and their targets are created. In a volume, a broken link is
+                    // an error.
                     Err(Errno::EEXIST) if within == ResolveFlag::RESOLVE_IN_ROOT => {
-                        let target = readlinkat(&here, *name).map_err(|_| Errno::EEXIST)?;
-                        let rest: PathBuf = names[at + 1..].iter().collect();
+                        let target = readlinkat(&current, *name).map_err(|_| Errno::EEXIST)?;
+                        let rest: PathBuf = names[index + 1..].iter().collect();
                         // If the target is absolute, this path starts at the root again.
-                        return Ok(Resolved::Link(before.join(target).join(rest)));
+                        return Ok(Resolved::Link(parent_path.join(target).join(rest)));
                     }
-                    made => made?,
+                    result => result?,
                 }
-                resolve(root, &so_far, within)?
+                resolve(root, &prefix, within)?
             }
             result => result?,
         };
     }
-    Ok(Resolved::Opened(here))
+    Ok(Resolved::Opened(current))
 }
 
 /// The file type.

@@ -1,4 +1,4 @@
-//! The parent process of a probe's program.
+//! The parent process of an exec probe, a program that checks the health of a container.
 //!
 //! Normally, the container's main process adopts orphans, but most apps never collect their exit codes. So each process
 //! that a probe leaves would stay as a zombie forever and count against the pod's process limit. This additional
@@ -16,15 +16,16 @@ use crate::sys::{self, Side};
 
 /// The name of this process in the container's process list.
 const NAME: &str = "probe";
-/// Number of checks for the end of the killed processes, and the pause between two checks. A daemon has left the killed
-/// process group, so it does not end. The container's main process then adopts it.
+/// How often this process checks whether the probe's killed processes have ended, with [`PAUSE`] between the checks.
+/// The limit is for daemons: they leave the process group and survive the kill. The container's main process then
+/// adopts them.
 const MAX_CHECKS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(1);
 /// The exit code if the program's own one is unknown.
-const UNKNOWN: i32 = 125;
+const UNKNOWN_EXIT_CODE: i32 = 125;
 
-/// Replaces the supervisor's command line in the process list with [`NAME`]. This must happen before the process enters
-/// the container's mount namespace, because it uses the node's procfs.
+/// Replaces the inherited command line in the process list with [`NAME`]. This needs the node's procfs, so it must
+/// happen before the process enters the container's mount namespace.
 pub fn set_process_name() {
     // An error only leaves the wrong name in the list of processes.
     let _ = crate::spare::set_command_line(&[NAME.to_owned()]);
@@ -45,20 +46,20 @@ pub fn split_off(spec: &ContainerSpec, common: &mut Common) -> Step<()> {
                 && sys::close_all().is_ok()
                 && identity::drop_privileges(&spec, &mut common.reporter).is_ok()
                 && sys::forbid_tracing().is_ok();
-            sys::exit_now(if is_ready { wait_for_end(program) } else { UNKNOWN })
+            sys::exit_now(if is_ready { wait_for_end(program) } else { UNKNOWN_EXIT_CODE })
         }
         // The container has reached its process limit, so the program runs without this parent.
         Err(_) => Ok(()),
     }
 }
 
-/// Waits until the program and everything that it has left has ended. Returns the program's exit code.
+/// Waits for the program's end, then kills and collects the rest of its process group. Returns the program's exit code.
 fn wait_for_end(program: u32) -> i32 {
     let code = loop {
         match sys::reap(true) {
             Ok(Some(ended)) if ended.pid == program => break ended.code,
             Ok(_) | Err(Errno::EINTR) => {}
-            Err(_) => return UNKNOWN,
+            Err(_) => return UNKNOWN_EXIT_CODE,
         }
     };
     sys::kill_group_of(program);

@@ -1,4 +1,5 @@
-//! Reports from a new process to the supervisor, as frames on a pipe that closes at exec.
+//! Reports from a new process to its parent, the pod's supervisor. Between clone3 and exec the process goes through
+//! *steps*, such as mounting its root. It sends warnings and the failed step through a pipe that closes at exec.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -18,7 +19,8 @@ pub struct ChildReport {
     /// A setting that the node could not apply. The start continues.
     #[prost(string, tag = "2")]
     pub warning: String,
-    /// From the infra container: the host name and kernel parameters are set.
+    /// Sent by the process that holds the pod's namespaces: the host name and kernel parameters are set, so containers
+    /// can start.
     #[prost(bool, tag = "3")]
     pub has_hostname: bool,
 }
@@ -93,9 +95,9 @@ pub struct Reporter(pub File);
 
 impl Reporter {
     /// Sends a report. An error means that the supervisor has died; then the report does not matter.
-    pub fn send(&mut self, says: &ChildReport) {
+    pub fn send(&mut self, report: &ChildReport) {
         let mut bytes = Vec::new();
-        if put_frame(says, &mut bytes).is_ok() {
+        if put_frame(report, &mut bytes).is_ok() {
             let _ = self.0.write_all(&bytes);
         }
     }

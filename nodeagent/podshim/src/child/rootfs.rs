@@ -5,6 +5,9 @@
 //! create device files gains nothing, with or without a devices cgroup. There are two exceptions: privileged
 //! containers, and containers with the capability SYS_ADMIN. With SYS_ADMIN, a container can make a new mount that
 //! allows device files. This capability is as powerful as all others together.
+//!
+//! A [`Tree`] is the descriptor of a mount. `.node(…)` and `.container(…)` add the failed step to an error, and say
+//! which side is at fault.
 
 use std::cell::RefCell;
 use std::ffi::CString;
@@ -35,18 +38,18 @@ const RESTRICTED: u64 = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC
 pub struct MountResources<'a> {
     /// The directories of the container's cgroup, by controller.
     pub cgroups: &'a [(String, PathBuf)],
-    /// The sandbox's shared memory.
+    /// The tmpfs that the pod's containers share as `/dev/shm`.
     pub memory: Option<Tree>,
-    /// The pod's own users, if it has any.
+    /// The pod's user namespace, if it has one.
     pub users: Option<&'a Users<'a>>,
-    /// A prepared `/dev`, for one mount.
+    /// A `/dev` that was made in advance. The first mount that can use it takes it.
     pub dev: RefCell<Option<Tree>>,
 }
 
 /// Makes the container's root from its spec and enters it. After this the process cannot reach the node's files. If the
-/// pod has its own users, the process creates files as their root from here on.
-pub fn enter(spec: &ContainerSpec, around: &MountResources<'_>) -> Step<()> {
-    let users = around.users;
+/// pod has a user namespace, new files belong to that namespace's root from here on.
+pub fn enter(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<()> {
+    let users = resources.users;
     let missing = || Failure::container("read", "root", Errno::EINVAL).because("the spec has no root file system");
     let root_spec = spec.root.as_ref().ok_or_else(missing)?;
     // Open the sources before this namespace stops sharing mounts with the node. Otherwise a shared source would not
@@ -62,7 +65,7 @@ pub fn enter(spec: &ContainerSpec, around: &MountResources<'_>) -> Step<()> {
         make_volume(&root, path, root_spec.readonly)?;
     }
     for (mount, source) in spec.mounts.iter().zip(sources) {
-        attach_mount(&root, mount, source, around)?;
+        attach_mount(&root, mount, source, resources)?;
     }
     for path in &spec.readonly_paths {
         make_readonly(&root, path)?;
@@ -79,12 +82,12 @@ pub fn enter(spec: &ContainerSpec, around: &MountResources<'_>) -> Step<()> {
 /// itself: this separate mount stays writable.
 fn make_volume(root: &OwnedFd, path: &str, is_readonly: bool) -> Step<()> {
     // If the image has a file at this path, ignore the volume: the image's config is wrong.
-    let Ok(place) = open_mount_point(root, path, true) else { return Ok(()) };
+    let Ok(target_fd) = open_mount_point(root, path, true) else { return Ok(()) };
     if !is_readonly {
         return Ok(());
     }
-    let tree = sys::open_tree(place.as_fd(), c"", false).node("open", path)?;
-    sys::attach(tree, place).node("mount on", path)
+    let tree = sys::open_tree(target_fd.as_fd(), c"", false).node("open", path)?;
+    sys::attach(tree, target_fd).node("mount on", path)
 }
 
 /// Stops sharing new mounts between this namespace and the node.
@@ -122,9 +125,9 @@ pub fn working_dir(spec: &ContainerSpec) -> &str {
 /// Creates the working directory if it is missing. The root must still be writable.
 fn make_cwd(root: &OwnedFd, path: &str) -> Step<()> {
     let missing = MissingParts { dir_mode: 0o755, ends_in_dir: true };
-    let made = open_or_make(root, Path::new(path), ResolveFlag::RESOLVE_IN_ROOT, missing);
-    let is_one = made.and_then(|place| if is_dir(place)? { Ok(()) } else { Err(Errno::EEXIST) });
-    is_one.container("make the working directory", path)
+    let opened = open_or_make(root, Path::new(path), ResolveFlag::RESOLVE_IN_ROOT, missing);
+    let result = opened.and_then(|target_fd| if is_dir(target_fd)? { Ok(()) } else { Err(Errno::EEXIST) });
+    result.container("make the working directory", path)
 }
 
 // ----------------------------------------------------------------------------------------------------------- mounts
@@ -149,27 +152,28 @@ fn open_source(mount: &Mount, users: Option<&Users<'_>>) -> Step<Option<Tree>> {
 /// (CVE-2017-1002101, CVE-2021-25741).
 fn open_sub_path(mount: &Mount, users: Option<&Users<'_>>) -> Step<Tree> {
     let path = Path::new(&mount.sub_path);
-    let wrong = |errno| {
+    let subpath_failure = |errno| {
         let failure = Failure::container("open subPath", &mount.sub_path, errno);
         if errno == Errno::EXDEV { failure.because("it leads out of the volume") } else { failure }
     };
     if path.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
-        return Err(wrong(Errno::EINVAL).because("it must be relative and without \"..\""));
+        return Err(subpath_failure(Errno::EINVAL).because("it must be relative and without \"..\""));
     }
     let volume = open_dir(&mount.source)?;
     let dir_mode = fstat(&volume).node("look at", &mount.source)?.st_mode & 0o7777;
     let missing = MissingParts { dir_mode, ends_in_dir: true };
-    // New directories belong to root, with the kind of ids that the volume stores.
+    // New directories must belong to the pod's root. On disk that is id 0, unless the pod has a user namespace and the
+    // volume is not idmapped.
     let owner = users.filter(|_| !mount.idmapped).map_or(0, |users| users.range.first);
     let act_as = |id: u32| sys::act_as(id).node("make files as the user", id.to_string());
     if owner != 0 {
         act_as(owner)?;
     }
-    let place = open_or_make(&volume, path, ResolveFlag::RESOLVE_BENEATH, missing).map_err(wrong)?;
+    let target_fd = open_or_make(&volume, path, ResolveFlag::RESOLVE_BENEATH, missing).map_err(subpath_failure)?;
     if owner != 0 {
         act_as(0)?;
     }
-    sys::open_tree(place.as_fd(), c"", mount.recursive).map_err(wrong)
+    sys::open_tree(target_fd.as_fd(), c"", mount.recursive).map_err(subpath_failure)
 }
 
 fn attributes(mount: &Mount) -> u64 {
@@ -180,7 +184,7 @@ fn attributes(mount: &Mount) -> u64 {
         | flag(!mount.devices, MOUNT_ATTR_NODEV)
 }
 
-fn attach_mount(root: &OwnedFd, mount: &Mount, source: Option<Tree>, around: &MountResources<'_>) -> Step<()> {
+fn attach_mount(root: &OwnedFd, mount: &Mount, source: Option<Tree>, resources: &MountResources<'_>) -> Step<()> {
     let target = mount.target.as_str();
     let readonly = if mount.readonly { MOUNT_ATTR_RDONLY } else { 0 };
     let tree = match (mount.kind(), source) {
@@ -197,8 +201,8 @@ fn attach_mount(root: &OwnedFd, mount: &Mount, source: Option<Tree>, around: &Mo
             sys::set_attributes(&tree, mount.recursive, all, propagation)
                 .and_then(|()| sys::set_attributes(&tree, false, top, 0))
                 .node("set flags of", &mount.source)?;
-            let place = open_mount_point(root, target, is_dir(&tree).node("look at", &mount.source)?)?;
-            return sys::attach(tree, place).node("mount on", target);
+            let target_fd = open_mount_point(root, target, is_dir(&tree).node("look at", &mount.source)?)?;
+            return sys::attach(tree, target_fd).node("mount on", target);
         }
         (MountKind::Bind, None) => return Err(Failure::node("open mount source", &mount.source, Errno::EBADF)),
         (MountKind::Tmpfs, _) => {
@@ -213,26 +217,26 @@ fn attach_mount(root: &OwnedFd, mount: &Mount, source: Option<Tree>, around: &Mo
         (MountKind::SharedMemory, _) => {
             let missing =
                 || Failure::container("mount", "shared memory", Errno::ENOENT).because("the sandbox has none");
-            let memory = around.memory.as_ref().ok_or_else(missing)?;
+            let memory = resources.memory.as_ref().ok_or_else(missing)?;
             sys::set_attributes(memory, false, attributes(mount), 0).node("set flags of", "shared memory")?;
-            let place = open_mount_point(root, target, true)?;
-            return sys::attach(memory, place).node("mount on", target);
+            let target_fd = open_mount_point(root, target, true)?;
+            return sys::attach(memory, target_fd).node("mount on", target);
         }
-        (MountKind::Cgroup, _) => return attach_cgroups(root, target, readonly, around.cgroups),
+        (MountKind::Cgroup, _) => return attach_cgroups(root, target, readonly, resources.cgroups),
         (MountKind::Dev, _) => {
-            let place = open_mount_point(root, target, true)?;
+            let target_fd = open_mount_point(root, target, true)?;
             if !mount.devices
-                && let Some(dev) = around.dev.take()
+                && let Some(dev) = resources.dev.take()
             {
-                return sys::attach(dev, place).node("mount on", target);
+                return sys::attach(dev, target_fd).node("mount on", target);
             }
-            let terminals = node_id(around.users.map(|users| &users.range), TERMINALS_GROUP)?;
-            let dev = make_dev(place, terminals)?;
+            let tty_gid = node_id(resources.users.map(|users| &users.range), TERMINALS_GROUP)?;
+            let dev = make_dev(target_fd, tty_gid)?;
             return if mount.devices { attach_node_devices(&dev) } else { Ok(()) };
         }
     };
-    let place = open_mount_point(root, target, true)?;
-    sys::attach(tree, place).node("mount on", target)
+    let target_fd = open_mount_point(root, target, true)?;
+    sys::attach(tree, target_fd).node("mount on", target)
 }
 
 /// Splits options such as `a=b,c` into pairs.
@@ -249,27 +253,27 @@ pub fn file_system_options(text: &str) -> Step<Vec<(CString, Option<CString>)>> 
 /// Mounts the container's own cgroups. For version 2, this is the cgroup itself. For version 1, it is a directory of
 /// cgroups with the same names as in other runtimes.
 fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(String, PathBuf)]) -> Step<()> {
-    let view = |dir: &Path| {
+    let bind_mount = |dir: &Path| {
         let path = c_text("cgroup", &dir.to_string_lossy())?;
         let tree = sys::open_tree(AT_FDCWD, &path, false).node("open cgroup", dir)?;
         sys::set_attributes(&tree, false, RESTRICTED | readonly, libc::MS_PRIVATE).node("seal", dir)?;
         Step::Ok(tree)
     };
-    let place = open_mount_point(root, target, true)?;
+    let target_fd = open_mount_point(root, target, true)?;
     if let [(name, dir)] = cgroups
         && name.is_empty()
     {
-        return sys::attach(view(dir)?, place).node("mount on", target);
+        return sys::attach(bind_mount(dir)?, target_fd).node("mount on", target);
     }
     let options = file_system_options("mode=755,size=64k")?;
     let top = sys::new_mount(c"tmpfs", &options, RESTRICTED).node("make tmpfs for", target)?;
-    sys::attach(&top, place).node("mount on", target)?;
+    sys::attach(&top, target_fd).node("mount on", target)?;
     for (names, dir) in hierarchies(cgroups) {
-        let whole = names.join(",");
-        let place = open_mount_point(root, &format!("{target}/{whole}"), true)?;
-        sys::attach(view(dir)?, place).node("mount on", target)?;
-        for name in names.iter().filter(|name| **name != whole) {
-            symlinkat(whole.as_str(), &top, *name).node("make a link in", target)?;
+        let dir_name = names.join(",");
+        let target_fd = open_mount_point(root, &format!("{target}/{dir_name}"), true)?;
+        sys::attach(bind_mount(dir)?, target_fd).node("mount on", target)?;
+        for name in names.iter().filter(|name| **name != dir_name) {
+            symlinkat(dir_name.as_str(), &top, *name).node("make a link in", target)?;
         }
     }
     sys::set_attributes(&top, false, MOUNT_ATTR_RDONLY, 0).node("make read-only", target)
@@ -289,7 +293,7 @@ fn hierarchies(cgroups: &[(String, PathBuf)]) -> Vec<(Vec<&str>, &Path)> {
 
 // -------------------------------------------------------------------------------------------- hidden and read-only
 
-/// Opens a listed path. Returns `None` if it does not exist.
+/// Opens one of the spec's masked or read-only paths. Returns `None` if it does not exist.
 fn find_listed(root: &OwnedFd, path: &str) -> Step<Option<OwnedFd>> {
     match open_in_root(root, Path::new(path)) {
         Err(Errno::ENOENT | Errno::ENOTDIR) => Ok(None),
@@ -298,10 +302,10 @@ fn find_listed(root: &OwnedFd, path: &str) -> Step<Option<OwnedFd>> {
 }
 
 fn make_readonly(root: &OwnedFd, path: &str) -> Step<()> {
-    let Some(place) = find_listed(root, path)? else { return Ok(()) };
-    let tree = sys::open_tree(place.as_fd(), c"", true).node("open", path)?;
+    let Some(target_fd) = find_listed(root, path)? else { return Ok(()) };
+    let tree = sys::open_tree(target_fd.as_fd(), c"", true).node("open", path)?;
     sys::set_attributes(&tree, true, MOUNT_ATTR_RDONLY, 0).node("make read-only", path)?;
-    sys::attach(tree, place).node("mount on", path)
+    sys::attach(tree, target_fd).node("mount on", path)
 }
 
 /// Hides paths. All directories are covered by the same empty directory, and all files by the null device. Further
@@ -309,10 +313,10 @@ fn make_readonly(root: &OwnedFd, path: &str) -> Step<()> {
 fn mask(root: &OwnedFd, paths: &[String]) -> Step<()> {
     let (mut empty, mut null): (Option<Tree>, Option<Tree>) = (None, None);
     for path in paths {
-        let Some(place) = find_listed(root, path)? else { continue };
-        let is_dir = is_dir(&place).node("look at", path)?;
-        let known = if is_dir { &mut empty } else { &mut null };
-        let tree = match known {
+        let Some(target_fd) = find_listed(root, path)? else { continue };
+        let is_dir = is_dir(&target_fd).node("look at", path)?;
+        let first_mask = if is_dir { &mut empty } else { &mut null };
+        let tree = match first_mask {
             Some(mounted) => sys::open_tree(mounted.as_fd(), c"", false).node("copy mask for", path)?,
             None if is_dir => {
                 let options = file_system_options("mode=755,size=4k,nr_inodes=1")?;
@@ -320,8 +324,8 @@ fn mask(root: &OwnedFd, paths: &[String]) -> Step<()> {
             }
             None => open_device(open_dir("/dev")?.as_fd(), c"null", 1, 3)?,
         };
-        sys::attach(&tree, place).node("mask", path)?;
-        known.get_or_insert(tree);
+        sys::attach(&tree, target_fd).node("mask", path)?;
+        first_mask.get_or_insert(tree);
     }
     Ok(())
 }

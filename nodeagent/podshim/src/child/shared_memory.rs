@@ -1,6 +1,6 @@
-//! The shared memory of a pod's containers. It is a tmpfs that is mounted only in the infra container's mount
-//! namespace. So it disappears with the last process that uses it, and other pods' mount namespaces do not get a copy
-//! of it.
+//! The shared memory (`/dev/shm`) of a pod's containers. It is a tmpfs in the mount namespace of the *infra container*
+//! (`pause`), the process that holds the pod's namespaces. Each container copies the mount from there. The node does
+//! not mount it, so it disappears with its last user, and other pods' mount namespaces get no copy of it.
 //!
 //! Since Linux 6.15, a mount without any namespace would be enough. Older kernels cannot copy such a mount.
 

@@ -1,8 +1,8 @@
-//! Pods with their own user ids, which stand for other ids on the node.
+//! Pods with a user namespace (`hostUsers: false`), whose user ids stand for other ids on the node.
 //!
-//! The node's root prepares a container's files, because it may mount everything. But it creates new files as the user
-//! that is root in the pod, so that they belong to the container's root. As the last step, the process enters the pod's
-//! user namespace. After that it has no rights on the node.
+//! A container's new process prepares its mounts as the node's root, who may mount everything. But it creates files
+//! with the id of the pod's root, so that the container owns them. As the last step, the process enters the pod's user
+//! namespace. After that it has no rights on the node.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
@@ -34,10 +34,10 @@ impl Users<'_> {
 
     /// Makes a mount show its owners as ids of the namespace. The mount must not be attached yet.
     pub fn idmap(&self, tree: impl AsFd, recursive: bool, object: impl AsRef<Path>) -> Step<()> {
-        let unable = "its file system has no idmapped mounts: ext4, xfs and btrfs have them, tmpfs from Linux 6.3 on";
+        let hint = "its file system has no idmapped mounts: ext4, xfs and btrfs have them, tmpfs from Linux 6.3 on";
         sys::set_idmap(tree, recursive, self.namespace).map_err(|errno| {
             let failure = Failure::node("show the pod's user ids in", &object.as_ref().to_string_lossy(), errno);
-            if errno == Errno::EINVAL { failure.because(unable) } else { failure }
+            if errno == Errno::EINVAL { failure.because(hint) } else { failure }
         })
     }
 
@@ -45,8 +45,8 @@ impl Users<'_> {
     pub fn enter(&self) -> Step<()> {
         setns(self.namespace, CloneFlags::CLONE_NEWUSER).node("enter the pod's user namespace", "")?;
         // These two namespaces must belong to the user namespace, so that the container's capabilities apply to them.
-        // The kernel also locks the existing mounts: the container can neither unmount a mask nor make a read-only
-        // mount writable.
+        // The kernel also locks the existing mounts: the container can neither uncover a masked path nor make a
+        // read-only mount writable.
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWCGROUP).node("make namespaces of the pod's users", "")
     }
 }
@@ -54,8 +54,8 @@ impl Users<'_> {
 /// The node's id for an id in the spec.
 pub fn node_id(range: Option<&IdRange>, id: u32) -> Step<u32> {
     let Some(range) = range else { return Ok(id) };
-    let beyond = format!("the pod's users have the ids 0 to {}", range.count.saturating_sub(1));
-    range.outside(id).ok_or_else(|| Failure::container("use id", &id.to_string(), Errno::EINVAL).because(&beyond))
+    let hint = format!("the pod's users have the ids 0 to {}", range.count.saturating_sub(1));
+    range.outside(id).ok_or_else(|| Failure::container("use id", &id.to_string(), Errno::EINVAL).because(&hint))
 }
 
 /// Gives the container's user the pipes of its streams. Otherwise the user could not open them again through paths such
@@ -70,7 +70,7 @@ pub fn chown_streams(stdio: &Stdio, owner: u32) -> Step<()> {
     Ok(())
 }
 
-/// Waits until the supervisor has written the ids of this process's user namespace.
+/// Waits for a byte on the pipe `gate`. The parent sends it when it has written this process's `uid_map` and `gid_map`.
 pub fn wait_for_ids(gate: impl AsFd) -> Step<()> {
     let mut byte = [0];
     loop {

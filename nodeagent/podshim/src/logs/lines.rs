@@ -1,5 +1,8 @@
-//! Converts output to log lines, and writes and rotates the log files. The log thread uses this, so it must not
-//! allocate memory.
+//! Converts a container's output to log lines, and writes and rotates the log files. This code runs on the log thread,
+//! which must not allocate memory (`logs/mod.rs` says why).
+//!
+//! A log line is `<time> <stdout|stderr> <tag> <text>`. The tag `F` marks the end of a line of the container, and `P` a
+//! part of a line without its end.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -22,22 +25,23 @@ const HEAD_BYTES: usize = 48;
 pub(super) struct Lines {
     /// The buffer. Its capacity is [`WRITE_BYTES`] and never grows.
     pub(super) out: Vec<u8>,
-    /// The number of complete lines in the buffer.
-    pub(super) ended: u64,
+    /// The number of lines with the tag `F` in the buffer.
+    pub(super) complete_lines: u64,
     pub(super) clock: Clock,
 }
 
 impl Lines {
-    pub(super) fn take(&mut self, name: &[u8], carry: &mut Vec<u8>, mut bytes: &[u8], sink: &mut LogFiles) {
+    /// Logs output of the stream `name`. `carry` keeps the beginning of an incomplete line until the next call.
+    pub(super) fn log_output(&mut self, name: &[u8], carry: &mut Vec<u8>, mut bytes: &[u8], sink: &mut LogFiles) {
         self.clock.update();
         while !bytes.is_empty() {
             let room = MAX_LINE_BYTES - carry.len();
             let window = bytes.get(..room).unwrap_or(bytes);
             let used = match window.iter().position(|byte| *byte == b'\n') {
-                Some(at) => {
-                    self.add_line(name, b'F', [carry.as_slice(), window.get(..at).unwrap_or(&[])], sink);
+                Some(offset) => {
+                    self.add_line(name, b'F', [carry.as_slice(), window.get(..offset).unwrap_or(&[])], sink);
                     carry.clear();
-                    at + 1
+                    offset + 1
                 }
                 None if window.len() == room => {
                     self.add_line(name, b'P', [carry.as_slice(), window], sink);
@@ -72,14 +76,14 @@ impl Lines {
         for part in [&self.clock.text, name, b" ", &[tag], b" ", parts[0], parts[1], b"\n"] {
             self.out.extend_from_slice(part);
         }
-        self.ended += u64::from(tag == b'F');
+        self.complete_lines += u64::from(tag == b'F');
     }
 
     fn flush(&mut self, sink: &mut LogFiles) {
         if !self.out.is_empty() {
-            sink.write(&self.out, self.ended);
+            sink.write(&self.out, self.complete_lines);
             self.out.clear();
-            self.ended = 0;
+            self.complete_lines = 0;
         }
     }
 }
@@ -99,9 +103,9 @@ pub(super) struct LogFiles {
 }
 
 impl LogFiles {
-    /// Writes log lines to the file. `ended` is the number of complete lines of the container among them. If the disk
-    /// is full, lines are lost, so that the container can continue.
-    fn write(&mut self, lines: &[u8], ended: u64) {
+    /// Writes log lines to the file. `complete_lines` of them have the tag `F`. If the disk is full, lines are lost, so
+    /// that the container can continue.
+    fn write(&mut self, lines: &[u8], complete_lines: u64) {
         let length = lines.len() as u64;
         if self.max_bytes > 0 && self.size > 0 && self.size + length > self.max_bytes {
             self.rotate();
@@ -118,18 +122,21 @@ impl LogFiles {
             }
         }
         self.size += written as u64;
-        self.lines += ended;
+        self.lines += complete_lines;
     }
 
     /// If a full disk accepted only the beginning of the last line, removes that part. Otherwise the next line would
     /// continue it. Returns the number of removed bytes.
     fn remove_partial_line(&self, written: &[u8]) -> usize {
-        let whole = written.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        let torn = written.len() - whole;
+        let complete_bytes = written.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let partial_bytes = written.len() - complete_bytes;
         // Use the file's present length, because another process may have truncated the file.
-        let taken = torn > 0
-            && self.file.metadata().is_ok_and(|now| self.file.set_len(now.size().saturating_sub(torn as u64)).is_ok());
-        if taken { torn } else { 0 }
+        let is_truncated = partial_bytes > 0
+            && self
+                .file
+                .metadata()
+                .is_ok_and(|now| self.file.set_len(now.size().saturating_sub(partial_bytes as u64)).is_ok());
+        if is_truncated { partial_bytes } else { 0 }
     }
 
     /// Renames each rotated file to the next number, overwriting the oldest, and starts a new file. If the new file
@@ -138,15 +145,15 @@ impl LogFiles {
         let Some(newest) = self.names.first() else { return };
         // The current name is missing if the last rotation could not create a new file. Renaming the others again would
         // only lose the oldest one.
-        let is_there = nix::sys::stat::lstat(newest.as_c_str()).is_ok();
+        let exists = nix::sys::stat::lstat(newest.as_c_str()).is_ok();
         line_count::set(&self.file, line_count::AFTER, self.lines);
-        if is_there && self.keep {
+        if exists && self.keep {
             for pair in self.names.windows(2).rev() {
                 if let [from, to] = pair {
                     let _ = nix::fcntl::renameat(AT_FDCWD, from.as_c_str(), AT_FDCWD, to.as_c_str());
                 }
             }
-        } else if is_there {
+        } else if exists {
             let _ = nix::unistd::unlink(newest.as_c_str());
         }
         if let Ok(file) = open_log(newest) {
@@ -163,7 +170,7 @@ pub(super) fn open_log(name: &CString) -> nix::Result<File> {
     Ok(open(name.as_c_str(), flags, Mode::from_bits_truncate(0o640))?.into())
 }
 
-/// The current time as text. It is updated once for each batch of output.
+/// The current time as text. All lines from one read of a container's output get the same time.
 pub(super) struct Clock {
     second: u64,
     /// The text, such as `2026-01-02T03:04:05.123456789Z `.
@@ -187,7 +194,7 @@ impl Clock {
             self.second = second;
             let (year, month, day) = date(second / 86_400);
             let of_day = second % 86_400;
-            for (at, width, number) in [
+            for (offset, width, number) in [
                 (0, 4, year),
                 (5, 2, month),
                 (8, 2, day),
@@ -195,16 +202,16 @@ impl Clock {
                 (14, 2, of_day / 60 % 60),
                 (17, 2, of_day % 60),
             ] {
-                self.digits(at, width, number);
+                self.set_digits(offset, width, number);
             }
         }
-        self.digits(20, 9, nanos.into());
+        self.set_digits(20, 9, nanos.into());
     }
 
-    fn digits(&mut self, at: usize, width: usize, mut number: u64) {
-        for place in self.text.iter_mut().skip(at).take(width).rev() {
+    fn set_digits(&mut self, offset: usize, width: usize, mut number: u64) {
+        for digit in self.text.iter_mut().skip(offset).take(width).rev() {
             // The value is below 10, so it fits.
-            *place = b'0' + (number % 10) as u8;
+            *digit = b'0' + (number % 10) as u8;
             number /= 10;
         }
     }
@@ -234,7 +241,7 @@ pub(super) mod tests {
     fn lines() -> Lines {
         let mut clock = Clock::default();
         clock.set(1_767_323_045, 123_456_789);
-        Lines { out: Vec::with_capacity(WRITE_BYTES), ended: 0, clock }
+        Lines { out: Vec::with_capacity(WRITE_BYTES), complete_lines: 0, clock }
     }
 
     fn sink(dir: &std::path::Path, max_bytes: u64, max_files: u32) -> LogFiles {
@@ -272,7 +279,7 @@ pub(super) mod tests {
             let dir = tempfile::tempdir().expect("tempdir");
             let (mut lines, mut carry, mut sink) =
                 (lines(), Vec::with_capacity(MAX_LINE_BYTES), sink(dir.path(), 0, 1));
-            text.as_bytes().chunks(piece).for_each(|chunk| lines.take(b"stdout", &mut carry, chunk, &mut sink));
+            text.as_bytes().chunks(piece).for_each(|chunk| lines.log_output(b"stdout", &mut carry, chunk, &mut sink));
             lines.finish(b"stdout", &mut carry, &mut sink);
             let log = read(dir.path(), "log");
             assert_eq!(log[..2], ["stdout F one", "stdout F "], "pieces of {piece}");
@@ -291,7 +298,7 @@ pub(super) mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         let (mut lines, mut carry, mut sink) = (lines(), Vec::with_capacity(MAX_LINE_BYTES), sink(dir.path(), 300, 3));
         for number in 0..40 {
-            lines.take(b"stderr", &mut carry, format!("line {number}\n").as_bytes(), &mut sink);
+            lines.log_output(b"stderr", &mut carry, format!("line {number}\n").as_bytes(), &mut sink);
         }
         let all = [read(dir.path(), "log.2"), read(dir.path(), "log.1"), read(dir.path(), "log")].concat();
         let expected: Vec<String> = (40 - all.len()..40).map(|number| format!("stderr F line {number}")).collect();
@@ -327,7 +334,7 @@ pub(super) mod tests {
         let mut take = |sink: &mut LogFiles, from: usize, to: usize| {
             // Write many lines at once, so that the disk becomes full in the middle of a line.
             let text: String = (from..to).map(|number| format!("line {number} {}\n", "x".repeat(997))).collect();
-            lines.take(b"stdout", &mut carry, text.as_bytes(), sink);
+            lines.log_output(b"stdout", &mut carry, text.as_bytes(), sink);
         };
         std::fs::write(dir.path().join("other"), vec![0; 20 << 10]).expect("written");
         take(&mut sink, 0, 20);
@@ -361,7 +368,7 @@ pub(super) mod tests {
         let dir = small_disk(1 << 20);
         let (mut lines, mut carry, mut sink) = (lines(), Vec::with_capacity(MAX_LINE_BYTES), sink(dir.path(), 100, 3));
         let mut take = |sink: &mut LogFiles, number: usize| {
-            lines.take(b"stdout", &mut carry, format!("{number} {}\n", "x".repeat(60)).as_bytes(), sink);
+            lines.log_output(b"stdout", &mut carry, format!("{number} {}\n", "x".repeat(60)).as_bytes(), sink);
         };
         (0..2).for_each(|number| take(&mut sink, number));
         // Create files until the disk has no room for another one. Newer kernels also count extended attributes.

@@ -1,11 +1,12 @@
 //! Writes the containers' output to their log files, in the CRI format.
 //!
 //! A separate thread writes the logs. If the disk hangs, only the containers that write output must wait, while the
-//! main thread continues to handle signals, ends and programs. The main thread creates processes with clone3, and these
-//! use malloc. If the log thread held malloc's lock at that moment, the new process would hang. So the log thread
-//! allocates and frees no memory after its start. For each container, the main thread allocates everything that the log
-//! thread needs and sends a pointer to it through a pipe. The log thread later sends the pointer back, and the main
-//! thread frees the memory.
+//! main thread continues to supervise the pod.
+//!
+//! The log thread allocates and frees no memory after its start. The reason: the main thread creates processes with
+//! clone3, and these use malloc. If the log thread held malloc's lock at that moment, the new process would hang. So
+//! the main thread allocates a [`Task`] with everything that one container's log needs, and sends the pointer through a
+//! pipe. When the output has ended, the log thread sends the pointer back, and the main thread frees the task.
 //!
 //! Users who are attached to a container get a copy of its output through their own pipes (taps). A slow reader delays
 //! the container by [`TAP_TIMEOUT_MS`] at most. After that it loses output until it has read everything in its pipe.
@@ -45,13 +46,14 @@ const NEW_TASKS: u64 = u64::MAX;
 pub const MAX_TAPS: usize = 8;
 /// How long one piece of output may wait for all attached users together.
 const TAP_TIMEOUT_MS: u64 = 200;
-/// The size of a message to the log thread: three numbers.
+/// The size of a message to the log thread. A new task is `[address, task id, 0]`. New taps are
+/// `[0, task id, two descriptors of 32 bits]`.
 const MESSAGE_BYTES: usize = 3 * size_of::<usize>();
 
 /// The output of one container.
 #[derive(Debug)]
 pub struct Task {
-    /// A number that the supervisor chooses.
+    /// The number by which the main thread refers to this task.
     id: u64,
     sink: LogFiles,
     streams: [Stream; 2],
@@ -65,13 +67,13 @@ pub struct Progress {
     bytes: AtomicU64,
     /// Bit n is set while a process can still write to stream n.
     open: AtomicU8,
-    /// The client for which the output is kept from the container's start.
+    /// Whether the output since the container's start is kept for the first user who attaches.
     pub first_client: FirstClient,
 }
 
 impl Progress {
     /// The present state.
-    pub fn flow(&self) -> OutputState {
+    pub fn output_state(&self) -> OutputState {
         OutputState { bytes: self.bytes.load(Ordering::Relaxed), held_open: self.open.load(Ordering::Relaxed) != 0 }
     }
 }
@@ -99,19 +101,19 @@ impl Task {
     /// # Errors
     /// If the file cannot be opened or is a symbolic link.
     pub fn open(id: u64, spec: &LogSpec, pipes: Option<[OwnedFd; 2]>) -> io::Result<Box<Self>> {
-        let kept = spec.max_files.clamp(1, MAX_FILES);
+        let max_files = spec.max_files.clamp(1, MAX_FILES);
         let name = |number: u32| match number {
             0 => CString::new(spec.path.as_str()),
             number => CString::new(format!("{}.{number}", spec.path)),
         };
-        let names = (0..kept.max(2)).map(name).collect::<Result<Vec<_>, _>>()?;
+        let names = (0..max_files.max(2)).map(name).collect::<Result<Vec<_>, _>>()?;
         let file = open_log(names.first().ok_or(Errno::EINVAL)?)?;
         let sink = LogFiles {
             size: file.metadata()?.size(),
             file,
             names,
             max_bytes: spec.max_bytes,
-            keep: kept > 1,
+            keep: max_files > 1,
             lines: 0,
         };
         let [stdout, stderr] = pipes.map_or([None, None], |pipes| pipes.map(Some));
@@ -119,13 +121,13 @@ impl Task {
         Ok(Box::new(Self { id, sink, streams, progress: Arc::default() }))
     }
 
-    /// Copies the output from its first byte to these pipes, for a client that attaches later. With `holds`, the
-    /// container waits when a pipe is full.
-    pub fn keep_for_first_client(&mut self, pipes: [Option<OwnedFd>; 2], holds: bool) {
-        self.progress.first_client.start_keeping(holds);
+    /// Copies the output from its first byte to these pipes, for a client that attaches later. With `blocks_when_full`,
+    /// the container waits when a pipe is full.
+    pub fn keep_for_first_client(&mut self, pipes: [Option<OwnedFd>; 2], blocks_when_full: bool) {
+        self.progress.first_client.start_keeping(blocks_when_full);
         for (stream, pipe) in self.streams.iter_mut().zip(pipes) {
-            if let Some(place) = stream.taps.first_mut() {
-                *place = pipe.map(|pipe| Tap::new(pipe.into()));
+            if let Some(entry) = stream.taps.first_mut() {
+                *entry = pipe.map(|pipe| Tap::new(pipe.into()));
             }
         }
     }
@@ -165,7 +167,7 @@ impl Logger {
             done: done_in.into(),
             slots: (0..MAX_TASKS).map(|_| None).collect(),
             input: vec![0; READ_BYTES],
-            lines: Lines { out: Vec::with_capacity(WRITE_BYTES), ended: 0, clock: Clock::default() },
+            lines: Lines { out: Vec::with_capacity(WRITE_BYTES), complete_lines: 0, clock: Clock::default() },
         };
         thread.epoll.add(&thread.new, EpollEvent::new(EpollFlags::EPOLLIN, NEW_TASKS))?;
         std::thread::Builder::new().name("logs".to_owned()).stack_size(64 << 10).spawn(move || thread.run())?;
@@ -197,8 +199,8 @@ impl Logger {
 
     fn send(&mut self, message: [usize; 3]) -> io::Result<()> {
         let mut bytes = [0; MESSAGE_BYTES];
-        for (place, number) in bytes.chunks_exact_mut(size_of::<usize>()).zip(message) {
-            place.copy_from_slice(&number.to_ne_bytes());
+        for (entry, number) in bytes.chunks_exact_mut(size_of::<usize>()).zip(message) {
+            entry.copy_from_slice(&number.to_ne_bytes());
         }
         self.new.write_all(&bytes)
     }
@@ -262,7 +264,7 @@ impl Thread {
             for event in events.iter().take(count) {
                 match event.data() {
                     // The supervisor closes the other end only when it ends.
-                    NEW_TASKS if !self.take_new() => return,
+                    NEW_TASKS if !self.receive_message() => return,
                     NEW_TASKS => {}
                     data => self.serve(data, event.events().contains(EpollFlags::EPOLLHUP)),
                 }
@@ -271,7 +273,7 @@ impl Thread {
     }
 
     /// Receives a message from the main thread. Returns false when there are no more.
-    fn take_new(&mut self) -> bool {
+    fn receive_message(&mut self) -> bool {
         let mut bytes = [0; MESSAGE_BYTES];
         if self.new.read_exact(&mut bytes).is_err() {
             return false;
@@ -282,7 +284,7 @@ impl Thread {
         }
         let [address, id, taps] = message;
         if address == 0 {
-            self.take_taps(id as u64, [taps >> 32, taps & u32::MAX as usize]);
+            self.add_taps(id as u64, [taps >> 32, taps & u32::MAX as usize]);
             return true;
         }
         let pointer = std::ptr::with_exposed_provenance_mut::<Task>(address);
@@ -301,31 +303,31 @@ impl Thread {
                 stream.pipe = None;
             }
         }
-        if let Some(place) = self.slots.get_mut(slot) {
-            *place = Some(task);
+        if let Some(entry) = self.slots.get_mut(slot) {
+            *entry = Some(task);
         }
         true
     }
 
     /// Takes ownership of descriptors that were sent as numbers. Adds them to their task, or closes them if there is no
     /// room.
-    fn take_taps(&mut self, id: u64, numbers: [usize; 2]) {
+    fn add_taps(&mut self, id: u64, numbers: [usize; 2]) {
         // SAFETY: `Logger::tap` sends each number once, and gives up the ownership of the descriptor with it.
         let mut pipes = numbers.map(|number| Some(unsafe { File::from_raw_fd(number as i32) }));
         let Some(task) = self.slots.iter_mut().flatten().find(|task| task.id == id) else { return };
         for (stream, pipe) in task.streams.iter_mut().zip(&mut pipes) {
             if stream.pipe.is_some()
-                && let Some(place) = stream.taps.iter_mut().find(|place| place.is_none())
+                && let Some(entry) = stream.taps.iter_mut().find(|entry| entry.is_none())
             {
-                *place = pipe.take().map(Tap::new);
+                *entry = pipe.take().map(Tap::new);
             }
         }
     }
 
     fn serve(&mut self, data: u64, hung_up: bool) {
         let (slot, number) = ((data >> 1) as usize, (data & 1) as usize);
-        let Some(place) = self.slots.get_mut(slot) else { return };
-        let Some(task) = place else { return };
+        let Some(entry) = self.slots.get_mut(slot) else { return };
+        let Some(task) = entry else { return };
         let Task { sink, streams, progress, .. } = task.as_mut();
         let Some(stream) = streams.get_mut(number) else { return };
         let Some(pipe) = &mut stream.pipe else { return };
@@ -337,7 +339,7 @@ impl Thread {
             Err(error) if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => {}
             Ok(count) if count > 0 => {
                 let bytes = self.input.get(..count).unwrap_or(&[]);
-                self.lines.take(stream.name, &mut stream.carry, bytes, sink);
+                self.lines.log_output(stream.name, &mut stream.carry, bytes, sink);
                 progress.bytes.fetch_add(count as u64, Ordering::Relaxed);
                 tap::copy_to_all(&mut stream.taps, bytes, TAP_TIMEOUT_MS, &progress.first_client);
             }
@@ -351,7 +353,7 @@ impl Thread {
             }
         }
         if streams.iter().all(|stream| stream.pipe.is_none())
-            && let Some(task) = place.take()
+            && let Some(task) = entry.take()
         {
             self.give_back(task);
         }

@@ -1,4 +1,5 @@
-//! The protocol between the agent and a pod's supervisor on the socket `shim.sock`.
+//! The protocol on the socket `shim.sock`, between the node's agent and a pod's *supervisor*: the process that runs the
+//! pod's containers.
 //!
 //! Both sides send frames. A frame starts with 8 bytes: `"mp"`, the version as u16 and the length as u32, both little
 //! endian. A protobuf message of that length follows. The agent sends [`Request`]s and the supervisor sends
@@ -48,8 +49,8 @@ pub mod files {
     pub const LOCK: &str = "shim.lock";
     /// The supervisor's [`super::State`]. It is replaced through [`NEW_STATE`], see [`crate::replace`].
     pub const STATE: &str = "shim.state";
-    /// A temporary name of the state file. If [`STATE`] is missing, this file has the state: supervisors before ability
-    /// 7 can leave it so.
+    /// A temporary name of the state file. If [`STATE`] is missing, this file has the state. A supervisor with a
+    /// [`super::FEATURE_LEVEL`] below 7 can leave the files like that.
     pub const NEW_STATE: &str = "shim.state.new";
     /// The supervisor's [`super::Event`]s as frames. It writes each event here before it sends it. When the file is
     /// large and the agent has acknowledged all events, the supervisor starts a new one.

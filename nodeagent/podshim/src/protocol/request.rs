@@ -1,4 +1,7 @@
-//! Messages from the agent to the supervisor.
+//! Messages from the agent to a pod's *supervisor*, the process that runs the pod's containers.
+//!
+//! The *sandbox* is the set of namespaces that the containers share. A *run* is one execution of a container. Each
+//! restart is a new run with the next number (`attempt`).
 
 use prost::Message;
 
@@ -125,9 +128,9 @@ pub struct Exec {
     /// If set, the program gets a terminal of this size instead of pipes. The terminal's output is sent as stdout.
     #[prost(message, optional, tag = "6")]
     pub terminal: Option<Window>,
-    /// Whether this is a probe. When a probe ends, the supervisor kills the rest of its process group and collects its
-    /// orphans, even if the container's main process collects none. For other programs it does this only when the
-    /// connection closes before the program has ended.
+    /// Whether the program is a health probe. When a probe ends, the supervisor kills the rest of its process group and
+    /// collects its orphans, even if the container's main process collects none. The processes of any other program are
+    /// killed only if the connection closes before the program has ended.
     #[prost(bool, tag = "7")]
     pub is_probe: bool,
 }

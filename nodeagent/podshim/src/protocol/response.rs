@@ -1,4 +1,8 @@
 //! Messages from the supervisor to the agent, and the supervisor's state.
+//!
+//! The *supervisor* is the process that runs the containers of one pod. The *sandbox* is the set of namespaces that
+//! these containers share, and the *infra container* (`pause`) is the process that holds them. A *run* is one execution
+//! of a container. Each restart is a new run with the next number (`attempt`).
 
 use prost::Message;
 
@@ -122,8 +126,8 @@ pub struct Ended {
     /// The signal that killed the process, or 0.
     #[prost(int32, tag = "5")]
     pub signal: i32,
-    /// Whether the kernel killed at least one process of the run because memory was short, and the supervisor did not
-    /// kill the run itself. Only with exit code 137 can this be the reason for the end.
+    /// Whether the kernel's OOM killer has killed any process of the run. Always false if the supervisor killed the
+    /// run. The victim may be a child process, so this explains the run's end only if the exit code is 137 (SIGKILL).
     #[prost(bool, tag = "6")]
     pub oom: bool,
     /// The start time in milliseconds since 1970.
@@ -195,8 +199,8 @@ pub struct Run {
     /// boot id together identify a process.
     #[prost(uint64, tag = "3")]
     pub start_ticks: u64,
-    /// How the main process ended, while the run is not completely finished. If the supervisor dies in this time, the
-    /// result is still known.
+    /// Set between the exit of the main process and the event [`Ended`], which waits for the last output. If the
+    /// supervisor dies in this time, the agent still finds the exit code here.
     #[prost(message, optional, tag = "4")]
     pub unreported_end: Option<Ended>,
     /// The user and groups of the main process at its start.

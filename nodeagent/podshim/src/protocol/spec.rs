@@ -1,4 +1,8 @@
 //! Descriptions of a sandbox and of a container, with its mounts, limits and rights.
+//!
+//! The agent sends them to the pod's *supervisor*, which starts the processes. The *sandbox* is the set of namespaces
+//! that a pod's containers share, and the *infra container* is the idle process that holds them. A *run* is one
+//! execution of a container.
 
 use prost::Message;
 
@@ -339,8 +343,8 @@ pub struct Mount {
     /// For binds: device files can be opened. For [`MountKind::Dev`]: it has all devices of the node.
     #[prost(bool, tag = "13")]
     pub devices: bool,
-    /// For binds, if the sandbox has its own users: the owners on disk are ids of the pod, and 0 is the pod's root. The
-    /// supervisor makes an idmapped mount to show them. Without this, the owners are ids of the node.
+    /// For binds in a pod with a user namespace. True: the owners on disk are ids of the pod (0 is the pod's root), and
+    /// an idmapped mount translates them. False: the owners on disk are ids of the node.
     #[prost(bool, tag = "14")]
     pub idmapped: bool,
 }

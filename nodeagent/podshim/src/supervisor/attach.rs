@@ -4,9 +4,10 @@
 //! or terminal. Otherwise, the connection works like that of a program from an exec request, and ends when the
 //! container ends.
 //!
-//! Users can attach only after the container has started. So for containers with open stdin, the output is kept from
-//! the first byte on, for a client that asks for it within [`FIRST_CLIENT_MS`]. If a container exists for one client
-//! (`stdin_once`), its end waits a moment for that client.
+//! Users can attach only after the container has started, and would miss its first lines. So for containers with open
+//! stdin, pipes keep the output from the first byte on (the *first output*). The first client gets it if it asks within
+//! [`FIRST_CLIENT_MS`]. A container with `stdin_once` exists for one client: if it exits early, the supervisor waits a
+//! moment for that client before it reports the exit.
 
 use std::os::fd::{AsFd as _, OwnedFd};
 
@@ -35,8 +36,9 @@ pub struct FirstOutput {
 }
 
 impl FirstOutput {
-    /// If clients may attach to this container, has its log copied from the first byte. `task` must not have started
-    /// yet. If the pipes become full, only a container that exists for one client (`stdin_once`) waits.
+    /// Makes the container's log `task` copy the output to new pipes. `None` for a container without open stdin. `task`
+    /// must not have started yet. If the pipes become full, a container with `stdin_once` waits, and any other one goes
+    /// on.
     pub fn keep(task: &mut Task, spec: &ContainerSpec) -> Option<Self> {
         if !spec.stdin {
             return None;
@@ -69,19 +71,20 @@ impl Supervisor {
     }
 
     fn try_attach(&mut self, request_id: RequestId, attach: &Attach) -> Result<ExecSession, Refused> {
-        let wrong = |why: &str| refused("attach to container", &attach.name, Fault::Request).because(why);
+        let refusal = |why: &str| refused("attach to container", &attach.name, Fault::Request).because(why);
         if !self.clients.get(&request_id.client).is_some_and(Client::can_begin_session) {
-            return Err(wrong("the connection serves something else"));
+            return Err(refusal("the connection serves something else"));
         }
         let attached = |session: &&ExecSession| session.attached.as_ref() == Some(&attach.name);
         if self.clients.values().filter_map(|client| client.exec.as_ref()).filter(attached).count() >= MAX_TAPS {
-            return Err(wrong("as many as can be are attached to it already"));
+            return Err(refusal("as many as can be are attached to it already"));
         }
-        let has_output =
-            |known: &Container| known.is_running() || attach.from_start && known.exit_code_for_client().is_some();
-        let known = self.containers.get(&attach.name);
-        let known = known.filter(|known| known.attempt() == attach.attempt && has_output(known));
-        let container = known.filter(|_| self.stopping.is_none()).ok_or_else(|| wrong("it is not running"))?;
+        let has_output = |candidate: &Container| {
+            candidate.is_running() || attach.from_start && candidate.exit_code_for_client().is_some()
+        };
+        let candidate = self.containers.get(&attach.name);
+        let candidate = candidate.filter(|candidate| candidate.attempt() == attach.attempt && has_output(candidate));
+        let container = candidate.filter(|_| self.stopping.is_none()).ok_or_else(|| refusal("it is not running"))?;
         let copy =
             |fd: &OwnedFd| fd.try_clone().map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)).0);
         // Containers with a terminal always keep its master side in `stdin`, so also check whether the spec allows
@@ -90,9 +93,9 @@ impl Supervisor {
         let input = input.map(copy).transpose()?;
         let exit_code = container.exit_code_for_client();
         let (pid, log, terminal) = (container.pid(), container.log, container.spec.terminal.is_some());
-        // The first client ends the keeping, so that the container does not wait for a second one.
-        let kept = self.containers.get_mut(&attach.name).and_then(Container::end_first_output);
-        let outputs = match kept.filter(|_| attach.from_start) {
+        // Only the first client can get the first output. The container must not wait for a second one.
+        let first_output = self.containers.get_mut(&attach.name).and_then(Container::end_first_output);
+        let outputs = match first_output.filter(|_| attach.from_start) {
             Some(outputs) => outputs,
             None => self.tap(log).map_err(|error| Failure::node("copy the output", "", errno_of(&error)).0)?,
         };
@@ -125,14 +128,14 @@ impl Supervisor {
         }
     }
 
-    /// A user who could send input has disconnected or ended the input. With `stdin_once`, this ends the container's
-    /// input.
-    pub(super) fn release_stdin(&mut self, name: &str, typed_end: bool) {
+    /// Ends the input of a container with `stdin_once`, after a user has disconnected or ended the input.
+    /// `has_sent_eof` says that the terminal has already got its Ctrl-D.
+    pub(super) fn release_stdin(&mut self, name: &str, has_sent_eof: bool) {
         let Some(container) = self.containers.get_mut(name).filter(|container| container.spec.stdin_once) else {
             return;
         };
         let Some(input) = (if container.spec.terminal.is_some() { None } else { container.stdin.take() }) else {
-            if let Some(master) = container.stdin.as_ref().filter(|_| !typed_end) {
+            if let Some(master) = container.stdin.as_ref().filter(|_| !has_sent_eof) {
                 // A terminal cannot be closed for input; it needs the character that a user would type. If the
                 // terminal's buffer is full, the character is lost, but the container still has input to read.
                 let _ = nix::unistd::write(master, &[END_OF_TRANSMISSION]);

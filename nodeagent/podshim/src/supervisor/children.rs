@@ -1,4 +1,7 @@
 //! Creates the supervisor's child processes, reads their reports, and collects their exit codes.
+//!
+//! The supervisor is the parent of a pod's processes. Until its exec, a child sends a *report* through a pipe:
+//! warnings, and the step of its setup that failed, if any.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -18,6 +21,7 @@ use crate::sys::{self, Side};
 /// The purpose of a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Role {
+    /// The infra container: the process that holds the pod's namespaces.
     Pause,
     /// The main process of a container, by the container's name.
     Container(String),
@@ -52,10 +56,10 @@ impl Supervisor {
         (mut common, report): (Common, OwnedFd),
         steps: impl FnOnce(&mut Common) -> Step<std::convert::Infallible>,
     ) -> Step<u32> {
-        let into = common.joins.into.take();
+        let cgroup = common.joins.into.take();
         // SAFETY: the only other thread is the log thread. It holds no lock, because it allocates no memory after its
         // start (see `logs`). The child never returns from `child::run`.
-        let side = unsafe { sys::clone3(namespaces.bits(), into.as_ref().map(AsFd::as_fd)) };
+        let side = unsafe { sys::clone3(namespaces.bits(), cgroup.as_ref().map(AsFd::as_fd)) };
         match side {
             Ok(Side::Child) => {
                 // The lock shows that the supervisor is running. If the supervisor dies, a child must not keep the
@@ -110,8 +114,8 @@ impl Supervisor {
         let Some(child) = self.children.get_mut(&pid) else { return };
         let Some(report) = &mut child.report else { return };
         let mut chunk = [0; 4096];
-        let mut named = false;
-        let over = loop {
+        let mut has_hostname = false;
+        let is_closed = loop {
             match report.pipe.read(&mut chunk) {
                 Ok(0) => break true,
                 Ok(count) => report.bytes.extend_from_slice(chunk.get(..count).unwrap_or(&[])),
@@ -119,19 +123,19 @@ impl Supervisor {
                 Err(error) => break error.kind() != std::io::ErrorKind::WouldBlock,
             }
         };
-        while let Ok(Some(says)) = take_frame::<ChildReport>(&mut report.bytes) {
-            named |= says.has_hostname;
-            if !says.warning.is_empty() {
-                report.warnings.push(says.warning);
+        while let Ok(Some(message)) = take_frame::<ChildReport>(&mut report.bytes) {
+            has_hostname |= message.has_hostname;
+            if !message.warning.is_empty() {
+                report.warnings.push(message.warning);
             }
-            if says.failed.is_some() {
-                report.failed = says.failed;
+            if message.failed.is_some() {
+                report.failed = message.failed;
             }
         }
-        if named {
+        if has_hostname {
             self.start_waiting_containers();
         }
-        if over {
+        if is_closed {
             self.report_ended(pid);
         }
     }

@@ -1,4 +1,7 @@
 //! Handles the supervisor's connections: reads requests, and sends responses and events.
+//!
+//! The supervisor runs the containers of one pod, and its clients are connections of the node's agent. A connection
+//! *has room* while its queue of unsent responses is below a limit. Without room, its requests wait.
 
 use minipod_podshim::protocol::{Empty, Fault, Refused, RequestKind, ResponseKind};
 use nix::sys::epoll::{EpollEvent, EpollFlags};
@@ -6,7 +9,8 @@ use nix::sys::epoll::{EpollEvent, EpollFlags};
 use super::{RequestId, Supervisor, Token, process_tree, refused};
 use crate::client::Client;
 
-/// The largest number of connections: the agent's and one for each program. The supervisor closes further ones at once.
+/// The largest number of connections: the agent's main one, and one for each exec or attach. The supervisor closes
+/// further ones at once.
 const MAX_CLIENTS: usize = 128;
 
 impl Supervisor {
@@ -93,7 +97,7 @@ impl Supervisor {
             RequestKind::Exec(exec) => self.exec(request_id, &exec),
             RequestKind::ExecInput(input) => self.exec_input(request_id, input),
             RequestKind::Attach(attach) => self.attach(request_id, &attach),
-            RequestKind::Resize(wanted) => self.resize(request_id, &wanted),
+            RequestKind::Resize(resize) => self.resize(request_id, &resize),
         }
     }
 
@@ -160,13 +164,13 @@ impl Supervisor {
         let Some(client) = self.clients.remove(&number) else { return };
         let _ = self.epoll.delete(&client.stream);
         if self.stopping.is_some() {
-            // The supervisor's end may wait only for this connection.
+            // This may be the last connection that a stopping supervisor waits for.
             self.check_again_in(0);
         }
         let Some(exec) = &client.exec else { return };
         exec.unwatch(&self.epoll);
         if let Some(name) = &exec.attached {
-            // If the run has ended, its input has ended too. The input of the next run does not belong to this user.
+            // After the container's exit, stdin is left alone: it may already belong to the restarted container.
             if exec.exited.is_none() && exec.input.is_some() && !exec.input_ends {
                 self.release_stdin(name, false);
             }

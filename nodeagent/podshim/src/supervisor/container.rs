@@ -1,4 +1,10 @@
-//! Containers: starts them, ends them and reports their ends.
+//! Starts and kills the containers of a pod, and reports their ends to the agent.
+//!
+//! A *run* is one execution of a container, and goes through the [`Phase`]s. The *sandbox* is the set of namespaces
+//! that the containers share, and the *infra container* (`pause`) is the process that holds them.
+//!
+//! For a container with open stdin, the output since its start (the *first output*) is kept for the first client that
+//! attaches, see `attach.rs`.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -33,9 +39,9 @@ pub(super) const DRAIN_LIMITS: DrainLimits = DrainLimits { idle_ms: 2_000, held_
 /// How long an ended container's killed processes may take to leave its cgroup. After this time its end is reported in
 /// any case.
 const MAX_EXIT_MS: u64 = 2_000;
-/// How long the end of a container that exists for one client (`stdin_once`) waits for that client. It must be shorter
-/// than the times in [`DRAIN_LIMITS`].
-const LAST_CLIENT_MS: u64 = 1_500;
+/// A container with `stdin_once` may exit before its client has attached. The report of its end waits this long for the
+/// client. It must be shorter than the times in [`DRAIN_LIMITS`].
+const CLIENT_WAIT_AFTER_EXIT_MS: u64 = 1_500;
 /// The size of a container's output pipe. The container can write this many bytes before the log thread must read them.
 pub(super) const PIPE_BYTES: i32 = 256 << 10;
 
@@ -48,9 +54,11 @@ pub struct Container {
     start_ticks: u64,
     group: Group,
     phase: Phase,
+    /// The end of the grace period after a kill request.
     kill_at_ms: Option<u64>,
     /// Whether this supervisor has killed the container.
     killed: bool,
+    /// The start requests that get their response when the program runs or has failed to start.
     waiters: Vec<RequestId>,
     /// The number of the container's log, while the log is open.
     pub log: Option<u64>,
@@ -152,7 +160,7 @@ impl Container {
             }
             Phase::Ended(_) => None,
         };
-        let forget_ms = self.first_output.as_ref().map(|kept| kept.until_ms);
+        let forget_ms = self.first_output.as_ref().map(|output| output.until_ms);
         due_ms.into_iter().chain(forget_ms).min()
     }
 
@@ -178,13 +186,13 @@ impl Container {
     /// Stops keeping the first output, so that the container no longer waits for a client. Returns the kept output if
     /// nothing of it was lost.
     pub fn end_first_output(&mut self) -> Option<[Option<OwnedFd>; 2]> {
-        let kept = self.first_output.take()?;
-        let is_whole = self.progress.as_ref().is_some_and(|progress| progress.first_client.stop_keeping());
-        is_whole.then_some(kept.outputs)
+        let output = self.first_output.take()?;
+        let is_complete = self.progress.as_ref().is_some_and(|progress| progress.first_client.stop_keeping());
+        is_complete.then_some(output.outputs)
     }
 
-    fn flow(&self) -> OutputState {
-        self.progress.as_ref().map_or(OutputState { bytes: 0, held_open: false }, |progress| progress.flow())
+    fn output_state(&self) -> OutputState {
+        self.progress.as_ref().map_or(OutputState { bytes: 0, held_open: false }, |progress| progress.output_state())
     }
 
     /// Saves the container's new limits.
@@ -230,30 +238,30 @@ impl Supervisor {
     }
 
     fn check_start(&self, spec: &ContainerSpec) -> Result<(), Refused> {
-        let wrong = |why: &str| Err(refused("start container", &spec.name, Fault::Request).because(why));
+        let refusal = |why: &str| Err(refused("start container", &spec.name, Fault::Request).because(why));
         let label = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         if spec.name.is_empty() || spec.name.len() > 63 || !spec.name.bytes().all(label) {
-            return wrong("a name has 1 to 63 lower case letters, digits and dashes");
+            return refusal("a name has 1 to 63 lower case letters, digits and dashes");
         }
         if self.stopping.is_some() {
-            return wrong("the pod is being stopped");
+            return refusal("the pod is being stopped");
         }
         if self.sandbox.phase != SandboxPhase::Up {
-            return wrong("there is no sandbox");
+            return refusal("there is no sandbox");
         }
         // Without shared memory, the infra container uses the node's mount namespace. The container must not copy
         // mounts from there.
         if !self.sandbox.has_memory() && spec.mounts.iter().any(|mount| mount.kind() == MountKind::SharedMemory) {
-            return wrong("the sandbox has no shared memory");
+            return refusal("the sandbox has no shared memory");
         }
         match self.containers.get(&spec.name) {
-            Some(known) if known.may_have_processes() => return wrong("another run of it is not over"),
-            Some(known) if known.attempt() > spec.attempt => return wrong("a later run of it is over already"),
-            None if self.containers.len() >= MAX_CONTAINERS => return wrong("the pod has too many containers"),
+            Some(known) if known.may_have_processes() => return refusal("another run of it is not over"),
+            Some(known) if known.attempt() > spec.attempt => return refusal("a later run of it is over already"),
+            None if self.containers.len() >= MAX_CONTAINERS => return refusal("the pod has too many containers"),
             _ => {}
         }
         if self.sandbox.waiting.len() >= MAX_CONTAINERS || !self.journal.has_room() {
-            return wrong("too much of the pod waits for the agent");
+            return refusal("too much of the pod waits for the agent");
         }
         Ok(())
     }
@@ -266,9 +274,9 @@ impl Supervisor {
             .create(&spec.limits.clone().unwrap_or_default())
             .and_then(|()| group.join_files())
             .map_err(|error| cgroup_refused(&error))?;
-        let made = self.make_container(&spec, &group, joins);
-        let made = match made {
-            Ok(made) => made,
+        let resources = self.make_container(&spec, &group, joins);
+        let resources = match resources {
+            Ok(resources) => resources,
             Err(failure) => {
                 let _ = group.remove();
                 return Err(failure.0);
@@ -278,12 +286,12 @@ impl Supervisor {
             name: spec.name.clone(),
             attempt: spec.attempt,
             sandbox: self.sandbox.attempt(),
-            pid: made.pid,
+            pid: resources.pid,
             started_wall_ms: wall_ms(),
             warnings: Vec::new(),
         };
-        // Keep only what later programs in the container need.
-        let kept = ContainerSpec {
+        // Keep only the fields that exec and attach need.
+        let reduced_spec = ContainerSpec {
             root: Some(Rootfs::default()),
             mounts: Vec::new(),
             masked_paths: Vec::new(),
@@ -294,20 +302,20 @@ impl Supervisor {
         };
         let container = Container {
             started,
-            start_ticks: start_ticks(made.pid).unwrap_or(0),
+            start_ticks: start_ticks(resources.pid).unwrap_or(0),
             group,
             phase: Phase::Starting,
             kill_at_ms: None,
             killed: false,
             waiters: vec![request_id],
-            log: made.log,
-            progress: made.progress,
-            stdin: made.stdin,
-            first_output: made.first_output,
-            console: made.console,
-            init: Pidfd::open(made.pid).ok(),
-            has_own_pids: made.has_own_pids,
-            spec: kept,
+            log: resources.log,
+            progress: resources.progress,
+            stdin: resources.stdin,
+            first_output: resources.first_output,
+            console: resources.console,
+            init: Pidfd::open(resources.pid).ok(),
+            has_own_pids: resources.has_own_pids,
+            spec: reduced_spec,
         };
         self.containers.insert(container.spec.name.clone(), container);
         Ok(())
@@ -319,12 +327,12 @@ impl Supervisor {
         group: &Group,
         joins: minipod_podshim::cgroup::JoinFiles,
     ) -> Result<NewContainer, Failure> {
-        let wrong = |error: std::io::Error| Failure::node("make a pipe", "", errno_of(&error));
-        let (report, reporter) = crate::pipe().map_err(wrong)?;
-        let (stdio, console, mut made) = self.streams(spec)?;
+        let io_failure = |error: std::io::Error| Failure::node("make a pipe", "", errno_of(&error));
+        let (report, reporter) = crate::pipe().map_err(io_failure)?;
+        let (stdio, console, mut resources) = self.create_streams(spec)?;
         let pause = self.pause_fd()?;
         let mut namespaces = CloneFlags::CLONE_NEWNS;
-        let into_pids = if self.sandbox.shares_pids() {
+        let pid_namespace = if self.sandbox.shares_pids() {
             Some(self.pause_fd()?)
         } else if self.sandbox.uses_node_pids() {
             None
@@ -334,34 +342,38 @@ impl Supervisor {
         } else {
             Some(self.target_fd(&spec.pid_of)?)
         };
-        made.has_own_pids = namespaces.contains(CloneFlags::CLONE_NEWPID);
+        resources.has_own_pids = namespaces.contains(CloneFlags::CLONE_NEWPID);
         let cgroups: Vec<(String, PathBuf)> = group.directories();
         let shared = self.sandbox.shared_namespaces();
-        let own = self.sandbox.user_namespace.as_ref().map(OwnedFd::try_clone).transpose();
-        let own = own.map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)))?;
+        let user_namespace = self.sandbox.user_namespace.as_ref().map(OwnedFd::try_clone).transpose();
+        let user_namespace =
+            user_namespace.map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)))?;
         let ids = self.sandbox.id_range();
         // Prepared /dev trees have terminals that belong to a group of the node. They do not fit a pod with its own
         // user ids.
-        let dev = if own.is_none() { self.prepared.devs.pop() } else { None };
+        let dev = if user_namespace.is_none() { self.prepared.devs.pop() } else { None };
         let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
         let role = Role::Container(spec.name.clone());
-        made.pid = self.in_pid_namespace_of(into_pids, |this| {
+        resources.pid = self.in_pid_namespace_of(pid_namespace, |this| {
             this.fork(role, namespaces, (common, report), |common| {
-                let users = own.as_ref().zip(ids).map(|(own, range)| Users { namespace: own.as_fd(), range });
+                let users = user_namespace
+                    .as_ref()
+                    .zip(ids)
+                    .map(|(user_namespace, range)| Users { namespace: user_namespace.as_fd(), range });
                 let pause = pause.as_fd();
                 let child = ContainerChild { spec, pause, namespaces: shared, users, cgroups, console, dev };
                 child::container(child, common)
             })
         })?;
-        Ok(made)
+        Ok(resources)
     }
 
     /// Makes a container's streams. Returns the child's ends, the socket on which the child will send its terminal, and
-    /// what the supervisor keeps.
-    fn streams(&mut self, spec: &ContainerSpec) -> Result<(Stdio, Option<UnixStream>, NewContainer), Failure> {
-        let wrong = |error: std::io::Error| Failure::node("make a pipe", "", errno_of(&error));
-        let plain_pipe = || nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(|errno| wrong(errno.into()));
-        let mut made = NewContainer::default();
+    /// the supervisor's ends.
+    fn create_streams(&mut self, spec: &ContainerSpec) -> Result<(Stdio, Option<UnixStream>, NewContainer), Failure> {
+        let io_failure = |error: std::io::Error| Failure::node("make a pipe", "", errno_of(&error));
+        let plain_pipe = || nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(|errno| io_failure(errno.into()));
+        let mut resources = NewContainer::default();
         let number = self.next_number;
         self.next_number += 1;
         let open = |log: &LogSpec, pipes| {
@@ -370,50 +382,51 @@ impl Supervisor {
         };
         if spec.terminal.is_some() {
             let mut task = spec.log.as_ref().map(|log| open(log, None)).transpose()?;
-            made.first_output = task.as_mut().and_then(|task| FirstOutput::keep(task, spec));
-            (made.log, made.progress) = (task.as_ref().map(|_| number), task.as_ref().map(|task| task.progress()));
-            let (here, there) = UnixStream::pair().map_err(wrong)?;
-            made.console = Some((here, task));
+            resources.first_output = task.as_mut().and_then(|task| FirstOutput::keep(task, spec));
+            (resources.log, resources.progress) =
+                (task.as_ref().map(|_| number), task.as_ref().map(|task| task.progress()));
+            let (supervisor_end, child_end) = UnixStream::pair().map_err(io_failure)?;
+            resources.console = Some((supervisor_end, task));
             // The child replaces these with its terminal.
             return Ok((
                 Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false },
-                Some(there),
-                made,
+                Some(child_end),
+                resources,
             ));
         }
         let stdin = if spec.stdin {
             let (read, write) = plain_pipe()?;
-            fcntl(write.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(|errno| wrong(errno.into()))?;
-            made.stdin = Some(write);
+            fcntl(write.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(|errno| io_failure(errno.into()))?;
+            resources.stdin = Some(write);
             read
         } else {
             null()?
         };
         let Some(log) = &spec.log else {
-            return Ok((Stdio { stdin, stdout: null()?, stderr: null()?, terminal: false }, None, made));
+            return Ok((Stdio { stdin, stdout: null()?, stderr: null()?, terminal: false }, None, resources));
         };
-        // Reading must not block. The container can open the pipes itself (`cat /proc/1/fd/1`) and read the data before
-        // the log thread does.
-        let pipe = || crate::pipe().map_err(wrong);
+        // The log thread's reads must not block, even after epoll has reported data: the container can open the pipes
+        // itself (`cat /proc/1/fd/1`) and take the data first.
+        let pipe = || crate::pipe().map_err(io_failure);
         let ((out, stdout), (err, stderr)) = (pipe()?, pipe()?);
         crate::sys::widen_pipe(out.as_fd(), PIPE_BYTES);
         let mut task = open(log, Some([out, err]))?;
-        made.first_output = FirstOutput::keep(&mut task, spec);
-        (made.log, made.progress) = (Some(number), Some(task.progress()));
+        resources.first_output = FirstOutput::keep(&mut task, spec);
+        (resources.log, resources.progress) = (Some(number), Some(task.progress()));
         self.add_log(task).map_err(|error| Failure::node("begin log", &log.path, errno_of(&error)))?;
-        Ok((Stdio { stdin, stdout, stderr, terminal: false }, None, made))
+        Ok((Stdio { stdin, stdout, stderr, terminal: false }, None, resources))
     }
 
     /// Receives the terminal that the child has created, and starts to log its output.
     fn take_console(&mut self, name: &str) -> Result<(), Failure> {
         let Some(container) = self.containers.get_mut(name) else { return Ok(()) };
         let Some((console, task)) = container.console.take() else { return Ok(()) };
-        let wrong = |error: std::io::Error| Failure::node("take the terminal of", name, errno_of(&error));
-        let master = terminal::receive(&console).map_err(wrong)?;
-        container.stdin = Some(master.try_clone().map_err(wrong)?);
+        let io_failure = |error: std::io::Error| Failure::node("take the terminal of", name, errno_of(&error));
+        let master = terminal::receive(&console).map_err(io_failure)?;
+        container.stdin = Some(master.try_clone().map_err(io_failure)?);
         if let Some(mut task) = task {
             task.read_terminal(master);
-            self.add_log(task).map_err(wrong)?;
+            self.add_log(task).map_err(io_failure)?;
         }
         Ok(())
     }
@@ -496,8 +509,8 @@ impl Supervisor {
     pub(super) fn container_ended(&mut self, (name, pid): (&str, u32), exit_code: i32, signal: i32) {
         // The process may belong to a failed start, and a newer start may use the same name.
         let Some(container) = self.containers.get_mut(name).filter(|known| known.started.pid == pid) else { return };
-        // When the first process of a PID namespace ends, the kernel kills all others in the namespace. If the cgroup
-        // contains further processes, they are killed before it is removed.
+        // With its own PID namespace, the kernel has killed the container's other processes. If the cgroup still has
+        // processes then, `finish_ended_containers` kills them.
         if !container.has_own_pids {
             container.group.kill();
         }
@@ -513,18 +526,20 @@ impl Supervisor {
         };
         container.init = None;
         container.kill_at_ms = None;
-        // The container exists for one client, which may still connect.
+        // The client of a container with `stdin_once` may still attach, and needs the output.
         match &mut container.first_output {
-            Some(kept) if container.spec.stdin_once => kept.until_ms = kept.until_ms.min(now_ms() + LAST_CLIENT_MS),
+            Some(output) if container.spec.stdin_once => {
+                output.until_ms = output.until_ms.min(now_ms() + CLIENT_WAIT_AFTER_EXIT_MS)
+            }
             _ => drop(container.end_first_output()),
         }
         // This does not close the terminal: the log thread has its own handle and reads the last output from it.
         container.stdin = None;
-        let (now_ms, flow) = (now_ms(), container.flow());
+        let (now_ms, output_state) = (now_ms(), container.output_state());
         container.phase = Phase::Ending {
             ended,
             since_ms: now_ms,
-            drain: Drain::begin(DRAIN_LIMITS, OutputState { held_open: true, ..flow }, now_ms),
+            drain: Drain::begin(DRAIN_LIMITS, OutputState { held_open: true, ..output_state }, now_ms),
         };
         // Save the state now. If the supervisor dies before the end is complete, the exit code is still known.
         self.state_changed = true;
@@ -534,23 +549,23 @@ impl Supervisor {
     /// Reports the ends of containers that are complete: the cgroup is removed and the output is written.
     pub(super) fn finish_ended_containers(&mut self) {
         let now_ms = now_ms();
-        let mut again = false;
+        let mut must_check_again = false;
         for container in self.containers.values_mut() {
-            let flow = container.flow();
+            let output_state = container.output_state();
             let Phase::Ending { ended, since_ms, drain } = &mut container.phase else { continue };
             if container.first_output.is_some() {
                 continue;
             }
-            if container.log.is_some() && !drain.is_over(flow, now_ms) {
+            if container.log.is_some() && !drain.is_over(output_state, now_ms) {
                 continue;
             }
-            let late = *since_ms + MAX_EXIT_MS <= now_ms;
-            // The container may have ended normally although the kernel killed another of its processes earlier.
+            let is_overdue = *since_ms + MAX_EXIT_MS <= now_ms;
+            // Independent of the exit code: the OOM killer may have hit another process than the main one.
             ended.oom |= !container.killed && container.group.oom_kills() > 0;
             if container.group.remove().is_err() {
-                if !late {
+                if !is_overdue {
                     container.group.kill();
-                    again = true;
+                    must_check_again = true;
                     continue;
                 }
                 self.leftovers.push(Leftover { group: container.group.clone(), since_ms: *since_ms });
@@ -565,7 +580,7 @@ impl Supervisor {
             leftover.group.remove().is_err()
         });
         let pauses = self.leftovers.iter().map(|leftover| check_pause_ms(now_ms.saturating_sub(leftover.since_ms)));
-        if let Some(pause_ms) = pauses.chain(again.then_some(FIRST_CHECK_MS)).min() {
+        if let Some(pause_ms) = pauses.chain(must_check_again.then_some(FIRST_CHECK_MS)).min() {
             self.check_again_in(pause_ms);
         }
     }
@@ -591,9 +606,9 @@ impl Supervisor {
                 && error.raw_os_error() == Some(libc::EINVAL)
             {
                 container.kill_at_ms = None;
-                let mut wrong = refused("send signal", &kill.signal.to_string(), Fault::Request);
-                wrong.errno = libc::EINVAL;
-                return self.refuse(request_id, wrong);
+                let mut refusal = refused("send signal", &kill.signal.to_string(), Fault::Request);
+                refusal.errno = libc::EINVAL;
+                return self.refuse(request_id, refusal);
             }
         }
         self.done(request_id);
@@ -602,7 +617,7 @@ impl Supervisor {
     /// Kills containers whose grace period is over, and stops waiting for first clients that did not connect.
     pub(super) fn end_overdue_containers(&mut self, now_ms: u64) {
         for container in self.containers.values_mut() {
-            if container.first_output.as_ref().is_some_and(|kept| kept.until_ms <= now_ms) {
+            if container.first_output.as_ref().is_some_and(|output| output.until_ms <= now_ms) {
                 container.end_first_output();
             }
             if container.kill_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {

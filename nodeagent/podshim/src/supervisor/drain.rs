@@ -29,25 +29,26 @@ pub struct Drain {
     limits: DrainLimits,
     began_ms: u64,
     last_output_ms: u64,
-    seen: OutputState,
+    last_state: OutputState,
 }
 
 impl Drain {
     /// Starts to wait. The program has ended.
-    pub fn begin(limits: DrainLimits, seen: OutputState, now_ms: u64) -> Self {
-        Self { limits, began_ms: now_ms, last_output_ms: now_ms, seen }
+    pub fn begin(limits: DrainLimits, last_state: OutputState, now_ms: u64) -> Self {
+        Self { limits, began_ms: now_ms, last_output_ms: now_ms, last_state }
     }
 
     /// Updates the observed state. Returns whether the wait is over.
-    pub fn is_over(&mut self, flow: OutputState, now_ms: u64) -> bool {
-        if flow.bytes != self.seen.bytes {
+    pub fn is_over(&mut self, state: OutputState, now_ms: u64) -> bool {
+        if state.bytes != self.last_state.bytes {
             self.last_output_ms = now_ms;
         }
-        self.seen = flow;
+        self.last_state = state;
         self.deadline_ms() <= now_ms
     }
 
-    /// The reader accepts no data at the moment, so the output is not idle. Restarts the idle time.
+    /// Restarts the idle time. Call it while the receiver of the output accepts no data: that pause must not count as
+    /// the end of the output.
     pub fn wait_for_reader(&mut self, now_ms: u64) {
         self.last_output_ms = now_ms;
     }
@@ -56,7 +57,7 @@ impl Drain {
     pub fn deadline_ms(&self) -> u64 {
         let idle_ms = self.last_output_ms.saturating_add(self.limits.idle_ms);
         let held_ms = self.began_ms.saturating_add(self.limits.held_ms);
-        if self.seen.held_open { idle_ms.min(held_ms) } else { idle_ms }
+        if self.last_state.held_open { idle_ms.min(held_ms) } else { idle_ms }
     }
 }
 

@@ -1,4 +1,8 @@
-//! Runs further programs in containers. Each program has its own connection.
+//! Runs further programs in running containers (exec), and copies their input and output.
+//!
+//! Each program has its own connection from the agent, the *client*. An [`ExecSession`] is the state of that
+//! connection. A user who is attached to a container's main process has a session too. A client *has room* while its
+//! queue of unsent responses is below a limit.
 
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -62,7 +66,7 @@ impl ExecSession {
         self.waiting_input.len() < MAX_WAITING_INPUT_BYTES
     }
 
-    fn flow(&self) -> OutputState {
+    fn output_state(&self) -> OutputState {
         OutputState { bytes: self.read_bytes, held_open: self.outputs.iter().flatten().any(|pipe| !is_hung_up(pipe)) }
     }
 
@@ -80,21 +84,21 @@ impl ExecSession {
     /// Records that the process has ended.
     pub fn ended(&mut self, code: i32, limits: DrainLimits) {
         self.exited = Some(code);
-        self.drain = Some(Drain::begin(limits, self.flow(), now_ms()));
+        self.drain = Some(Drain::begin(limits, self.output_state(), now_ms()));
     }
 
-    fn is_over(&mut self, room: bool, now_ms: u64) -> bool {
+    fn is_over(&mut self, has_room: bool, now_ms: u64) -> bool {
         if !self.started || self.exited.is_none() {
             return false;
         }
-        let flow = self.flow();
+        let output_state = self.output_state();
         match &mut self.drain {
             _ if self.outputs.iter().all(Option::is_none) => true,
-            Some(drain) if !room => {
+            Some(drain) if !has_room => {
                 drain.wait_for_reader(now_ms);
                 false
             }
-            Some(drain) => drain.is_over(flow, now_ms),
+            Some(drain) => drain.is_over(output_state, now_ms),
             None => true,
         }
     }
@@ -110,8 +114,8 @@ pub(super) fn deadline_ms(client: &Client) -> Option<u64> {
 /// Whether no process can write to the pipe any more. Written data may still be unread.
 fn is_hung_up(pipe: &OwnedFd) -> bool {
     let mut fds = [PollFd::new(pipe.as_fd(), PollFlags::empty())];
-    let asked = poll(&mut fds, PollTimeout::ZERO);
-    asked.is_ok() && fds.iter().any(|fd| fd.revents().is_some_and(|seen| seen.contains(PollFlags::POLLHUP)))
+    let result = poll(&mut fds, PollTimeout::ZERO);
+    result.is_ok() && fds.iter().any(|fd| fd.revents().is_some_and(|seen| seen.contains(PollFlags::POLLHUP)))
 }
 
 impl Supervisor {
@@ -146,13 +150,13 @@ impl Supervisor {
     }
 
     fn try_exec(&mut self, request_id: RequestId, exec: &Exec) -> Result<ExecSession, Refused> {
-        let wrong = |why: &str| refused("run a program in container", &exec.name, Fault::Request).because(why);
+        let refusal = |why: &str| refused("run a program in container", &exec.name, Fault::Request).because(why);
         if !self.clients.get(&request_id.client).is_some_and(Client::can_begin_session) {
-            return Err(wrong("the connection serves something else"));
+            return Err(refusal("the connection serves something else"));
         }
         let known =
             self.containers.get(&exec.name).filter(|known| known.attempt() == exec.attempt && known.is_running());
-        let container = known.filter(|_| self.stopping.is_none()).ok_or_else(|| wrong("it is not running"))?;
+        let container = known.filter(|_| self.stopping.is_none()).ok_or_else(|| refusal("it is not running"))?;
         let group = container.group().clone();
         let joins = group.join_files_beside(container.pid()).map_err(|error| cgroup_refused(&error))?;
         let spec = container.spec.clone();
@@ -167,17 +171,17 @@ impl Supervisor {
         exec: &Exec,
         (spec, init, joins): (minipod_podshim::protocol::ContainerSpec, OwnedFd, minipod_podshim::cgroup::JoinFiles),
     ) -> Result<ExecSession, Failure> {
-        let wrong = |error: std::io::Error| Failure::node("make a pipe", "", errno_of(&error));
-        let (report, reporter) = crate::pipe().map_err(wrong)?;
+        let io_failure = |error: std::io::Error| Failure::node("make a pipe", "", errno_of(&error));
+        let (report, reporter) = crate::pipe().map_err(io_failure)?;
         let (stdio, ends) = match &exec.terminal {
             Some(window) => self.terminal_streams(&exec.name, *window, exec.stdin)?,
-            None => pipe_streams(exec.stdin).map_err(wrong)?,
+            None => pipe_streams(exec.stdin).map_err(io_failure)?,
         };
         let mut env = exec.env.clone();
         if stdio.terminal && !spec.env.iter().any(|pair| pair.starts_with("TERM=")) {
             env.push("TERM=xterm".to_owned());
         }
-        let into_pids = if self.sandbox.uses_node_pids() {
+        let pid_namespace = if self.sandbox.uses_node_pids() {
             None
         } else {
             Some(init.try_clone().map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)))?)
@@ -188,7 +192,7 @@ impl Supervisor {
             namespaces |= CloneFlags::CLONE_NEWUSER;
         }
         let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
-        let pid = self.in_pid_namespace_of(into_pids, |this| {
+        let pid = self.in_pid_namespace_of(pid_namespace, |this| {
             this.fork(Role::Exec(request_id.client), CloneFlags::empty(), (common, report), |common| {
                 let (argv, env) = (&exec.argv, &env);
                 let is_probe = exec.is_probe;
@@ -206,8 +210,8 @@ impl Supervisor {
         let owner = node_id(self.sandbox.id_range().as_ref(), owner)?;
         let pid = container.map_or(0, Container::pid);
         let (master, terminal) = terminal::open_in(pid, owner, window)?;
-        let wrong = |error: std::io::Error| Failure::node("copy a descriptor", "", errno_of(&error));
-        let copy = |fd: &OwnedFd| fd.try_clone().map_err(wrong);
+        let io_failure = |error: std::io::Error| Failure::node("copy a descriptor", "", errno_of(&error));
+        let copy = |fd: &OwnedFd| fd.try_clone().map_err(io_failure);
         let input = if stdin { Some(copy(&master)?) } else { None };
         let (stdin, stdout) = (copy(&terminal)?, copy(&terminal)?);
         let stdio = Stdio { stdin, stdout, stderr: terminal, terminal: true };
@@ -233,16 +237,18 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn read_output(&mut self, number: u64, which: usize) {
+    pub(super) fn read_output(&mut self, number: u64, stream_index: usize) {
         let Some(client) = self.clients.get_mut(&number) else { return };
-        let room = client.has_room();
+        let has_room = client.has_room();
         let Some(session) = &mut client.exec else { return };
         let request = session.request;
-        let (Some(place), Some(watched)) = (session.outputs.get_mut(which), session.watched.get_mut(which)) else {
+        let (Some(slot), Some(watched)) =
+            (session.outputs.get_mut(stream_index), session.watched.get_mut(stream_index))
+        else {
             return;
         };
-        let Some(pipe) = place else { return };
-        if !room {
+        let Some(pipe) = slot else { return };
+        if !has_room {
             // The client is slow, so the program must wait. `update_exec_interest` watches the pipe again when there is
             // room.
             let _ = self.epoll.delete(&*pipe);
@@ -257,13 +263,13 @@ impl Supervisor {
                 data.shrink_to_fit();
                 client.respond(
                     request,
-                    output_response(if which == 0 { Output::Stdout(data) } else { Output::Stderr(data) }),
+                    output_response(if stream_index == 0 { Output::Stdout(data) } else { Output::Stderr(data) }),
                 );
             }
             Err(Errno::EAGAIN | Errno::EINTR) => {}
             _ => {
                 let _ = self.epoll.delete(&*pipe);
-                *place = None;
+                *slot = None;
             }
         }
     }
@@ -271,23 +277,23 @@ impl Supervisor {
     /// Tells epoll which streams to watch: outputs while the client keeps up, and stdin while there is data for it.
     pub(super) fn update_exec_interest(&mut self, number: u64) {
         let Some(client) = self.clients.get_mut(&number) else { return };
-        let room = client.has_room();
+        let has_room = client.has_room();
         let Some(session) = client.exec.as_mut().filter(|session| session.started) else { return };
-        for (which, (pipe, watched)) in session.outputs.iter().zip(&mut session.watched).enumerate() {
+        for (stream_index, (pipe, watched)) in session.outputs.iter().zip(&mut session.watched).enumerate() {
             if let Some(pipe) = pipe
-                && room
+                && has_room
                 && !*watched
             {
-                let event = EpollEvent::new(EpollFlags::EPOLLIN, Token::Output(number, which).pack());
+                let event = EpollEvent::new(EpollFlags::EPOLLIN, Token::Output(number, stream_index).pack());
                 *watched = self.epoll.add(pipe, event).is_ok();
             }
         }
         let Some(input) = &session.input else { return };
-        let wanted = !session.waiting_input.is_empty();
-        if wanted && !session.input_watched {
+        let has_input = !session.waiting_input.is_empty();
+        if has_input && !session.input_watched {
             let event = EpollEvent::new(EpollFlags::EPOLLOUT, Token::Input(number).pack());
             session.input_watched = self.epoll.add(input, event).is_ok();
-        } else if !wanted && session.input_watched {
+        } else if !has_input && session.input_watched {
             let _ = self.epoll.delete(input);
             session.input_watched = false;
         }
@@ -295,7 +301,8 @@ impl Supervisor {
 
     pub(super) fn exec_input(&mut self, request_id: RequestId, input: ExecInput) {
         let attached = self.clients.get(&request_id.client).and_then(|client| client.exec.as_ref()?.attached.clone());
-        let once = attached.as_ref().is_none_or(|name| self.containers.get(name).is_some_and(|c| c.spec.stdin_once));
+        let may_end_input =
+            attached.as_ref().is_none_or(|name| self.containers.get(name).is_some_and(|c| c.spec.stdin_once));
         if let (Some(name), Some(Input::Resize(window))) = (&attached, &input.input) {
             return self.resize_terminal(name, *window);
         }
@@ -306,7 +313,7 @@ impl Supervisor {
             Some(Input::Stdin(data)) if session.input.is_some() => session.waiting_input.extend_from_slice(&data),
             Some(Input::StdinClosed(_)) if !session.input_ends => {
                 session.input_ends = true;
-                if session.terminal && session.input.is_some() && once {
+                if session.terminal && session.input.is_some() && may_end_input {
                     // A terminal cannot be closed for input. It needs the character that a user would type.
                     session.waiting_input.push(END_OF_TRANSMISSION);
                 }
@@ -363,9 +370,9 @@ impl Supervisor {
     /// it stops waiting.
     pub(super) fn end_drained_execs(&mut self, now_ms: u64) {
         for client in self.clients.values_mut() {
-            let room = client.has_room();
+            let has_room = client.has_room();
             let Some(session) = client.exec.as_mut() else { continue };
-            if !session.is_over(room, now_ms) {
+            if !session.is_over(has_room, now_ms) {
                 continue;
             }
             session.unwatch(&self.epoll);

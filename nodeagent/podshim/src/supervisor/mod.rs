@@ -1,5 +1,8 @@
-//! The supervisor's main loop. It receives requests, starts processes and collects their exit codes, and sends events.
-//! This file has the loop itself and the end of the supervisor. The other files each handle one subject.
+//! The main loop of the *supervisor*, the process that runs the containers of one pod. It receives the agent's
+//! requests, starts processes and collects their exit codes, and sends events. This file has the loop and the shutdown.
+//!
+//! The *sandbox* is the set of namespaces that the containers share, and the *infra container* (`pause`) is the process
+//! that holds them.
 //!
 //! The loop waits in epoll for several sources: the socket and its connections, SIGCHLD, the pipes of new processes
 //! that have not executed their program yet, finished logs from the log thread, and the streams of programs in
@@ -120,12 +123,15 @@ pub struct Supervisor {
     containers: BTreeMap<String, Container>,
     children: BTreeMap<u32, Child>,
     clients: BTreeMap<u64, Client>,
+    /// The number for the next connection or log.
     next_number: u64,
+    /// Cgroups of ended containers that could not be removed yet.
     leftovers: Vec<Leftover>,
     /// The time for the next check whether a container, the sandbox or the supervisor can finish.
     next_check_ms: Option<u64>,
+    /// The stop request, while the shutdown is in progress.
     stopping: Option<RequestId>,
-    /// The time until which the end of the supervisor waits for readers.
+    /// During the shutdown: the deadline for clients that still read output.
     readers_until_ms: Option<u64>,
     state_changed: bool,
     buffer: Vec<u8>,
@@ -140,13 +146,13 @@ impl Supervisor {
     /// # Errors
     /// A text for the pod's error file, because no client is connected yet.
     pub fn begin(args: Args, inherited: Inherited, prepared: Prepared) -> Result<Self, String> {
-        let io = |what: &str| {
-            let what = what.to_owned();
-            move |error: std::io::Error| format!("{what}: {error}")
+        let io = |operation: &str| {
+            let operation = operation.to_owned();
+            move |error: std::io::Error| format!("{operation}: {error}")
         };
-        let os = |what: &str| {
-            let what = what.to_owned();
-            move |errno: Errno| format!("{what}: {errno}")
+        let os = |operation: &str| {
+            let operation = operation.to_owned();
+            move |errno: Errno| format!("{operation}: {errno}")
         };
         let mut signals = SigSet::empty();
         signals.add(Signal::SIGCHLD);
@@ -233,15 +239,15 @@ impl Supervisor {
             Token::Logs => self.take_closed_logs(),
             Token::Client(number) => self.serve_client(number, events),
             Token::Report(pid) => self.read_report(pid),
-            Token::Output(number, which) => self.read_output(number, which),
+            Token::Output(number, stream_index) => self.read_output(number, stream_index),
             Token::Input(number) => self.write_input(number),
         }
     }
 
     /// The time until the nearest deadline.
     fn timeout(&self, has_released_memory: bool) -> EpollTimeout {
-        let rest = (!has_released_memory).then(|| now_ms() + IDLE_MS);
-        let nearest = self.nearest_deadline().into_iter().chain(rest).min();
+        let idle_deadline = (!has_released_memory).then(|| now_ms() + IDLE_MS);
+        let nearest = self.nearest_deadline().into_iter().chain(idle_deadline).min();
         nearest.map_or(EpollTimeout::NONE, |at_ms| {
             let wait_ms = at_ms.saturating_sub(now_ms()).min(60_000);
             EpollTimeout::try_from(u32::try_from(wait_ms).unwrap_or(0)).unwrap_or(EpollTimeout::ZERO)
@@ -299,7 +305,8 @@ impl Supervisor {
         self.next_check_ms = Some(self.next_check_ms.map_or(at_ms, |known_ms| known_ms.min(at_ms)));
     }
 
-    /// Completes what has become possible: the ends of containers, of the sandbox and of the supervisor.
+    /// Reports the ends of containers and of the sandbox, and completes the shutdown, as far as their processes are
+    /// gone.
     fn finish_ended(&mut self) {
         self.finish_ended_containers();
         self.finish_sandbox();
@@ -374,8 +381,8 @@ pub fn wall_ms() -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The pause before the next check whether killed processes have left their cgroup. They were killed `killed_for_ms`
-/// ago. Each pause is about twice as long as the previous one.
+/// The pause before the next check whether killed processes have left their cgroup. It equals the time since the kill,
+/// within limits, so each pause is about twice as long as the previous one.
 fn check_pause_ms(killed_for_ms: u64) -> u64 {
     killed_for_ms.clamp(FIRST_CHECK_MS, MAX_CHECK_PAUSE_MS)
 }

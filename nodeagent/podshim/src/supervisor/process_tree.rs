@@ -10,18 +10,18 @@ use minipod_podshim::process::{Pidfd, ProcessInfo, same_process};
 /// created.
 const MAX_SEARCHES: usize = 16;
 
-/// Kills a program and everything that it has started. `first` is the first process of the program's session, or the
-/// process that adopts the program's orphans.
+/// Kills a program and everything that it has started, within the cgroup `group`. `leader` is the process id of the
+/// leader of the program's session (setsid(2)), or of the process that adopts the program's orphans.
 ///
-/// It stops all processes before it kills the first one. Otherwise a shell could see one of its programs end and run
-/// the command after `||`.
-pub fn kill(first: u32, group: &Group) {
+/// All processes get SIGSTOP before any gets SIGKILL. Otherwise a shell could see one of its programs end and run the
+/// command after `||`.
+pub fn kill(leader: u32, group: &Group) {
     let mut known = BTreeSet::new();
     let mut stopped: Vec<Pidfd> = Vec::new();
     for _ in 0..MAX_SEARCHES {
         let all: Vec<ProcessInfo> = group.processes().into_iter().filter_map(ProcessInfo::of).collect();
         let new: Vec<ProcessInfo> =
-            processes_of(first, &all).into_iter().filter(|process| known.insert(process.pid)).collect();
+            processes_of(leader, &all).into_iter().filter(|process| known.insert(process.pid)).collect();
         if new.is_empty() {
             break;
         }
@@ -36,16 +36,16 @@ pub fn kill(first: u32, group: &Group) {
     }
 }
 
-/// Finds the processes of the session that `first` leads, the children of `first`, and all their descendants, even in
+/// Finds the processes of the session that `leader` leads, the children of `leader`, and all their descendants, even in
 /// other sessions.
-fn processes_of(first: u32, all: &[ProcessInfo]) -> Vec<ProcessInfo> {
+fn processes_of(leader: u32, all: &[ProcessInfo]) -> Vec<ProcessInfo> {
     let mut found: Vec<ProcessInfo> =
-        all.iter().filter(|process| process.session == first || process.parent == first).copied().collect();
-    let mut numbers: BTreeSet<u32> = found.iter().map(|process| process.pid).collect();
-    let mut done = 0;
-    while let Some(parent) = found.get(done).map(|process| process.pid) {
-        found.extend(all.iter().filter(|process| process.parent == parent && numbers.insert(process.pid)));
-        done += 1;
+        all.iter().filter(|process| process.session == leader || process.parent == leader).copied().collect();
+    let mut pids: BTreeSet<u32> = found.iter().map(|process| process.pid).collect();
+    let mut next = 0;
+    while let Some(parent) = found.get(next).map(|process| process.pid) {
+        found.extend(all.iter().filter(|process| process.parent == parent && pids.insert(process.pid)));
+        next += 1;
     }
     found
 }

@@ -1,4 +1,8 @@
-//! The sandbox: starts the infra container and handles its end.
+//! Creates a pod's sandbox and handles its end.
+//!
+//! The *sandbox* is the set of namespaces that the pod's containers share. The *infra container* (`pause`) is the idle
+//! process that holds them. When it ends, the supervisor kills all containers. The agent can then ask for a new sandbox
+//! with a higher number (`attempt`).
 
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -19,7 +23,7 @@ use crate::child::report::{Context as _, Failure, Reporter};
 use crate::child::{self, Common, OwnUsers, PauseChild, SharedMemory, Stdio};
 use crate::prepared;
 
-/// The name of the infra container's cgroup. No other container has this name, because those names end with a number.
+/// The name of the infra container's cgroup. It cannot clash with a container's cgroup, which is `<name>.<attempt>`.
 const PAUSE_GROUP: &str = "pause";
 
 /// The state of the pod's sandbox.
@@ -97,27 +101,27 @@ impl Supervisor {
     }
 
     fn try_create_sandbox(&mut self, spec: SandboxSpec) -> Result<u32, Refused> {
-        let wrong = |why: &str| refused("create the sandbox", "", Fault::Request).because(why);
+        let refusal = |why: &str| refused("create the sandbox", "", Fault::Request).because(why);
         if self.stopping.is_some() {
-            return Err(wrong("the pod is being stopped"));
+            return Err(refusal("the pod is being stopped"));
         }
         match self.sandbox.phase {
             SandboxPhase::Up if self.sandbox.attempt() == spec.attempt => return Ok(self.sandbox.pid),
-            SandboxPhase::Up => return Err(wrong("another one is up")),
+            SandboxPhase::Up => return Err(refusal("another one is up")),
             SandboxPhase::Ended if !self.sandbox.end_reported => {
-                return Err(wrong("containers of the former one are still ending"));
+                return Err(refusal("containers of the former one are still ending"));
             }
-            _ if spec.attempt == 0 => return Err(wrong("sandboxes are numbered from 1")),
+            _ if spec.attempt == 0 => return Err(refusal("sandboxes are numbered from 1")),
             // Each number may be used only once. The report about the end of the sandbox with this number may still be
             // on its way to the agent.
-            _ if spec.attempt <= self.sandbox.attempt() => return Err(wrong("the one of that number has ended")),
+            _ if spec.attempt <= self.sandbox.attempt() => return Err(refusal("the one of that number has ended")),
             _ => {}
         }
         if spec.share_pid && spec.host_pid {
-            return Err(wrong("it cannot share its own and the node's processes at once"));
+            return Err(refusal("it cannot share its own and the node's processes at once"));
         }
         if spec.users.is_some() && (spec.host_network || spec.host_ipc || spec.host_pid) {
-            return Err(wrong("users of its own have no rights in the node's namespaces"));
+            return Err(refusal("users of its own have no rights in the node's namespaces"));
         }
         let group = self.pod_group.child(PAUSE_GROUP);
         let limits = spec.limits.clone().unwrap_or_default();
@@ -130,11 +134,13 @@ impl Supervisor {
         if !spec.shared_memory.is_empty() {
             namespaces |= CloneFlags::CLONE_NEWNS;
         }
-        // The prepared namespaces belong to the node's users, so a sandbox with its own user ids cannot use them.
-        let ready = self.prepared.namespaces.take().filter(|_| spec.users.is_none());
-        let ready = ready.map(|ready| ready.suitable_for(namespaces, &spec.shared_memory)).unwrap_or_default();
+        // Namespaces that were made in advance belong to the node's user namespace, so a sandbox with its own cannot
+        // use them.
+        let prebuilt = self.prepared.namespaces.take().filter(|_| spec.users.is_none());
+        let prebuilt =
+            prebuilt.map(|prebuilt| prebuilt.suitable_for(namespaces, &spec.shared_memory)).unwrap_or_default();
         let (pause, user_namespace) =
-            self.fork_pause(&spec, (namespaces, ready), joins).map_err(|failure| failure.0)?;
+            self.fork_pause(&spec, (namespaces, prebuilt), joins).map_err(|failure| failure.0)?;
         self.sandbox = Sandbox {
             phase: SandboxPhase::Up,
             pid: pause,
@@ -150,48 +156,48 @@ impl Supervisor {
     fn fork_pause(
         &mut self,
         spec: &SandboxSpec,
-        (mut namespaces, ready): (CloneFlags, prepared::Namespaces),
+        (mut namespaces, prebuilt): (CloneFlags, prepared::Namespaces),
         joins: minipod_podshim::cgroup::JoinFiles,
     ) -> Result<(u32, Option<OwnedFd>), Failure> {
-        let wrong = |error: std::io::Error| Failure::node("make a pipe", "", child::report::errno_of(&error));
-        let (report, reporter) = crate::pipe().map_err(wrong)?;
+        let pipe_failure = |error: std::io::Error| Failure::node("make a pipe", "", child::report::errno_of(&error));
+        let (report, reporter) = crate::pipe().map_err(pipe_failure)?;
         let stdio = Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false };
         let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
-        let program = self.pause_program.try_clone().map_err(wrong)?;
-        // Enter the prepared namespaces before creating the process. So everyone who learns its process id finds it in
-        // the right namespaces.
-        ready.shared.iter().for_each(|(kind, _)| namespaces.remove(*kind));
-        let shared_memory = match (ready.memory, spec.shared_memory.as_str()) {
+        let program = self.pause_program.try_clone().map_err(pipe_failure)?;
+        // The child inherits the prepared namespaces (`run_within` below) and does not enter them itself. So it is in
+        // the right namespaces as soon as the agent learns its process id.
+        prebuilt.shared.iter().for_each(|(kind, _)| namespaces.remove(*kind));
+        let shared_memory = match (prebuilt.memory, spec.shared_memory.as_str()) {
             (_, "") => SharedMemory::None,
             (Some(memory), _) => {
                 namespaces.remove(CloneFlags::CLONE_NEWNS);
                 SharedMemory::Namespace(memory)
             }
-            // Mount the memory here, because root of a user namespace may not do it.
+            // The supervisor creates the tmpfs, because root of a user namespace may not do it.
             (None, options) => SharedMemory::Unmounted(child::shared_memory::make(options)?),
         };
         let Some(range) = spec.users else {
             let child = PauseChild { spec, program: &program, shared_memory, own_users: None };
-            let born = prepared::run_within(&ready.shared, || {
+            let fork_result = prepared::run_within(&prebuilt.shared, || {
                 self.fork(Role::Pause, namespaces, (common, report), |common| child::pause(&child, common))
             });
             let enter = |error| Failure::node("enter", "the sandbox's namespaces", child::report::errno_of(&error));
-            return Ok((born.map_err(enter)??, None));
+            return Ok((fork_result.map_err(enter)??, None));
         };
-        let (gate, open) = nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(|errno| wrong(errno.into()))?;
+        let (gate, gate_writer) = nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(|errno| pipe_failure(errno.into()))?;
         let proc = crate::sys::new_mount(c"proc", &[], 0).node("make procfs for", "sysctls")?;
         let own_users = Some(OwnUsers { gate, proc });
         let child = PauseChild { spec, program: &program, shared_memory, own_users };
         let with_users = namespaces | CloneFlags::CLONE_NEWUSER;
         let pid = self.fork(Role::Pause, with_users, (common, report), |common| {
             // The child must not keep this end of the pipe open. Otherwise it would not notice the supervisor's death.
-            crate::sys::close_in_child(&open);
+            crate::sys::close_in_child(&gate_writer);
             child::pause(&child, common)
         })?;
         match map_users(pid, range, spec.oom_score_adj) {
             Ok(namespace) => {
                 // If the child has ended, nothing reads this. The main loop then handles its end.
-                let _ = nix::unistd::write(&open, b"g");
+                let _ = nix::unistd::write(&gate_writer, b"g");
                 Ok((pid, Some(namespace)))
             }
             Err(failure) => {
@@ -264,23 +270,23 @@ impl Supervisor {
         self.state_changed = true;
     }
 
-    /// Calls `make` while new children are created in the PID namespace of `process`. Afterwards children are created
+    /// Calls `spawn` while new children are created in the PID namespace of `process`. Afterwards children are created
     /// in the supervisor's own again.
     pub(super) fn in_pid_namespace_of<T>(
         &mut self,
         process: Option<OwnedFd>,
-        make: impl FnOnce(&mut Self) -> Result<T, Failure>,
+        spawn: impl FnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let Some(process) = process else { return make(self) };
+        let Some(process) = process else { return spawn(self) };
         let enter = |namespace: std::os::fd::BorrowedFd<'_>| nix::sched::setns(namespace, CloneFlags::CLONE_NEWPID);
         enter(process.as_fd()).map_err(|errno| Failure::node("enter the PID namespace", "", errno))?;
-        let made = make(self);
+        let result = spawn(self);
         if let Err(errno) = enter(self.own_pid_namespace.as_fd()) {
             // All later processes would be in the wrong namespace.
             eprintln!("return to the own PID namespace: {errno}");
             std::process::abort();
         }
-        made
+        result
     }
 }
 

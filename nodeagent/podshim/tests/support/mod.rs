@@ -1,5 +1,8 @@
 //! A pod on the real kernel. The tests start the compiled supervisor and send it requests over its socket, like the
 //! agent.
+//!
+//! The *supervisor* (`minipod-podshim`) runs the containers of one pod. A *spare* is a supervisor that has no pod yet.
+//! The *sandbox* is the set of namespaces that the containers share, and a *run* is one execution of a container.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
