@@ -1,5 +1,9 @@
 //! Reads a container's log file: finds where to begin, returns the next lines, and continues with the next file after a
 //! rotation.
+//!
+//! The pod's supervisor process writes the log at the same time. It *rotates* a full file: `x.log.1` becomes `x.log.2`,
+//! `x.log` becomes `x.log.1`, and a new `x.log` begins. Each line is `<time> <stream> <tag> <text>`. The tag `P` marks
+//! a piece of a longer line.
 
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
@@ -21,8 +25,8 @@ const HEAD_BYTES: usize = 64;
 /// before each repetition.
 const MAX_LISTINGS: u32 = 1_000;
 const PAUSE: Duration = Duration::from_millis(1);
-/// After this many attempts without a newest file there really is none. During a rotation it is missing for only some
-/// microseconds.
+/// How often the reader looks for the newest file before it accepts that there is none. During a rotation the file is
+/// missing for only some microseconds.
 const MAX_ABSENT: u32 = 10;
 
 /// A log that is being read. It can consist of several files, because of rotation.
@@ -61,26 +65,26 @@ impl LogFile {
         move |source| LogError::Io { operation, path, source }
     }
 
-    /// Reads a block and passes its complete lines to `each`. Returns false if there is nothing more to read now.
-    pub(super) fn read(&mut self, each: &mut impl FnMut(&[u8])) -> Result<bool, LogError> {
+    /// Reads a block and passes its complete lines to `on_line`. Returns false if there is nothing more to read now.
+    pub(super) fn read(&mut self, on_line: &mut impl FnMut(&[u8])) -> Result<bool, LogError> {
         if self.file.is_none() && !self.open()? {
             return Ok(false);
         }
         let Some(file) = &self.file else { return Ok(false) };
-        let got = match file.read_at(&mut self.buffer, self.position) {
+        let read_bytes = match file.read_at(&mut self.buffer, self.position) {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(true),
-            got => got.map_err(self.error("read"))?,
+            read_bytes => read_bytes.map_err(self.error("read"))?,
         };
-        let block = &self.buffer[..got];
+        let block = &self.buffer[..read_bytes];
         let end = block.iter().rposition(|byte| *byte == b'\n');
-        let whole = end.map_or(if got == BLOCK_BYTES { got } else { 0 }, |end| end + 1);
-        if whole > 0 {
-            let lines = &block[..end.unwrap_or(whole)];
-            lines.split(|byte| *byte == b'\n').for_each(&mut *each);
-            self.position += whole as u64;
+        let complete_bytes = end.map_or(if read_bytes == BLOCK_BYTES { read_bytes } else { 0 }, |end| end + 1);
+        if complete_bytes > 0 {
+            let lines = &block[..end.unwrap_or(complete_bytes)];
+            lines.split(|byte| *byte == b'\n').for_each(&mut *on_line);
+            self.position += complete_bytes as u64;
             return Ok(true);
         }
-        match self.after_last_line(file, got as u64)? {
+        match self.after_last_line(file, read_bytes as u64)? {
             AfterLastLine::Wait => Ok(false),
             AfterLastLine::More => Ok(true),
             AfterLastLine::Restart => {
@@ -88,9 +92,9 @@ impl LogFile {
                 Ok(true)
             }
             AfterLastLine::File(next) => {
-                if got > 0 {
+                if read_bytes > 0 {
                     // The rest of this line will never come.
-                    each(block);
+                    on_line(block);
                 }
                 self.missed_lines += lines_between(file, &next);
                 (self.file, self.position) = (Some(next), 0);
@@ -102,9 +106,9 @@ impl LogFile {
     /// Opens the first file to read: the oldest one, or the one in which the last `tail_lines` lines begin.
     fn open(&mut self) -> Result<bool, LogError> {
         let mut first: Option<(File, u64)> = None;
-        let mut wanted = self.tail_lines;
+        let mut remaining_lines = self.tail_lines;
         for (file, _) in open_files(&self.path).map_err(self.error("open"))? {
-            let Some(lines) = &mut wanted else {
+            let Some(lines) = &mut remaining_lines else {
                 first = Some((file, 0));
                 continue;
             };
@@ -122,12 +126,12 @@ impl LogFile {
 
     /// Decides how to go on after the last complete line. `rest` bytes of an incomplete line come after it.
     fn after_last_line(&self, file: &File, rest: u64) -> Result<AfterLastLine, LogError> {
-        let ours = file.metadata().map_err(self.error("look at"))?;
-        if ours.len() < self.position {
+        let current = file.metadata().map_err(self.error("look at"))?;
+        if current.len() < self.position {
             return Ok(AfterLastLine::Restart);
         }
         // The usual case: there is no newer file. This check is quicker than listing all files.
-        if std::fs::metadata(&self.path).is_ok_and(|named| FileId::of(&named) == FileId::of(&ours)) {
+        if std::fs::metadata(&self.path).is_ok_and(|named| FileId::of(&named) == FileId::of(&current)) {
             return Ok(AfterLastLine::Wait);
         }
         let Some(next) = successor(&self.path, file).map_err(self.error("open the successor of"))? else {
@@ -146,8 +150,8 @@ impl LogFile {
 struct FileId(u64, u64);
 
 impl FileId {
-    fn of(about: &Metadata) -> Self {
-        Self(about.dev(), about.ino())
+    fn of(metadata: &Metadata) -> Self {
+        Self(metadata.dev(), metadata.ino())
     }
 }
 
@@ -159,10 +163,10 @@ pub(super) fn exists(path: &Path) -> bool {
 
 /// The log's files as they are at one moment, the newest first.
 ///
-/// A rotation renames each file to the next number, beginning with the oldest, and then creates a new one. This
-/// function opens the files by increasing number. So it never misses a file, but it can see one file twice, and one
-/// number without a file. If a whole rotation happens in the meantime, the first file is no longer the newest one. The
-/// function then starts again.
+/// A rotation may run at the same time. It renames each file to the next number, beginning with the oldest, and then
+/// creates a new one. This function opens the files by increasing number, so it misses none. But it has to skip a file
+/// that it sees twice, and a single number without a file. If the first file is no longer the newest one at the end,
+/// the function starts again.
 fn open_files(path: &Path) -> io::Result<Vec<(File, FileId)>> {
     let mut absent = 0;
     for _ in 0..MAX_LISTINGS {
@@ -201,24 +205,24 @@ fn open_files(path: &Path) -> io::Result<Vec<(File, FileId)>> {
 }
 
 /// The file that was created after this one.
-fn successor(path: &Path, ours: &File) -> io::Result<Option<File>> {
+fn successor(path: &Path, current: &File) -> io::Result<Option<File>> {
     let mut files = open_files(path)?;
-    let about = ours.metadata()?;
-    let next = match files.iter().position(|(_, id)| *id == FileId::of(&about)) {
+    let metadata = current.metadata()?;
+    let next = match files.iter().position(|(_, id)| *id == FileId::of(&metadata)) {
         Some(0) => None,
-        Some(at) => Some(files.swap_remove(at - 1)),
+        Some(position) => Some(files.swap_remove(position - 1)),
         // Rotation has removed this file as the oldest one, so all others are newer.
-        None if about.nlink() == 0 => files.pop(),
+        None if metadata.nlink() == 0 => files.pop(),
         // Another program has moved this file away, so reading continues with the newest one.
         None => files.into_iter().next(),
     };
     Ok(next.map(|(file, _)| file))
 }
 
-/// The number of lines between the end of `ours` and the beginning of `next`. 0 if the supervisor has not stored the
+/// The number of lines between the end of `current` and the beginning of `next`. 0 if the supervisor has not stored the
 /// line numbers, because it is an older version or the file system has no extended attributes.
-fn lines_between(ours: &File, next: &File) -> u64 {
-    let Some(read) = line_count::get(ours, line_count::AFTER) else { return 0 };
+fn lines_between(current: &File, next: &File) -> u64 {
+    let Some(read) = line_count::get(current, line_count::AFTER) else { return 0 };
     for _ in 0..MAX_ABSENT {
         if let Some(before) = line_count::get(next, line_count::BEFORE) {
             return before.saturating_sub(read);
@@ -255,15 +259,15 @@ fn start_of_tail(file: &File, lines: u64) -> io::Result<(u64, u64)> {
         let begin = end.saturating_sub(BLOCK_BYTES as u64);
         let size = usize::try_from(end - begin).unwrap_or(BLOCK_BYTES);
         // Also reads the beginning of the next block, because a line's time, stream and tag may continue there.
-        let got = read_full_at(file, &mut buffer[..size + HEAD_BYTES], begin)?;
-        for at in (0..size.min(got)).rev() {
-            let absolute = begin + at as u64;
-            let begins_line = absolute == 0 || (at > 0 && buffer[at - 1] == b'\n');
-            let begins_line = begins_line || (at == 0 && byte_at(file, absolute - 1)? == Some(b'\n'));
+        let read_bytes = read_full_at(file, &mut buffer[..size + HEAD_BYTES], begin)?;
+        for position in (0..size.min(read_bytes)).rev() {
+            let absolute = begin + position as u64;
+            let begins_line = absolute == 0 || (position > 0 && buffer[position - 1] == b'\n');
+            let begins_line = begins_line || (position == 0 && byte_at(file, absolute - 1)? == Some(b'\n'));
             if !begins_line {
                 continue;
             }
-            let head = &buffer[at..got.min(at + HEAD_BYTES)];
+            let head = &buffer[position..read_bytes.min(position + HEAD_BYTES)];
             // A piece with the tag `P` belongs to the line that ends after it. An incomplete line at the end of the
             // file counts as a line.
             if Entry::parse(head).is_none_or(|entry| entry.is_last) || start == length {
@@ -279,9 +283,9 @@ fn start_of_tail(file: &File, lines: u64) -> io::Result<(u64, u64)> {
     Ok((start, found))
 }
 
-fn byte_at(file: &File, at: u64) -> io::Result<Option<u8>> {
+fn byte_at(file: &File, position: u64) -> io::Result<Option<u8>> {
     let mut byte = [0];
-    Ok((read_full_at(file, &mut byte, at)? == 1).then_some(byte[0]))
+    Ok((read_full_at(file, &mut byte, position)? == 1).then_some(byte[0]))
 }
 
 fn read_full_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -289,7 +293,7 @@ fn read_full_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize
     while filled < buffer.len() {
         match file.read_at(&mut buffer[filled..], offset + filled as u64) {
             Ok(0) => break,
-            Ok(got) => filled += got,
+            Ok(read_bytes) => filled += read_bytes,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }

@@ -82,19 +82,19 @@ pub enum LogError {
 /// Returns a log as a stream of chunks. Dropping the stream ends the reading.
 ///
 /// Without `follow` the stream ends at the end of the log. With `follow` it also waits for new lines and for a file
-/// that does not exist yet, and continues after rotations. It then ends when `over` is ready and everything has been
-/// read. `over` must be ready only when nothing more will be written to the log. Pass `std::future::pending()` to
-/// follow a log without an end.
+/// that does not exist yet, and continues after rotations. It then ends when `writer_done` is ready and everything has
+/// been read. `writer_done` must be ready only when nothing more will be written to the log. Pass
+/// `std::future::pending()` to follow a log without an end.
 ///
 /// Must be called within a tokio runtime.
 pub fn read_log(
     path: PathBuf,
     options: LogOptions,
-    over: impl Future<Output = ()> + Send + 'static,
+    writer_done: impl Future<Output = ()> + Send + 'static,
 ) -> ReceiverStream<Result<Chunk, LogError>> {
     let (sender, receiver) = mpsc::channel(CHUNK_QUEUE);
     tokio::spawn(async move {
-        if let Err(error) = read(path, options, over, &sender).await {
+        if let Err(error) = read(path, options, writer_done, &sender).await {
             // An error means that the caller has dropped the stream.
             let _ = sender.send(Err(error)).await;
         }
@@ -113,16 +113,16 @@ type Sender = mpsc::Sender<Result<Chunk, LogError>>;
 async fn read(
     path: PathBuf,
     options: LogOptions,
-    over: impl Future<Output = ()> + Send + 'static,
+    writer_done: impl Future<Output = ()> + Send + 'static,
     sender: &Sender,
 ) -> Result<(), LogError> {
     let follow = options.follow;
-    // The reports of changes begin before the first read, so none is missed.
+    // Start to watch before the first read, so that no change is missed.
     let changes = if follow { Changes::of(&path) } else { None };
-    let mut over = Box::pin(over);
+    let mut writer_done = Box::pin(writer_done);
     let mut ending = false;
-    let mut reading = Reading::new(path, &options);
-    let mut looked = Instant::now();
+    let mut reading = AsyncReader::new(path, &options);
+    let mut last_check = Instant::now();
     loop {
         match reading.drain(sender).await? {
             Drained::Finished => return Ok(()),
@@ -131,8 +131,8 @@ async fn read(
         }
         // Some lines stay incomplete for hours, for example when a program draws a progress bar. So incomplete lines
         // are sent after a while. A line that is complete soon is sent whole.
-        if looked.elapsed() >= CHECK_INTERVAL {
-            looked = Instant::now();
+        if last_check.elapsed() >= CHECK_INTERVAL {
+            last_check = Instant::now();
             if reading.release_old_pieces() {
                 continue;
             }
@@ -141,7 +141,7 @@ async fn read(
             // Cancel safe: the next read finds all changes, whether or not they were reported.
             () = changed(changes.as_ref()) => {}
             // Cancel safe: the future is polled by reference and keeps its state.
-            () = &mut over => ending = true,
+            () = &mut writer_done => ending = true,
             () = sender.closed() => return Ok(()),
         }
     }
@@ -149,10 +149,10 @@ async fn read(
 
 /// Returns when there may be more to read.
 async fn changed(changes: Option<&Changes>) {
-    let look = tokio::time::sleep(CHECK_INTERVAL);
+    let timer = tokio::time::sleep(CHECK_INTERVAL);
     match changes {
-        Some(changes) => tokio::select! { () = changes.wait() => {}, () = look => {} },
-        None => look.await,
+        Some(changes) => tokio::select! { () = changes.wait() => {}, () = timer => {} },
+        None => timer.await,
     }
 }
 
@@ -164,10 +164,10 @@ impl Changes {
     /// file at intervals.
     fn of(path: &Path) -> Option<Self> {
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC).ok()?;
-        let what = AddWatchFlags::IN_MODIFY | AddWatchFlags::IN_CREATE | AddWatchFlags::IN_MOVED_TO;
-        inotify.add_watch(path.parent()?, what).ok()?;
-        // This conversion is deprecated because some types return a descriptor that they do not own. `OwnedFd` does not
-        // do this.
+        let flags = AddWatchFlags::IN_MODIFY | AddWatchFlags::IN_CREATE | AddWatchFlags::IN_MOVED_TO;
+        inotify.add_watch(path.parent()?, flags).ok()?;
+        // `AsyncFd::new` is deprecated because some types return a descriptor that they do not own. `OwnedFd` owns its
+        // descriptor, so the call is safe.
         #[allow(deprecated)]
         AsyncFd::new(OwnedFd::from(inotify)).ok().map(Self)
     }
@@ -187,8 +187,8 @@ enum Drained {
     Finished,
 }
 
-/// Reads the log and prepares the chunks. The reading runs on threads that may block.
-struct Reading {
+/// Runs a [`Reader`] on a thread that may block, and sends its chunks. `reader` is `None` while that thread has it.
+struct AsyncReader {
     reader: Option<Reader>,
 }
 
@@ -197,7 +197,7 @@ struct Reader {
     lines: Lines,
 }
 
-impl Reading {
+impl AsyncReader {
     fn new(path: PathBuf, options: &LogOptions) -> Self {
         Self { reader: Some(Reader { file: LogFile::new(path, options.tail_lines), lines: Lines::new(options) }) }
     }
@@ -213,9 +213,9 @@ impl Reading {
             // The runtime is shutting down.
             let Ok((inner, out)) = step.await else { return Ok(Drained::Finished) };
             let (chunk, at_end) = out?;
-            let enough = inner.lines.is_finished();
+            let is_limit_reached = inner.lines.is_finished();
             self.reader = Some(inner);
-            if chunk != Chunk::default() && sender.send(Ok(chunk)).await.is_err() || enough {
+            if chunk != Chunk::default() && sender.send(Ok(chunk)).await.is_err() || is_limit_reached {
                 return Ok(Drained::Finished);
             }
             if at_end {
@@ -248,7 +248,7 @@ impl Reader {
     /// Reads the next chunk. Also returns whether there is nothing more to read now.
     fn fill(&mut self) -> Result<(Chunk, bool), LogError> {
         let mut at_end = false;
-        // Stops where lines are missing, so that the caller learns the place.
+        // A chunk ends where rotation has removed lines, so that the caller can show the gap at the right place.
         while !at_end && !self.lines.has_chunk() && !self.lines.is_finished() && self.file.missed_lines == 0 {
             at_end = !self.file.read(&mut |line| self.lines.add(line))?;
             if self.file.missed_lines > 0 {

@@ -1,4 +1,7 @@
 //! Turns the entries of a log file into the lines that a user reads.
+//!
+//! A long line of a container is stored as several entries, its *pieces*. The last piece has the tag `F`, the others
+//! `P`. Pieces of stdout and stderr can alternate, so each stream is joined separately.
 
 use std::time::UNIX_EPOCH;
 
@@ -59,8 +62,8 @@ impl Lines {
             let nanos = since.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
             let seconds = i64::try_from(nanos / 1_000_000_000).unwrap_or(i64::MAX);
             let nanos = i32::try_from(nanos % 1_000_000_000).unwrap_or(0);
-            // Times in this format can be compared as text, because every year has four digits. Without the `Z` this is
-            // also true when the other text has more decimal places.
+            // `add` compares times as text, which works because RFC 3339 has fixed widths. The `Z` is removed because
+            // the log's times have more decimal places, and `Z` would sort after a digit.
             MicroTime { seconds, nanos }.to_string().trim_end_matches('Z').to_owned()
         });
         Self {
@@ -86,30 +89,30 @@ impl Lines {
             return;
         }
         let stream = usize::from(entry.is_stderr);
-        let mut held = std::mem::take(&mut self.pieces[stream]);
-        if self.timestamps && held.is_empty() && !self.partly_sent[stream] {
-            held.extend_from_slice(entry.time);
-            held.push(b' ');
+        let mut pending = std::mem::take(&mut self.pieces[stream]);
+        if self.timestamps && pending.is_empty() && !self.partly_sent[stream] {
+            pending.extend_from_slice(entry.time);
+            pending.push(b' ');
         }
-        held.extend_from_slice(entry.text);
+        pending.extend_from_slice(entry.text);
         if entry.is_last {
-            held.push(b'\n');
+            pending.push(b'\n');
         }
-        if entry.is_last || held.len() > MAX_LINE_BYTES {
-            self.write(&held);
-            held.clear();
+        if entry.is_last || pending.len() > MAX_LINE_BYTES {
+            self.write(&pending);
+            pending.clear();
             (self.partly_sent[stream], self.was_incomplete[stream]) = (!entry.is_last, false);
         }
-        self.pieces[stream] = held;
+        self.pieces[stream] = pending;
     }
 
     fn write(&mut self, bytes: &[u8]) {
         let bytes = match &mut self.left_bytes {
             None => bytes,
             Some(left) => {
-                let most = usize::try_from(*left).unwrap_or(usize::MAX).min(bytes.len());
-                *left -= most as u64;
-                &bytes[..most]
+                let count = usize::try_from(*left).unwrap_or(usize::MAX).min(bytes.len());
+                *left -= count as u64;
+                &bytes[..count]
             }
         };
         self.out.extend_from_slice(bytes);
@@ -146,11 +149,11 @@ impl Lines {
 
     fn release_pieces(&mut self, stream: usize) -> bool {
         self.was_incomplete[stream] = false;
-        let held = std::mem::take(&mut self.pieces[stream]);
-        if held.is_empty() {
+        let pending = std::mem::take(&mut self.pieces[stream]);
+        if pending.is_empty() {
             return false;
         }
-        self.write(&held);
+        self.write(&pending);
         self.partly_sent[stream] = true;
         true
     }
