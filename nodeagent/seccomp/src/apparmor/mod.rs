@@ -65,24 +65,27 @@ pub fn requested_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&
 
 /// The name of a container's AppArmor profile. Empty for none.
 ///
-/// A privileged container never gets the profile for RuntimeDefault, as in other container runtimes. It always gets a
-/// profile of the type Localhost. `can_set` says whether the pod's supervisor supports AppArmor profiles.
+/// A privileged container never gets the profile for RuntimeDefault, as in other container runtimes. But it does get a
+/// profile of the type Localhost that its manifest names. `can_set` says whether the pod's supervisor supports AppArmor
+/// profiles.
 ///
 /// # Errors
 /// When the manifest names a profile that the node does not have. If the manifest names none there is no error: a
 /// container that cannot have the profile for RuntimeDefault starts without a profile. So the containers of a pod whose
 /// supervisor is older and cannot set profiles can still be restarted.
 pub fn profile(pod: &Pod, container: &Container, node: &Support, can_set: bool) -> Result<String, AppArmorError> {
-    let said = requested_profile(pod, container);
-    let kind = said.map(|said| said.r#type.as_str());
+    let requested = requested_profile(pod, container);
+    let kind = requested.map(|requested| requested.r#type.as_str());
     let privileged = container.security_context.as_deref().is_some_and(is_privileged);
     match (kind, node) {
         (Some("Unconfined"), _) | (None, Support::None) => Ok(String::new()),
         (None, _) if !can_set => Ok(String::new()),
         (Some(_), Support::None) => Err(AppArmorError::NotEnabled),
-        (Some("Localhost"), _) => Ok(said.map(|said| said.localhost_profile.clone()).unwrap_or_default()),
-        // An unknown type, perhaps of a newer API server, counts as RuntimeDefault, so that the container is still
-        // confined.
+        (Some("Localhost"), _) => {
+            Ok(requested.map(|requested| requested.localhost_profile.clone()).unwrap_or_default())
+        }
+        // The remaining cases are RuntimeDefault, no type, and an unknown type, perhaps of a newer API server. An
+        // unknown type counts as RuntimeDefault, so that the container is still confined.
         (_, _) if privileged => Ok(String::new()),
         (_, Support::Enabled { default: Ok(()) }) => Ok(DEFAULT_PROFILE.to_owned()),
         (None, Support::Enabled { .. }) => Ok(String::new()),
@@ -97,11 +100,13 @@ pub fn refusal(pod: &Pod, node: &Support) -> Option<&'static str> {
     if *node != Support::None {
         return None;
     }
-    let asks = |profile: Option<&AppArmorProfile>| profile.is_some_and(|profile| profile.r#type != "Unconfined");
+    let needs_apparmor =
+        |profile: Option<&AppArmorProfile>| profile.is_some_and(|profile| profile.r#type != "Unconfined");
     let spec = pod.spec.as_ref()?;
     let of_pod = spec.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
     let mut of_containers = spec.all_containers().map(|container| requested_profile(pod, container));
-    (asks(of_pod) || of_containers.any(asks)).then_some("Cannot enforce AppArmor: AppArmor is not enabled on the host")
+    (needs_apparmor(of_pod) || of_containers.any(needs_apparmor))
+        .then_some("Cannot enforce AppArmor: AppArmor is not enabled on the host")
 }
 
 impl Support {
@@ -145,31 +150,31 @@ fn is_listed(list: &str, name: &str) -> bool {
 fn load() -> Result<(), String> {
     let program = PARSER_DIRS.iter().map(|dir| Path::new(dir).join(PARSER)).find(|path| path.is_file());
     let program = program.unwrap_or_else(|| PARSER.into());
-    let named = |what: &str, error: io::Error| format!("{what} {}: {error}", program.display());
+    let describe = |operation: &str, error: io::Error| format!("{operation} {}: {error}", program.display());
     let mut command = Command::new(&program);
     // The parser's caches belong to the distribution, so they are not used.
     command.args(["--replace", "--skip-cache", "--quiet"]);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => format!("{PARSER} is not installed (Debian: the package apparmor)"),
-        _ => named("start", error),
+        _ => describe("start", error),
     })?;
     // The profile fits in the pipe's buffer, so this does not wait for the parser.
     let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(DEFAULT_TEXT.as_bytes()));
     let deadline = Instant::now() + PARSER_TIMEOUT;
-    while child.try_wait().map_err(|error| named("wait for", error))?.is_none() {
+    while child.try_wait().map_err(|error| describe("wait for", error))?.is_none() {
         if Instant::now() > deadline {
             // An error means that the parser has already ended.
             let _ = child.kill();
         }
         std::thread::sleep(Duration::from_millis(5));
     }
-    let output = child.wait_with_output().map_err(|error| named("wait for", error))?;
+    let output = child.wait_with_output().map_err(|error| describe("wait for", error))?;
     match written {
         Ok(()) if output.status.success() => Ok(()),
         _ => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            Err(format!("{}: {}: {}", program.display(), output.status, said.trim()))
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            Err(format!("{}: {}: {}", program.display(), output.status, stderr.trim()))
         }
     }
 }

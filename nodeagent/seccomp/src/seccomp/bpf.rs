@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 
 /// Most instructions that the kernel accepts (BPF_MAXINSNS).
 const MAX_INSTRUCTIONS: usize = 4096;
-/// The greatest distance for a conditional jump. BPF allows 255, but a branch may need two more jumps in between.
+/// The greatest distance for a conditional jump. BPF allows 255, but `branch` may insert an unconditional jump for each
+/// of its two targets after it has checked a distance.
 const MAX_JUMP: usize = 253;
 
 const LOAD: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
@@ -138,7 +139,8 @@ pub fn compile(tables: &[Table], foreign: Action) -> Result<Vec<u8>, TooLong> {
 /// The position of an instruction, counted from the program's end. The last instruction has the position 1.
 type Label = usize;
 
-/// The program, its last instruction first. Each part ends with jumps or a return, so the parts can be in any order.
+/// The program so far, its last instruction first. Every block of instructions ends with a jump or a return, so the
+/// blocks can be in any order.
 #[derive(Default)]
 struct Code {
     backwards: Vec<[u8; 8]>,
@@ -167,12 +169,12 @@ impl Code {
     /// The position of an instruction that returns this action. Writes a new one if no earlier one is near enough.
     fn return_label(&mut self, action: Action) -> Label {
         let known = self.returns.iter().rposition(|(other, _)| *other == action);
-        if let Some(at) = known {
-            let label = self.returns[at].1;
+        if let Some(index) = known {
+            let label = self.returns[index].1;
             if self.distance(label) < MAX_JUMP / 2 {
                 return label;
             }
-            self.returns.remove(at);
+            self.returns.remove(index);
         }
         let label = self.push(RETURN, 0, 0, action.value());
         self.returns.push((action, label));
@@ -196,8 +198,8 @@ impl Code {
             return yes;
         }
         let (yes, no) = (self.reachable(yes), self.reachable(no));
-        let reach = |code: &Self, target| u8::try_from(code.distance(target)).unwrap_or(u8::MAX);
-        let (yes, no) = (reach(self, yes), reach(self, no));
+        let offset_to = |code: &Self, target| u8::try_from(code.distance(target)).unwrap_or(u8::MAX);
+        let (yes, no) = (offset_to(self, yes), offset_to(self, no));
         self.push(code, yes, no, k)
     }
 
@@ -206,13 +208,13 @@ impl Code {
         let unknown = [Rule { conditions: Vec::new(), action: table.unknown }];
         let mut ranges: Vec<Range<'_>> = vec![Range { first: 0, rules: &otherwise }];
         for (&number, rules) in &table.calls {
-            begin(&mut ranges, number, rules);
-            begin(&mut ranges, number + 1, &otherwise);
+            begin_range(&mut ranges, number, rules);
+            begin_range(&mut ranges, number + 1, &otherwise);
         }
-        begin(&mut ranges, table.newest + 1, &unknown);
+        begin_range(&mut ranges, table.newest + 1, &unknown);
         let root = self.tree(&ranges, table.otherwise);
-        // The program continues after the load with the next instruction. If that is not the tree's root, a jump leads
-        // there.
+        // The `LOAD` below runs first and falls through to the instruction that was written last. If that is not the
+        // tree's root, a jump has to lead there.
         let distance = self.distance(root);
         if distance > 0 {
             self.push(JUMP, 0, 0, u32::try_from(distance).unwrap_or(u32::MAX));
@@ -236,16 +238,16 @@ impl Code {
 
     /// Writes the checks of the rules in their order, and returns the position of the first check.
     fn rules(&mut self, rules: &[Rule], otherwise: Action) -> Label {
-        let certain = rules.iter().position(|rule| rule.conditions.is_empty());
-        let mut next = match certain {
-            Some(at) => self.return_label(rules[at].action),
+        let first_unconditional = rules.iter().position(|rule| rule.conditions.is_empty());
+        let mut next = match first_unconditional {
+            Some(index) => self.return_label(rules[index].action),
             None => self.return_label(otherwise),
         };
-        for rule in rules[..certain.unwrap_or(rules.len())].iter().rev() {
-            let fails = next;
+        for rule in rules[..first_unconditional.unwrap_or(rules.len())].iter().rev() {
+            let on_mismatch = next;
             next = self.return_label(rule.action);
             for condition in rule.conditions.iter().rev() {
-                next = self.condition(*condition, next, fails);
+                next = self.condition(*condition, next, on_mismatch);
             }
         }
         next
@@ -256,14 +258,14 @@ impl Code {
         if yes == no {
             return yes;
         }
-        let Condition { argument, comparison: is, value } = condition;
+        let Condition { argument, comparison, value } = condition;
         // All architectures with a table are little endian, so the lower half comes first.
         let low = ARGUMENTS + 8 * u32::from(argument);
         let high = low + 4;
         #[allow(clippy::cast_possible_truncation)]
         let halves = |value: u64| (value as u32, (value >> 32) as u32);
         let (low_value, high_value) = halves(value);
-        match is {
+        match comparison {
             Comparison::NotEqual => self.condition(Condition { comparison: Comparison::Equal, ..condition }, no, yes),
             Comparison::Less => self.condition(Condition { comparison: Comparison::NotLess, ..condition }, no, yes),
             Comparison::NotGreater => {
@@ -271,24 +273,24 @@ impl Code {
             }
             Comparison::Equal => {
                 self.branch(IF_EQUAL, low_value, yes, no);
-                let rest = self.push(LOAD, 0, 0, low);
-                self.branch(IF_EQUAL, high_value, rest, no);
+                let low_half = self.push(LOAD, 0, 0, low);
+                self.branch(IF_EQUAL, high_value, low_half, no);
                 self.push(LOAD, 0, 0, high)
             }
             Comparison::EqualUnder(mask) => {
                 let (low_mask, high_mask) = halves(mask);
                 self.branch(IF_EQUAL, low_value, yes, no);
                 self.push(AND, 0, 0, low_mask);
-                let rest = self.push(LOAD, 0, 0, low);
-                self.branch(IF_EQUAL, high_value, rest, no);
+                let low_half = self.push(LOAD, 0, 0, low);
+                self.branch(IF_EQUAL, high_value, low_half, no);
                 self.push(AND, 0, 0, high_mask);
                 self.push(LOAD, 0, 0, high)
             }
             Comparison::Greater | Comparison::NotLess => {
-                let code = if is == Comparison::Greater { IF_GREATER } else { IF_NOT_LESS };
+                let code = if comparison == Comparison::Greater { IF_GREATER } else { IF_NOT_LESS };
                 self.branch(code, low_value, yes, no);
-                let rest = self.push(LOAD, 0, 0, low);
-                let same = self.branch(IF_EQUAL, high_value, rest, no);
+                let low_half = self.push(LOAD, 0, 0, low);
+                let same = self.branch(IF_EQUAL, high_value, low_half, no);
                 self.branch(IF_GREATER, high_value, yes, same);
                 self.push(LOAD, 0, 0, high)
             }
@@ -305,7 +307,7 @@ impl Code {
 
 /// Adds a range that begins at `first`. If the last range begins there too, the new one replaces it. If the last range
 /// has the same rules, it simply continues.
-fn begin<'a>(ranges: &mut Vec<Range<'a>>, first: u32, rules: &'a [Rule]) {
+fn begin_range<'a>(ranges: &mut Vec<Range<'a>>, first: u32, rules: &'a [Rule]) {
     if ranges.last().is_some_and(|last| last.first == first) {
         ranges.pop();
     }

@@ -86,12 +86,13 @@ const WITH_CAPABILITY: &[(&str, &[&str])] = &[
 const PERSONALITIES: [u64; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 /// The flags CLONE_NEW* of clone(2).
 const NEW_NAMESPACES: u64 = 0x7e02_0000;
-/// The socket family for the kernel's cryptography. It allowed any program to write to cached files that the program
-/// may only read (CVE-2026-31431). Hardly any program needs it, because libraries have the same algorithms. Old 32-bit
-/// programs can still reach it with `socketcall`: the arguments of this call are in memory, where a filter cannot read
-/// them.
+/// The socket family for the kernel's cryptography. It is forbidden, because a bug in it let any program write to
+/// cached files that the program may only read (CVE-2026-31431). Hardly any program needs it, because libraries have
+/// the same algorithms. Old 32-bit programs can still reach it with `socketcall`: the arguments of this call are in
+/// memory, where a filter cannot read them.
 const AF_ALG: u64 = 38;
-/// The socket family for connections to virtual machines (vsock(7)). These would bypass the pod's network.
+/// The socket family for connections to virtual machines (vsock(7)). It is forbidden, because these connections would
+/// bypass the pod's network.
 const AF_VSOCK: u64 = 40;
 const ENOSYS: u16 = 38;
 

@@ -43,10 +43,12 @@ pub fn choice(pod: &Pod, container: &Container, node_default: bool) -> Choice {
         return Choice::Unconfined;
     }
     let of_pod = || pod.spec.as_ref()?.security_context.as_ref()?.seccomp_profile.as_ref();
-    let said: Option<&SeccompProfile> = own.and_then(|context| context.seccomp_profile.as_ref()).or_else(of_pod);
-    match said.map(|profile| profile.r#type.as_str()) {
+    let requested: Option<&SeccompProfile> = own.and_then(|context| context.seccomp_profile.as_ref()).or_else(of_pod);
+    match requested.map(|profile| profile.r#type.as_str()) {
         Some("Unconfined") => Choice::Unconfined,
-        Some("Localhost") => Choice::Localhost(said.map(|said| said.localhost_profile.clone()).unwrap_or_default()),
+        Some("Localhost") => {
+            Choice::Localhost(requested.map(|requested| requested.localhost_profile.clone()).unwrap_or_default())
+        }
         // An unknown type, perhaps of a newer API server, counts as RuntimeDefault, so that the container still has a
         // filter.
         Some(_) => Choice::RuntimeDefault,
@@ -116,12 +118,12 @@ impl Profiles {
             Choice::Unconfined => Ok(Arc::default()),
             Choice::RuntimeDefault => {
                 let mut defaults = self.defaults.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(made) = defaults.get(&capabilities) {
-                    return Ok(Arc::clone(made));
+                if let Some(filter) = defaults.get(&capabilities) {
+                    return Ok(Arc::clone(filter));
                 }
-                let made = Arc::new(self.compile("RuntimeDefault", &default::profile(), capabilities)?);
-                defaults.insert(capabilities, Arc::clone(&made));
-                Ok(made)
+                let filter = Arc::new(self.compile("RuntimeDefault", &default::profile(), capabilities)?);
+                defaults.insert(capabilities, Arc::clone(&filter));
+                Ok(filter)
             }
             Choice::Localhost(name) => {
                 let path = Path::new(name);
@@ -131,8 +133,8 @@ impl Profiles {
                 let path = self.dir.join(path);
                 let text =
                     read(&path).map_err(|error| SeccompError::Read { path: path.clone(), why: error.to_string() })?;
-                let wrong = |source| SeccompError::Profile { name: name.clone(), source };
-                let profile = Profile::parse(&text).map_err(wrong)?;
+                let invalid = |source| SeccompError::Profile { name: name.clone(), source };
+                let profile = Profile::parse(&text).map_err(invalid)?;
                 self.compile(name, &profile, capabilities).map(Arc::new)
             }
         }

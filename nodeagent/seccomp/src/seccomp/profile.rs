@@ -194,8 +194,8 @@ impl Profile {
         let otherwise = action("defaultAction", &self.default_action, self.default_errno_ret)?;
         let mut tables = Vec::new();
         for known in KNOWN.iter().filter(|known| self.is_for(known.name)) {
-            // Programs must be able to distinguish a call that is too new from a forbidden one. Otherwise they would
-            // not use an older call instead.
+            // A system call that is newer than this build fails with ENOSYS. Programs then fall back to an older call,
+            // which they would not do after EPERM.
             let unknown = if let Action::Errno(_) = otherwise { Action::Errno(ENOSYS) } else { otherwise };
             let mut calls: BTreeMap<u32, Vec<Rule>> = BTreeMap::new();
             for entry in &self.syscalls {
@@ -243,7 +243,7 @@ impl Profile {
 
 impl Entry {
     fn applies(&self, facts: Facts) -> Result<bool, ProfileError> {
-        let has = |name: &String| {
+        let has_capability = |name: &String| {
             let bit = capability_bit(name);
             let wanted = "the name of a capability such as CAP_SYS_ADMIN";
             let bit = bit.ok_or_else(|| ProfileError::InvalidValue { field: "caps", value: name.clone(), wanted })?;
@@ -253,31 +253,31 @@ impl Entry {
             let parts = version.split_once('.');
             let numbers = parts.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
             let wanted = "major.minor such as 4.8";
-            let least: (u32, u32) = numbers.ok_or_else(|| ProfileError::InvalidValue {
+            let min_version: (u32, u32) = numbers.ok_or_else(|| ProfileError::InvalidValue {
                 field: "minKernel",
                 value: version.clone(),
                 wanted,
             })?;
-            Ok::<bool, ProfileError>(facts.kernel >= least)
+            Ok::<bool, ProfileError>(facts.kernel >= min_version)
         };
         let (includes, excludes) = (&self.includes, &self.excludes);
         for capability in &includes.caps {
-            if !has(capability)? {
+            if !has_capability(capability)? {
                 return Ok(false);
             }
         }
         for capability in &excludes.caps {
-            if has(capability)? {
+            if has_capability(capability)? {
                 return Ok(false);
             }
         }
-        let here = |names: &[String]| names.iter().any(|name| name == NODE);
+        let has_node_arch = |names: &[String]| names.iter().any(|name| name == NODE);
         let right_kernel = includes.min_kernel.as_ref().map_or(Ok(true), new_enough)?;
         let wrong_kernel = excludes.min_kernel.as_ref().map_or(Ok(false), new_enough)?;
         Ok(right_kernel
             && !wrong_kernel
-            && (includes.arches.is_empty() || here(&includes.arches))
-            && !here(&excludes.arches))
+            && (includes.arches.is_empty() || has_node_arch(&includes.arches))
+            && !has_node_arch(&excludes.arches))
     }
 
     fn rule(&self) -> Result<Rule, ProfileError> {
@@ -292,7 +292,7 @@ fn condition(argument: &Argument) -> Result<Condition, ProfileError> {
         let (value, wanted) = (argument.index.to_string(), "0 to 5");
         return Err(ProfileError::InvalidValue { field: "args.index", value, wanted });
     }
-    let plain = |is| Condition { argument: argument.index, comparison: is, value: argument.value };
+    let plain = |comparison| Condition { argument: argument.index, comparison, value: argument.value };
     Ok(match argument.op.as_str() {
         "SCMP_CMP_NE" => plain(Comparison::NotEqual),
         "SCMP_CMP_LT" => plain(Comparison::Less),
@@ -310,7 +310,8 @@ fn condition(argument: &Argument) -> Result<Condition, ProfileError> {
     })
 }
 
-/// The agent uses only error numbers. So a name without its number is an error, and is not ignored.
+/// Refuses an error's name (`EPERM`) without its number. The agent reads only the number, and must not silently use
+/// another error than the profile names.
 fn must_have_number(field: &'static str, name: &str, number: Option<u16>) -> Result<(), ProfileError> {
     if name.is_empty() || number.is_some() {
         return Ok(());
