@@ -1,7 +1,9 @@
-//! Deletes entries of the kernel's connection tracking (conntrack). The kernel decides only once for each connection to
-//! which pod its packets go. A UDP connection has no end: a program that keeps sending from the same port would still
-//! reach the pod that had the node's port before, or nothing. An SCTP connection has an end, but its programs often use
-//! a fixed port on both sides. So the kernel would take a new connection for the old one, and send it to the old pod.
+//! Deletes entries of the kernel's connection tracking (conntrack). This is needed when a port of the node (`hostPort`)
+//! moves to another pod, because the kernel decides only once for each connection where its packets go.
+//!
+//! A UDP connection has no end: a program that keeps sending from the same port would still reach the old pod, or
+//! nothing. An SCTP connection has an end, but its programs often use a fixed port on both sides. So the kernel would
+//! take a new connection for the old one, and send it to the old pod.
 //!
 //! The constants are those of linux/netfilter/nfnetlink_conntrack.h.
 
@@ -44,20 +46,20 @@ pub(super) struct Connection {
     pub(super) port: u16,
 }
 
-/// Deletes the entries of UDP and SCTP connections for which `is_meant` returns true, in this thread's network
+/// Deletes the entries of UDP and SCTP connections for which `is_stale` returns true, in this thread's network
 /// namespace.
 ///
 /// # Errors
 /// An error of netlink.
-pub(super) fn delete_entries(is_meant: impl Fn(&Connection) -> bool) -> io::Result<()> {
+pub(super) fn delete_entries(is_stale: impl Fn(&Connection) -> bool) -> io::Result<()> {
     let mut socket = Socket::new(NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
     let mut stale = Vec::new();
     socket.send(&message(GET, NLM_F_DUMP, &[]), 0)?;
     receive(&socket, |body| {
-        let meant = parse_entry(body).filter(|(opened, _)| is_meant(opened));
-        stale.extend(meant.map(|(_, tuple)| tuple.to_vec()));
+        let entry = parse_entry(body).filter(|(connection, _)| is_stale(connection));
+        stale.extend(entry.map(|(_, tuple)| tuple.to_vec()));
     })?;
     for tuple in stale {
         socket.send(&message(DELETE, NLM_F_ACK, &tuple), 0)?;
@@ -84,7 +86,7 @@ fn message(kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
 }
 
 /// Reads one answer completely: all parts of a dump, or the acknowledgement.
-fn receive(socket: &Socket, mut take: impl FnMut(&[u8])) -> io::Result<()> {
+fn receive(socket: &Socket, mut on_message: impl FnMut(&[u8])) -> io::Result<()> {
     let mut answer = Vec::with_capacity(ANSWER_BYTES);
     loop {
         answer.clear();
@@ -94,12 +96,12 @@ fn receive(socket: &Socket, mut take: impl FnMut(&[u8])) -> io::Result<()> {
             match kind {
                 NLMSG_DONE => return Ok(()),
                 NLMSG_ERROR => {
-                    return match number(body) {
+                    return match read_i32(body) {
                         0 => Ok(()),
                         code => Err(io::Error::from_raw_os_error(-code)),
                     };
                 }
-                _ => take(body.get(4..).unwrap_or_default()),
+                _ => on_message(body.get(4..).unwrap_or_default()),
             }
             rest = next;
         }
@@ -107,31 +109,31 @@ fn receive(socket: &Socket, mut take: impl FnMut(&[u8])) -> io::Result<()> {
 }
 
 fn next_message(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
-    let length = usize::try_from(number(bytes)).ok()?;
+    let length = usize::try_from(read_i32(bytes)).ok()?;
     let kind = u16::from_ne_bytes(bytes.get(4..6)?.try_into().ok()?);
     let next = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
     Some((kind, bytes.get(16..length)?, next))
 }
 
-fn number(bytes: &[u8]) -> i32 {
+fn read_i32(bytes: &[u8]) -> i32 {
     bytes.first_chunk().map_or(0, |bytes| i32::from_ne_bytes(*bytes))
 }
 
 /// Reads the entry of a connection. Also returns the attribute that identifies the connection in a request. `None` for
 /// other protocols than UDP and SCTP.
 fn parse_entry(entry: &[u8]) -> Option<(Connection, &[u8])> {
-    let (tuple, whole) = attribute(entry, CTA_TUPLE_ORIG)?;
+    let (tuple, with_header) = attribute(entry, CTA_TUPLE_ORIG)?;
     let (addresses, _) = attribute(tuple, CTA_TUPLE_IP)?;
     let (transport, _) = attribute(tuple, CTA_TUPLE_PROTO)?;
     let from: [u8; 4] = attribute(addresses, CTA_IP_V4_SRC)?.0.try_into().ok()?;
     let protocol = *attribute(transport, CTA_PROTO_NUM)?.0.first()?;
     let port = u16::from_be_bytes(attribute(transport, CTA_PROTO_DST_PORT)?.0.try_into().ok()?);
-    [UDP, SCTP].contains(&protocol).then_some((Connection { from: from.into(), protocol, port }, whole))
+    [UDP, SCTP].contains(&protocol).then_some((Connection { from: from.into(), protocol, port }, with_header))
 }
 
 /// The value of the first attribute of the kind `wanted`, and the whole attribute with its header.
 fn attribute(bytes: &[u8], wanted: u16) -> Option<(&[u8], &[u8])> {
-    attributes(bytes).find(|(kind, ..)| *kind == wanted).map(|(_, value, whole)| (value, whole))
+    attributes(bytes).find(|(kind, ..)| *kind == wanted).map(|(_, value, with_header)| (value, with_header))
 }
 
 /// Splits a message into its attributes. For each: kind, value, and the whole attribute with its header.
@@ -140,9 +142,9 @@ fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
         let length = usize::from(u16::from_ne_bytes(*bytes.first_chunk()?));
         // The two upper bits are flags (nested, byte order).
         let kind = u16::from_ne_bytes(bytes.get(2..4)?.try_into().ok()?) & 0x3fff;
-        let whole = bytes.get(..length).filter(|whole| whole.len() >= 4)?;
+        let with_header = bytes.get(..length).filter(|with_header| with_header.len() >= 4)?;
         bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some((kind, &whole[4..], whole))
+        Some((kind, &with_header[4..], with_header))
     })
 }
 

@@ -28,17 +28,17 @@ const ATTEMPTS: u32 = 3;
 /// few milliseconds.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Probes each node over the pod network, and at the node's own address if it does not answer there. `from` is this
-/// node's address in the pod network.
+/// Probes each node at its address in the pod network, the gateway of its pods. A node that does not answer there is
+/// probed at its ordinary address too. `from` is this node's address in the pod network.
 ///
 /// # Errors
 /// As [`answering_addresses`].
 pub(super) fn probe(from: Ipv4Addr, nodes: &[NodeRoute]) -> io::Result<Vec<(NodeRoute, ProbeResult)>> {
-    let by_pods = answering_addresses(from, &nodes.iter().map(|node| node.pod_cidr.gateway()).collect())?;
-    let reached = |node: &NodeRoute| by_pods.contains(&node.pod_cidr.gateway());
-    let others = nodes.iter().filter(|node| !reached(node)).map(|node| node.via).collect();
-    let alone = answering_addresses(Ipv4Addr::UNSPECIFIED, &others)?;
-    let answer = |node: &NodeRoute| match (reached(node), alone.contains(&node.via)) {
+    let answering_gateways = answering_addresses(from, &nodes.iter().map(|node| node.pod_cidr.gateway()).collect())?;
+    let reached = |node: &NodeRoute| answering_gateways.contains(&node.pod_cidr.gateway());
+    let silent_nodes = nodes.iter().filter(|node| !reached(node)).map(|node| node.via).collect();
+    let answering_nodes = answering_addresses(Ipv4Addr::UNSPECIFIED, &silent_nodes)?;
+    let answer = |node: &NodeRoute| match (reached(node), answering_nodes.contains(&node.via)) {
         (true, _) => ProbeResult::PodNetwork,
         (false, true) => ProbeResult::NodeOnly,
         (false, false) => ProbeResult::NoAnswer,
@@ -76,11 +76,16 @@ fn answering_addresses(from: Ipv4Addr, to: &HashSet<Ipv4Addr>) -> io::Result<Has
     Ok(answered)
 }
 
-/// Receives answers until all have come or the time `end` is reached.
-fn receive(socket: &OwnedFd, to: &HashSet<Ipv4Addr>, answered: &mut HashSet<Ipv4Addr>, end: Instant) -> io::Result<()> {
+/// Receives answers until all have come or the time `deadline` is reached.
+fn receive(
+    socket: &OwnedFd,
+    to: &HashSet<Ipv4Addr>,
+    answered: &mut HashSet<Ipv4Addr>,
+    deadline: Instant,
+) -> io::Result<()> {
     let mut packet = [0; 256];
     while answered.len() < to.len() {
-        let Some(left) = end.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) else { break };
+        let Some(left) = deadline.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) else { break };
         let left = i64::try_from(left.as_micros()).unwrap_or(i64::MAX).max(1);
         setsockopt(socket, ReceiveTimeout, &TimeVal::microseconds(left))?;
         match recvfrom::<SockaddrIn>(socket.as_raw_fd(), &mut packet) {

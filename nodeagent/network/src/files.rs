@@ -61,7 +61,7 @@ pub fn hostnames(input: &HostnameInput<'_>) -> Result<Hostnames, String> {
         // A pod's name may be longer than a host name and may have dots. After the cut the name must not end in a
         // hyphen or a dot.
         "" => cut(input.pod_name, MAX_LABEL_BYTES).trim_end_matches(['-', '.']).to_owned(),
-        stated => stated.to_owned(),
+        explicit => explicit.to_owned(),
     };
     let domain = match input.subdomain {
         "" => String::new(),
@@ -171,8 +171,8 @@ pub struct DnsInput<'a> {
     pub host_network: bool,
     /// The node's resolv.conf.
     pub node_file: &'a str,
-    /// The resolv.conf with the nameservers that the node's own resolver uses, such as systemd-resolved; empty if there
-    /// is none.
+    /// If the node runs a local resolver such as systemd-resolved: the resolv.conf with that resolver's upstream
+    /// nameservers. Otherwise empty.
     pub upstream_file: &'a str,
     /// The cluster's DNS servers; empty if there are none.
     pub cluster_dns: &'a [IpAddr],
@@ -200,7 +200,7 @@ pub struct ResolvConf {
 /// /etc/resolv.conf of a pod.
 #[must_use]
 pub fn resolv_conf(input: &DnsInput<'_>) -> ResolvConf {
-    let node = Parsed::of_node(input);
+    let node = DnsSettings::of_node(input);
     let mut warning = None;
     let cluster = match input.policy {
         DnsPolicy::ClusterFirst => !input.host_network,
@@ -208,13 +208,13 @@ pub fn resolv_conf(input: &DnsInput<'_>) -> ResolvConf {
         DnsPolicy::Default | DnsPolicy::None => false,
     };
     let mut out = match input.policy {
-        DnsPolicy::None => Parsed::default(),
+        DnsPolicy::None => DnsSettings::default(),
         _ if cluster && !input.cluster_dns.is_empty() => {
             let (domain, namespace) = (input.cluster_domain, input.namespace);
             let mut searches = vec![format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.to_owned()];
             searches.extend(node.searches);
             let nameservers = input.cluster_dns.iter().map(ToString::to_string).collect();
-            Parsed { nameservers, searches, options: vec![("ndots".to_owned(), Some("5".to_owned()))] }
+            DnsSettings { nameservers, searches, options: vec![("ndots".to_owned(), Some("5".to_owned()))] }
         }
         _ => {
             if !input.host_network && node.is_out_of_reach() && input.nameservers.is_empty() {
@@ -240,13 +240,13 @@ pub fn resolv_conf(input: &DnsInput<'_>) -> ResolvConf {
 
 /// The settings in a resolv.conf that the agent keeps. It ignores all other lines.
 #[derive(Debug, Default)]
-struct Parsed {
+struct DnsSettings {
     nameservers: Vec<String>,
     searches: Vec<String>,
     options: Vec<(String, Option<String>)>,
 }
 
-impl Parsed {
+impl DnsSettings {
     /// The node's settings. A pod with a network of its own cannot reach a resolver on the node's loopback address,
     /// such as systemd-resolved or dnsmasq. Such a pod gets the nameservers that this resolver uses.
     fn of_node(input: &DnsInput<'_>) -> Self {
@@ -290,20 +290,20 @@ impl Parsed {
         dedup(&mut self.nameservers);
         dedup(&mut self.searches);
         if self.nameservers.len() > MAX_NAMESERVERS {
-            let left = self.nameservers.split_off(MAX_NAMESERVERS).join(" ");
-            out.warnings.push(format!("resolvers read {MAX_NAMESERVERS} nameservers: {left} left out"));
+            let omitted = self.nameservers.split_off(MAX_NAMESERVERS).join(" ");
+            out.warnings.push(format!("resolvers read {MAX_NAMESERVERS} nameservers: {omitted} left out"));
         }
         let mut length = 0;
-        let kept = self.searches.iter().take(MAX_SEARCHES).take_while(|search| {
+        let fitting = self.searches.iter().take(MAX_SEARCHES).take_while(|search| {
             // One byte more, for the space between two entries.
             length += search.len() + 1;
             length <= MAX_SEARCH_BYTES + 1
         });
-        let kept = kept.count();
-        if kept < self.searches.len() {
-            let left = self.searches.split_off(kept).join(" ");
+        let fitting = fitting.count();
+        if fitting < self.searches.len() {
+            let omitted = self.searches.split_off(fitting).join(" ");
             out.warnings.push(format!(
-                "resolvers read {MAX_SEARCHES} search domains of {MAX_SEARCH_BYTES} bytes: {left} left out"
+                "resolvers read {MAX_SEARCHES} search domains of {MAX_SEARCH_BYTES} bytes: {omitted} left out"
             ));
         }
         for server in &self.nameservers {

@@ -1,5 +1,5 @@
-//! Assigns addresses to pods. The address book records them in one small file per address, below
-//! `<data-dir>/ipam/<range>/`.
+//! Assigns IP addresses to pods (IPAM). The *address book* is the directory `<data-dir>/ipam/<range>/`, with one small
+//! file per assigned address.
 //!
 //! The address is the file's name, and the pod's uid is its content. The agent writes the file under another name and
 //! then links it to its own name, which fails if the address is taken. So no file is ever incomplete, even if another
@@ -26,9 +26,9 @@ pub(super) struct Ipam {
     dir: PathBuf,
     cidr: Cidr,
     by_uid: BTreeMap<String, Ipv4Addr>,
-    taken: HashSet<Ipv4Addr>,
-    /// Number of the address to try next. The search goes round, so that a freed address stays unused as long as
-    /// possible.
+    in_use: HashSet<Ipv4Addr>,
+    /// Index of the address to try next. The search continues after the last assigned address and wraps around, so that
+    /// a freed address stays unused as long as possible.
     cursor: u32,
 }
 
@@ -37,7 +37,7 @@ impl Ipam {
     pub(super) fn open(data_dir: &Path, cidr: Cidr) -> Result<Self, NetError> {
         let dir = data_dir.join("ipam").join(format!("{}_{}", cidr.base, cidr.prefix));
         fs::create_dir_all(&dir).map_err(file_error("create directory", &dir))?;
-        let mut ipam = Self { dir, cidr, by_uid: BTreeMap::new(), taken: HashSet::new(), cursor: 0 };
+        let mut ipam = Self { dir, cidr, by_uid: BTreeMap::new(), in_use: HashSet::new(), cursor: 0 };
         ipam.read()?;
         Ok(ipam)
     }
@@ -64,7 +64,7 @@ impl Ipam {
             let number = (u64::from(self.cursor) + u64::from(step)) % u64::from(size);
             let number = u32::try_from(number).unwrap_or(0);
             let ip = self.cidr.pod_address(number);
-            if !self.taken.contains(&ip) && self.claim(ip, uid, &draft)? {
+            if !self.in_use.contains(&ip) && self.claim(ip, uid, &draft)? {
                 self.cursor = number + 1;
                 return Ok(ip);
             }
@@ -77,17 +77,17 @@ impl Ipam {
         let Some(ip) = self.get(uid) else { return Ok(()) };
         remove(&self.dir.join(ip.to_string()))?;
         self.by_uid.remove(uid);
-        self.taken.remove(&ip);
+        self.in_use.remove(&ip);
         Ok(())
     }
 
     /// Frees the addresses of all pods that are not in `live`; returns those pods.
     pub(super) fn reconcile(&mut self, live: &HashSet<String>) -> Result<Vec<String>, NetError> {
-        let dead: Vec<String> = self.by_uid.keys().filter(|uid| !live.contains(*uid)).cloned().collect();
-        for uid in &dead {
+        let stale: Vec<String> = self.by_uid.keys().filter(|uid| !live.contains(*uid)).cloned().collect();
+        for uid in &stale {
             self.release(uid)?;
         }
-        Ok(dead)
+        Ok(stale)
     }
 
     /// Writes the file of the address. Returns `false` if another process has taken the address.
@@ -100,7 +100,7 @@ impl Ipam {
             Err(error) => return Err(file_error("create", &file)(error).into()),
         };
         remove(draft)?;
-        self.taken.insert(ip);
+        self.in_use.insert(ip);
         if linked {
             self.by_uid.insert(uid.to_owned(), ip);
         }
@@ -122,16 +122,16 @@ impl Ipam {
             };
             let ip = self.cidr.pod_address(number);
             self.by_uid.insert(uid, ip);
-            self.taken.insert(ip);
-            let written = entry.metadata().and_then(|m| m.modified()).ok();
-            newest = newest.max(Some((written, number)));
+            self.in_use.insert(ip);
+            let mtime = entry.metadata().and_then(|m| m.modified()).ok();
+            newest = newest.max(Some((mtime, number)));
         }
         self.cursor = newest.map_or(0, |(_, number)| number + 1);
         Ok(())
     }
 }
 
-/// Whether a uid can be part of a file name and of a link's alias.
+/// Checks that a uid can be part of a file name and of a network interface's alias.
 pub(super) fn check_uid(uid: &str) -> Result<(), NetError> {
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     let good = !uid.is_empty() && uid.len() <= MAX_UID_BYTES && uid.bytes().all(plain);

@@ -1,4 +1,7 @@
 //! Makes the rtnetlink messages that the pod network needs, and reads the answers.
+//!
+//! The functions only build messages; the caller sends them. A *link* is a network interface. Each pod has a veth pair
+//! that connects it to the node's bridge. The *tunnel* is a VXLAN device for packets to pods on other nodes.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, AsRawFd};
@@ -68,10 +71,11 @@ pub(super) fn create_bridge(name: &str, mac: [u8; 6]) -> RouteNetlinkMessage {
 /// Makes the VXLAN device of the tunnel. The route of a packet tells the device to which node to send it.
 pub(super) fn create_tunnel(name: &str, port: u16) -> RouteNetlinkMessage {
     let mut link = up(LinkMessage::default());
-    let how = vec![InfoVxlan::CollectMetadata(true), InfoVxlan::Gpe, InfoVxlan::Port(port), InfoVxlan::Learning(false)];
+    let options =
+        vec![InfoVxlan::CollectMetadata(true), InfoVxlan::Gpe, InfoVxlan::Port(port), InfoVxlan::Learning(false)];
     link.attributes = vec![
         LinkAttribute::IfName(name.to_owned()),
-        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(how))]),
+        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(options))]),
     ];
     RouteNetlinkMessage::NewLink(link)
 }
@@ -91,9 +95,8 @@ pub(super) fn set_alias(name: &str, alias: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(link)
 }
 
-/// Keeps the kernel from giving a link an IPv6 address. Fails with EAFNOSUPPORT if the kernel has no IPv6. The pod
-/// network has only IPv4. The kernel would announce each new IPv6 address, and the bridge would carry the announcement
-/// to all pods of the node.
+/// Keeps the kernel from giving a link an IPv6 address. The pod network needs none, and the bridge would carry the
+/// announcement of each new address to all pods of the node. Fails with EAFNOSUPPORT if the kernel has no IPv6.
 pub(super) fn set_no_link_local(name: &str) -> RouteNetlinkMessage {
     let mut link = LinkMessage::default();
     let none = AfSpecUnspec::Inet6(vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)]);
@@ -182,16 +185,17 @@ pub(super) fn route(destination: Option<Cidr>, via: Ipv4Addr, protocol: RoutePro
     message
 }
 
-/// A route through the tunnel to the node at `to`. Packets of this node itself get its address in the pod network
-/// (`source`), so that the answers come back through the tunnel.
+/// A route through the tunnel. `to` and `from` are the nodes' addresses in the outer packet. `source` is this node's
+/// address in the pod network: the node's own packets get it as their sender, so that the answers come back through the
+/// tunnel.
 pub(super) fn tunnel_route(
     destination: Cidr,
     (to, from): (Ipv4Addr, Option<Ipv4Addr>),
     tunnel: u32,
     source: Ipv4Addr,
 ) -> RouteMessage {
-    let mut how = vec![RouteIpTunnel::Id(TUNNEL_ID), RouteIpTunnel::Destination(to)];
-    how.extend(from.map(RouteIpTunnel::Source));
+    let mut options = vec![RouteIpTunnel::Id(TUNNEL_ID), RouteIpTunnel::Destination(to)];
+    options.extend(from.map(RouteIpTunnel::Source));
     let mut message = agent_route(destination);
     message.header.kind = RouteType::Unicast;
     message.header.scope = RouteScope::Link;
@@ -199,7 +203,7 @@ pub(super) fn tunnel_route(
         RouteAttribute::Oif(tunnel),
         RouteAttribute::PrefSource(RouteAddress::Inet(source)),
         RouteAttribute::EncapType(RouteLwEnCapType::Ip),
-        RouteAttribute::Encap(how.into_iter().map(RouteLwTunnelEncap::Ip).collect()),
+        RouteAttribute::Encap(options.into_iter().map(RouteLwTunnelEncap::Ip).collect()),
     ]);
     message
 }
@@ -242,16 +246,16 @@ pub(super) fn parse_agent_route(message: &RouteMessage) -> Option<(Cidr, NodePat
         match attribute {
             RouteAttribute::Destination(RouteAddress::Inet(ip)) => base = Some(*ip),
             RouteAttribute::Gateway(RouteAddress::Inet(ip)) => path = Some(NodePath::Direct(*ip)),
-            RouteAttribute::Encap(how) => path = path.or(tunnel_path(how)),
+            RouteAttribute::Encap(options) => path = path.or(tunnel_path(options)),
             _ => {}
         }
     }
     Some((Cidr { base: base?, prefix: message.header.destination_prefix_length }, path?))
 }
 
-fn tunnel_path(how: &[RouteLwTunnelEncap]) -> Option<NodePath> {
+fn tunnel_path(options: &[RouteLwTunnelEncap]) -> Option<NodePath> {
     let (mut to, mut from) = (None, None);
-    for attribute in how {
+    for attribute in options {
         match attribute {
             RouteLwTunnelEncap::Ip(RouteIpTunnel::Destination(ip)) => to = Some(*ip),
             // The kernel reports 0.0.0.0 if no address is set.
@@ -330,8 +334,9 @@ impl Link {
     /// Reads a netlink answer. `None` if it is not a link.
     pub(super) fn of(message: RouteNetlinkMessage) -> Option<Self> {
         let RouteNetlinkMessage::NewLink(message) = message else { return None };
-        let lonely = message.header.flags.intersects(LinkFlags::Noarp | LinkFlags::Pointopoint | LinkFlags::Loopback);
-        let mut link = Self { index: message.header.index, has_neighbours: !lonely, ..Self::default() };
+        let has_no_arp =
+            message.header.flags.intersects(LinkFlags::Noarp | LinkFlags::Pointopoint | LinkFlags::Loopback);
+        let mut link = Self { index: message.header.index, has_neighbours: !has_no_arp, ..Self::default() };
         for attribute in message.attributes {
             match attribute {
                 LinkAttribute::IfName(name) => link.name = name,
@@ -352,8 +357,8 @@ impl Link {
 }
 
 fn port(info: &LinkInfo) -> Option<u16> {
-    let LinkInfo::Data(InfoData::Vxlan(how)) = info else { return None };
-    how.iter().find_map(|attribute| if let InfoVxlan::Port(port) = attribute { Some(*port) } else { None })
+    let LinkInfo::Data(InfoData::Vxlan(options)) = info else { return None };
+    options.iter().find_map(|attribute| if let InfoVxlan::Port(port) = attribute { Some(*port) } else { None })
 }
 
 fn up(mut link: LinkMessage) -> LinkMessage {

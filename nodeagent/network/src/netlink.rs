@@ -62,8 +62,8 @@ impl Netlink {
             for message in self.receive()? {
                 let slot = message.header.sequence_number.wrapping_sub(first) as usize;
                 let NetlinkPayload::Error(answer) = message.payload else { continue };
-                if let Some(place) = results.get_mut(slot) {
-                    *place = Some(match answer.code {
+                if let Some(result) = results.get_mut(slot) {
+                    *result = Some(match answer.code {
                         None => Ok(()),
                         Some(_) => Err(answer.to_io()),
                     });

@@ -133,9 +133,8 @@ impl PortForwards {
             return Ok(true);
         }
         let text: String = forwards.iter().map(format_line).collect();
-        // A crash may leave this file incomplete, and the next start may then read fewer or wrong forwards. They last
-        // only until the agent attaches the pod again. It must do so after such a crash: either `attach` was not
-        // finished, or the machine has restarted and the pod's processes are gone.
+        // The write need not be atomic. A crash may leave an incomplete file, but the agent then sets up the pod's
+        // network again, which replaces the file: either that setup was not finished, or the machine has restarted.
         fs::write(&path, text).map_err(file_error("write", &path))?;
         self.by_uid.insert(uid.to_owned(), forwards);
         Ok(true)
@@ -143,11 +142,11 @@ impl PortForwards {
 
     /// Removes the port forwards of pods that are not in `live`. Returns whether there were such forwards.
     pub(super) fn reconcile(&mut self, live: &HashSet<String>) -> Result<bool, NetError> {
-        let dead: Vec<String> = self.by_uid.keys().filter(|uid| !live.contains(*uid)).cloned().collect();
-        for uid in &dead {
+        let stale: Vec<String> = self.by_uid.keys().filter(|uid| !live.contains(*uid)).cloned().collect();
+        for uid in &stale {
             self.set(uid, Vec::new())?;
         }
-        Ok(!dead.is_empty())
+        Ok(!stale.is_empty())
     }
 }
 

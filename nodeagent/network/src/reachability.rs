@@ -4,21 +4,25 @@
 //! So each agent probes the other nodes: it sends an ICMP echo request over the pod network and, if no answer comes,
 //! another one to the node's own address. A node that answers only the second request shows that the network drops
 //! packets of pods.
+//!
+//! There are two *paths* to the pods of a node. The direct path sends packets unchanged. The *tunnel* wraps them in UDP
+//! between the nodes' own addresses (VXLAN). A probe *fails* if only the second request gets an answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use super::routes::{MAX_NAMED_NODES, NodeRoute, Tunnel};
 
-/// A path to a node counts as broken after this many probes in a row that only the node's own address has answered. A
-/// node that has just joined or is starting needs some seconds before its pod network answers.
+/// The direct path counts as broken after this many failed probes in a row. A node that has just joined or is starting
+/// needs some seconds before its pod network answers.
 const MAX_FAILURES: u32 = 3;
-/// The tunnel must fail this many times as often as the direct path before it counts as broken. Two nodes choose their
-/// paths independently, and the tunnel works only while both use it. So each must stay in the tunnel for a while.
+/// The tunnel counts as broken after `MAX_FAILURES * TUNNEL_FACTOR` failed probes. It works only while both nodes use
+/// it, and they choose their paths independently. So each must stay in the tunnel until the other has switched too.
 const TUNNEL_FACTOR: u32 = 3;
 /// Maximum number of nodes that the agent probes at the same time.
 const PROBES_AT_A_TIME: usize = 64;
-/// A node that has never answered causes frequent probes only this many times, because it may be down for long.
+/// The agent probes more often while a node has no result. It stops that after this many probes, because the node may
+/// be down for long.
 const MAX_FREQUENT_PROBES: u32 = 20;
 
 /// The answer of a node to a probe.
@@ -48,8 +52,8 @@ pub enum Reachability {
 struct NodeState {
     /// Packets to the node's pods go through the tunnel, even if the two nodes share a link.
     uses_tunnel: bool,
-    /// The present path has carried a packet. Such a path survives the first series of failed probes, because the node
-    /// may only be restarting.
+    /// The present path has carried a packet. The agent keeps such a path when it first reaches the limit of failures,
+    /// because the node may only be restarting.
     has_worked: bool,
     /// Failed probes since the last answer over the pod network or the last change of the path.
     failures: u32,
@@ -116,10 +120,10 @@ impl ProbedNodes {
     pub(super) fn next_to_probe(&mut self) -> Vec<NodeRoute> {
         let count = self.known.len();
         let begin = self.next % count.max(1);
-        let turn = self.known.values().cycle().skip(begin).take(count.min(PROBES_AT_A_TIME));
-        let asked: Vec<NodeRoute> = turn.map(|(node, _)| *node).collect();
-        self.next = begin + asked.len();
-        asked
+        let entries = self.known.values().cycle().skip(begin).take(count.min(PROBES_AT_A_TIME));
+        let batch: Vec<NodeRoute> = entries.map(|(node, _)| *node).collect();
+        self.next = begin + batch.len();
+        batch
     }
 
     /// Records answers. Returns whether the path to any node changes.
@@ -149,13 +153,13 @@ impl ProbedNodes {
 
     /// Sums up the results of all nodes.
     pub(super) fn reachability(&self, tunnel: Tunnel) -> Reachability {
-        let cut: Vec<&NodeRoute> =
+        let unreachable: Vec<&NodeRoute> =
             self.known.values().filter(|(_, state)| state.is_reachable == Some(false)).map(|(node, _)| node).collect();
-        if cut.is_empty() {
+        if unreachable.is_empty() {
             let is_proven = self.known.is_empty() || self.known.values().any(|(_, state)| state.is_reachable.is_some());
             return if is_proven { Reachability::Complete } else { Reachability::Unknown };
         }
-        let named: Vec<String> = cut
+        let names: Vec<String> = unreachable
             .iter()
             .take(MAX_NAMED_NODES)
             .map(|node| format!("{} of the node at {}", node.pod_cidr.gateway(), node.via))
@@ -169,8 +173,8 @@ impl ProbedNodes {
         };
         Reachability::Broken(format!(
             "nothing comes back over the pod network from {} nodes: {}; {advice}",
-            cut.len(),
-            named.join(", ")
+            unreachable.len(),
+            names.join(", ")
         ))
     }
 }

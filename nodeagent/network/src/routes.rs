@@ -1,9 +1,11 @@
 //! Makes the routes to the pods of other nodes.
 //!
-//! A node on the same link is the gateway of its own pods: packets go there unchanged. Packets to any other node go
-//! through the tunnel, a VXLAN device (RFC 7348) that wraps them in UDP. The route of a packet tells the device to
-//! which node to send it (`external`). The device carries IPv4 packets without Ethernet headers (VXLAN's generic
-//! protocol extension). So the routes are the only state: the tunnel needs no ARP entries and no forwarding table.
+//! A node on the same link (network segment) is the gateway of its own pods: packets go there unchanged. Packets to any
+//! other node go through the *tunnel*, a VXLAN device (RFC 7348) that wraps them in UDP.
+//!
+//! The routes are the tunnel's only state. It needs no forwarding table, because each route names the receiving node
+//! (the device's mode `external`). It needs no ARP entries, because it carries IPv4 packets without Ethernet headers
+//! (VXLAN's generic protocol extension).
 //!
 //! Two nodes do not tell each other which path they use. So each must expect packets of the other through the tunnel,
 //! even if it sends its own directly: it needs the device, and a packet rule that accepts these packets.
@@ -113,13 +115,13 @@ impl LocalNode {
         Ok(Self { tunnel: config.tunnel, pods: config.pod_cidr, links, addresses, ip, tunnelled: BTreeSet::new() })
     }
 
-    /// Whether packets between the two nodes need no router, in both directions. The other node sends to the address
-    /// that it knows of this node. If that address belongs to another link, its packets come through a router, and so
-    /// through the tunnel.
+    /// Whether packets between this node and another need no router, in both directions. `hop` describes the way there.
+    /// For the way back, `self.ip` must be in the subnet of the same link, because the other node sends to that
+    /// address.
     fn is_on_same_link(&self, hop: &Hop, link: &Link) -> bool {
-        let shared = hop.source.and_then(|source| self.addresses.get(&source));
-        let finds_us = self.ip.is_none_or(|ip| shared.is_some_and(|range| range.contains(ip)));
-        !hop.via_router && link.has_neighbours && finds_us
+        let subnet = hop.source.and_then(|source| self.addresses.get(&source));
+        let is_direct_back = self.ip.is_none_or(|ip| subnet.is_some_and(|range| range.contains(ip)));
+        !hop.via_router && link.has_neighbours && is_direct_back
     }
 }
 
@@ -138,25 +140,25 @@ pub(super) fn plan(
     if nodes.is_empty() {
         return Ok(Plan::default());
     }
-    let here = LocalNode { tunnelled, ..LocalNode::read(netlink, config, node_ip)? };
+    let local = LocalNode { tunnelled, ..LocalNode::read(netlink, config, node_ip)? };
     let hops = nodes.iter().map(|node| {
         let answer = netlink.get(links::look_up_route(node.via)).map_err(|error| error.to_string());
         (*node, answer.and_then(|answer| Hop::of(&answer).ok_or_else(|| "the kernel names no link".to_owned())))
     });
-    Ok(decide(&here, hops))
+    Ok(decide(&local, hops))
 }
 
-fn decide(here: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, String>)>) -> Plan {
+fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, String>)>) -> Plan {
     let mut plan = Plan::default();
     for (node, hop) in hops {
-        let has_its_bridge_here = || here.addresses.keys().any(|ip| node.pod_cidr.contains(*ip));
+        let has_its_bridge_here = || local.addresses.keys().any(|ip| node.pod_cidr.contains(*ip));
         if hop.as_ref().is_ok_and(|hop| hop.is_local) && has_its_bridge_here() {
             // The other node is another agent on this machine. Its bridge is here, so it needs no route.
             continue;
         }
         let path = hop.and_then(|hop| {
-            let link = here.links.get(&hop.link).ok_or("its link is gone")?;
-            let path = match here.tunnel {
+            let link = local.links.get(&hop.link).ok_or("its link is gone")?;
+            let path = match local.tunnel {
                 _ if hop.is_local || node.via.is_loopback() => Err(format!(
                     "{} is an address of this machine: start that node's agent with a --node-ip that others can use, \
                      or delete the node if it is gone",
@@ -164,17 +166,17 @@ fn decide(here: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, S
                 )),
                 // The route would replace the route to this node's own bridge. This happens if another node gets a pod
                 // CIDR that this node had before, while pods here still have addresses in it.
-                _ if node.pod_cidr.overlaps(here.pods) => {
-                    Err(format!("pods of this node have addresses in {}", here.pods))
+                _ if node.pod_cidr.overlaps(local.pods) => {
+                    Err(format!("pods of this node have addresses in {}", local.pods))
                 }
-                Tunnel::Needed if here.tunnelled.contains(&node.via) => {
-                    Ok(NodePath::Tunnel { to: node.via, from: here.ip })
+                Tunnel::Needed if local.tunnelled.contains(&node.via) => {
+                    Ok(NodePath::Tunnel { to: node.via, from: local.ip })
                 }
-                Tunnel::Needed | Tunnel::Never if here.is_on_same_link(&hop, link) => Ok(NodePath::Direct(node.via)),
+                Tunnel::Needed | Tunnel::Never if local.is_on_same_link(&hop, link) => Ok(NodePath::Direct(node.via)),
                 Tunnel::Never => Err("packets between it and this node need a router, and --tunnel=never".to_owned()),
-                Tunnel::Needed | Tunnel::Always => Ok(NodePath::Tunnel { to: node.via, from: here.ip }),
+                Tunnel::Needed | Tunnel::Always => Ok(NodePath::Tunnel { to: node.via, from: local.ip }),
             }?;
-            if here.tunnel != Tunnel::Never {
+            if local.tunnel != Tunnel::Never {
                 plan.link_mtu = Some(plan.link_mtu.map_or(link.mtu, |mtu| mtu.min(link.mtu)));
             }
             Ok(path)
@@ -200,8 +202,8 @@ pub(super) fn apply(netlink: &mut Netlink, config: &NetConfig, plan: Plan) -> Re
     if let Err(error) = &tunnel {
         tracing::debug!(error = minipod_daemon::report::chain(error), "no tunnel: neighbours need none");
     }
-    let there = agent_routes(netlink)?;
-    for (cidr, path) in there.iter().filter(|(cidr, _)| !paths.contains_key(cidr)) {
+    let existing = agent_routes(netlink)?;
+    for (cidr, path) in existing.iter().filter(|(cidr, _)| !paths.contains_key(cidr)) {
         match netlink.call(RouteNetlinkMessage::DelRoute(links::agent_route(*cidr)), 0) {
             Err(error) if !is_errno(&error, Errno::ESRCH) => {
                 return Err(netlink_error("remove route", &format!("{cidr} by {path:?}"), error));
@@ -210,7 +212,7 @@ pub(super) fn apply(netlink: &mut Netlink, config: &NetConfig, plan: Plan) -> Re
         }
     }
     let gateway = config.pod_cidr.gateway();
-    for (cidr, path) in paths.into_iter().filter(|(cidr, path)| there.get(cidr) != Some(path)) {
+    for (cidr, path) in paths.into_iter().filter(|(cidr, path)| existing.get(cidr) != Some(path)) {
         let (via, message) = match (path, &tunnel) {
             (NodePath::Direct(via), _) => (via, Ok(links::route(Some(cidr), via, links::ROUTE_PROTOCOL))),
             (NodePath::Tunnel { to, from }, Ok(Some(index))) => {
@@ -230,9 +232,9 @@ pub(super) fn apply(netlink: &mut Netlink, config: &NetConfig, plan: Plan) -> Re
     if unreachable.is_empty() {
         return Ok(());
     }
-    let named =
+    let descriptions =
         unreachable.iter().take(MAX_NAMED_NODES).map(|(node, why)| format!("{} at {}: {why}", node.pod_cidr, node.via));
-    Err(NetError::Unreachable { nodes: unreachable.len(), which: named.collect::<Vec<_>>().join("; ") })
+    Err(NetError::Unreachable { nodes: unreachable.len(), which: descriptions.collect::<Vec<_>>().join("; ") })
 }
 
 /// The existing routes that the agent has made.
@@ -252,8 +254,8 @@ fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<
     let link = match find_tunnel(netlink, config)? {
         Some(link) => link,
         None => {
-            let made = netlink.call(links::create_tunnel(&name, config.tunnel_port), NLM_F_CREATE | NLM_F_EXCL);
-            made.map_err(|e| netlink_error("create the VXLAN device", &name, e))?;
+            let result = netlink.call(links::create_tunnel(&name, config.tunnel_port), NLM_F_CREATE | NLM_F_EXCL);
+            result.map_err(|e| netlink_error("create the VXLAN device", &name, e))?;
             if let Err(error) = disable_reverse_path_filter(&name) {
                 tracing::debug!(%error, name, "its reverse path filter stays as it is");
             }
@@ -279,11 +281,11 @@ fn disable_reverse_path_filter(tunnel: &str) -> std::io::Result<()> {
 /// # Errors
 /// An error of netlink.
 pub(super) fn find_tunnel(netlink: &mut Netlink, config: &NetConfig) -> Result<Option<Link>, NetError> {
-    let mut there = find_link(netlink, &tunnel_name(config))?;
-    if let Some(old) = there.take_if(|link| link.tunnel_port.is_some_and(|port| port != config.tunnel_port)) {
+    let mut existing = find_link(netlink, &tunnel_name(config))?;
+    if let Some(old) = existing.take_if(|link| link.tunnel_port.is_some_and(|port| port != config.tunnel_port)) {
         delete_link(netlink, &old)?;
     }
-    Ok(there)
+    Ok(existing)
 }
 
 /// Removes the tunnel device. The kernel removes its routes with it.
