@@ -1,4 +1,5 @@
-//! The sender: turns files into frames.
+//! The sender of `minictl cp`: turns files into a stream of *frames*. Each file, directory or link is one `Entry`
+//! frame. `Data` frames with a file's content follow its entry. `Left` reports a file that was left out.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -29,38 +30,38 @@ const MAX_LINKED: usize = 100_000;
 /// # Errors
 /// When the path itself cannot be read, reading fails in the middle of a file, or the receiver is gone.
 pub fn pack(base: &PathRoot, path: &[u8], emit: &mut dyn FnMut(Frame) -> bool) -> Result<(), TransferError> {
-    let place = base.open(path).map_err(|error| TransferError::io("open", path, error))?;
-    let about = fstat(&place).map_err(|error| TransferError::io("look at", path, error))?;
-    let shown = || String::from_utf8_lossy(path).into_owned();
-    if is_pseudo(&place).map_err(|error| TransferError::io("look at", path, error))? {
-        return Err(TransferError::Pseudo { path: shown() });
+    let handle = base.open(path).map_err(|error| TransferError::io("open", path, error))?;
+    let stat = fstat(&handle).map_err(|error| TransferError::io("look at", path, error))?;
+    let display_path = || String::from_utf8_lossy(path).into_owned();
+    if is_pseudo(&handle).map_err(|error| TransferError::io("look at", path, error))? {
+        return Err(TransferError::Pseudo { path: display_path() });
     }
     let mut packer = Packer { emit, linked: HashMap::new(), buffer: vec![0; MAX_DATA_BYTES] };
-    match kind(&about) {
+    match kind(&stat) {
         SFlag::S_IFREG => {
-            let file = reopen(&place, OFlag::O_RDONLY).map_err(|error| TransferError::io("open", path, error))?;
-            packer.entry(b"", &about, Kind::File, Vec::new())?;
-            packer.content(b"", file)?;
+            let file = reopen(&handle, OFlag::O_RDONLY).map_err(|error| TransferError::io("open", path, error))?;
+            packer.send_entry(b"", &stat, Kind::File, Vec::new())?;
+            packer.send_content(b"", file)?;
         }
         SFlag::S_IFDIR => {
             let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY;
-            let top = reopen(&place, flags).map_err(|error| TransferError::io("open", path, error))?;
-            packer.tree(top.as_fd())?;
+            let top = reopen(&handle, flags).map_err(|error| TransferError::io("open", path, error))?;
+            packer.send_tree(top.as_fd())?;
         }
-        _ => return Err(TransferError::Kind { path: shown() }),
+        _ => return Err(TransferError::Kind { path: display_path() }),
     }
     packer.send(Frame::Complete(true))
 }
 
 /// Opens the same file again with other flags. It uses the path of the open descriptor, so nobody can replace the file
 /// by another one meanwhile.
-fn reopen(place: &OwnedFd, flags: OFlag) -> nix::Result<OwnedFd> {
-    let path = format!("/proc/self/fd/{}", place.as_raw_fd());
+fn reopen(handle: &OwnedFd, flags: OFlag) -> nix::Result<OwnedFd> {
+    let path = format!("/proc/self/fd/{}", handle.as_raw_fd());
     open(path.as_str(), flags | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC, Mode::empty())
 }
 
-fn kind(about: &FileStat) -> SFlag {
-    SFlag::from_bits_truncate(about.st_mode) & SFlag::S_IFMT
+fn kind(stat: &FileStat) -> SFlag {
+    SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT
 }
 
 struct Packer<'a> {
@@ -79,25 +80,25 @@ impl Packer<'_> {
         self.send(Frame::Left(CopyLeft { path: path.to_vec().into(), why: why.into() }))
     }
 
-    fn entry(&mut self, path: &[u8], about: &FileStat, kind: Kind, link: Vec<u8>) -> Result<(), TransferError> {
+    fn send_entry(&mut self, path: &[u8], stat: &FileStat, kind: Kind, link: Vec<u8>) -> Result<(), TransferError> {
         self.send(Frame::Entry(CopyEntry {
             path: path.to_vec().into(),
             kind: kind.into(),
-            mode: about.st_mode & 0o7777,
-            uid: about.st_uid,
-            gid: about.st_gid,
-            mtime: about.st_mtime,
-            mtime_nanos: u32::try_from(about.st_mtime_nsec).unwrap_or(0),
+            mode: stat.st_mode & 0o7777,
+            uid: stat.st_uid,
+            gid: stat.st_gid,
+            mtime: stat.st_mtime,
+            mtime_nanos: u32::try_from(stat.st_mtime_nsec).unwrap_or(0),
             link: link.into(),
         }))
     }
 
-    fn tree(&mut self, top: BorrowedFd<'_>) -> Result<(), TransferError> {
-        let mut waiting = vec![Vec::new()];
+    fn send_tree(&mut self, top: BorrowedFd<'_>) -> Result<(), TransferError> {
+        let mut pending_dirs = vec![Vec::new()];
         let mut count = 0;
-        while let Some(path) = waiting.pop() {
+        while let Some(path) = pending_dirs.pop() {
             count += 1;
-            if count > MAX_DIRECTORIES || waiting.len() > MAX_DIRECTORIES {
+            if count > MAX_DIRECTORIES || pending_dirs.len() > MAX_DIRECTORIES {
                 return Err(TransferError::TooMany);
             }
             let dir = match open_below(top, &path, OFlag::O_RDONLY | OFlag::O_DIRECTORY) {
@@ -108,7 +109,7 @@ impl Packer<'_> {
                 }
             };
             match (fstat(&dir), is_pseudo(&dir)) {
-                (Ok(about), Ok(false)) => self.entry(&path, &about, Kind::Directory, Vec::new())?,
+                (Ok(stat), Ok(false)) => self.send_entry(&path, &stat, Kind::Directory, Vec::new())?,
                 (Ok(_), Ok(true)) => {
                     self.report_skipped(&path, "it lies on a file system of the kernel's")?;
                     continue;
@@ -122,12 +123,17 @@ impl Packer<'_> {
                     continue;
                 }
             }
-            self.directory(&path, dir, &mut waiting)?;
+            self.send_children(&path, dir, &mut pending_dirs)?;
         }
         Ok(())
     }
 
-    fn directory(&mut self, path: &[u8], dir: OwnedFd, waiting: &mut Vec<Vec<u8>>) -> Result<(), TransferError> {
+    fn send_children(
+        &mut self,
+        path: &[u8],
+        dir: OwnedFd,
+        pending_dirs: &mut Vec<Vec<u8>>,
+    ) -> Result<(), TransferError> {
         let mut listing = match dir.try_clone().map_err(|_| Errno::EMFILE).and_then(Dir::from_fd) {
             Ok(listing) => listing,
             Err(errno) => return self.report_skipped(path, errno.desc()),
@@ -140,51 +146,51 @@ impl Packer<'_> {
             if matches!(name, b"." | b"..") {
                 continue;
             }
-            let whole = join(path, name);
+            let child_path = join(path, name);
             match fstatat(&dir, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
-                Ok(about) if kind(&about) == SFlag::S_IFDIR => waiting.push(whole),
-                Ok(about) => self.leaf(dir.as_fd(), (name, &whole), &about)?,
+                Ok(stat) if kind(&stat) == SFlag::S_IFDIR => pending_dirs.push(child_path),
+                Ok(stat) => self.send_leaf(dir.as_fd(), (name, &child_path), &stat)?,
                 // The file was removed after the directory was listed.
                 Err(Errno::ENOENT) => {}
-                Err(errno) => self.report_skipped(&whole, errno.desc())?,
+                Err(errno) => self.report_skipped(&child_path, errno.desc())?,
             }
         }
         Ok(())
     }
 
-    fn leaf(
+    fn send_leaf(
         &mut self,
         dir: BorrowedFd<'_>,
         (name, path): (&[u8], &[u8]),
-        about: &FileStat,
+        stat: &FileStat,
     ) -> Result<(), TransferError> {
-        match kind(about) {
+        match kind(stat) {
             SFlag::S_IFLNK => match readlinkat(dir, name) {
-                Ok(text) => self.entry(path, about, Kind::Symlink, text.into_encoded_bytes()),
+                Ok(text) => self.send_entry(path, stat, Kind::Symlink, text.into_encoded_bytes()),
                 Err(errno) => self.report_skipped(path, errno.desc()),
             },
             SFlag::S_IFREG => {
                 let opened = open_below(dir, name, OFlag::O_RDONLY | OFlag::O_NONBLOCK);
                 match opened.and_then(|file| Ok((fstat(&file)?, is_pseudo(&file)?, file))) {
-                    // Something else has replaced the file since `about` was read.
-                    Ok((now, _, _)) if kind(&now) != SFlag::S_IFREG => {
+                    // Something else has replaced the file since `stat` was read.
+                    Ok((opened_stat, _, _)) if kind(&opened_stat) != SFlag::S_IFREG => {
                         self.report_skipped(path, "it changes while it is copied")
                     }
                     Ok((_, true, _)) => self.report_skipped(path, "it lies on a file system of the kernel's"),
-                    Ok((now, false, file)) => {
+                    Ok((opened_stat, false, file)) => {
                         // The link count is that of the opened file, because another file may have got the name since
-                        // `about` was read.
-                        if now.st_nlink > 1 {
-                            let id = (now.st_dev, now.st_ino);
+                        // `stat` was read.
+                        if opened_stat.st_nlink > 1 {
+                            let id = (opened_stat.st_dev, opened_stat.st_ino);
                             if let Some(first) = self.linked.get(&id).cloned() {
-                                return self.entry(path, &now, Kind::HardLink, first);
+                                return self.send_entry(path, &opened_stat, Kind::HardLink, first);
                             }
                             if self.linked.len() < MAX_LINKED {
                                 self.linked.insert(id, path.to_vec());
                             }
                         }
-                        self.entry(path, &now, Kind::File, Vec::new())?;
-                        self.content(path, file)
+                        self.send_entry(path, &opened_stat, Kind::File, Vec::new())?;
+                        self.send_content(path, file)
                     }
                     Err(error) => self.report_skipped(path, error.to_string()),
                 }
@@ -195,7 +201,7 @@ impl Packer<'_> {
         }
     }
 
-    fn content(&mut self, path: &[u8], file: OwnedFd) -> Result<(), TransferError> {
+    fn send_content(&mut self, path: &[u8], file: OwnedFd) -> Result<(), TransferError> {
         let mut file = File::from(file);
         loop {
             match file.read(&mut self.buffer) {

@@ -1,4 +1,5 @@
-//! Checks of paths in the stream, without I/O.
+//! Checks and splits the paths that `minictl cp` sends, without I/O. The *tree* is the file or directory that is
+//! copied.
 
 /// Maximum length of a path that the kernel accepts, in bytes, including the NUL at the end.
 const PATH_MAX: usize = 4096;
@@ -14,28 +15,28 @@ pub(crate) fn names(path: &[u8]) -> Option<Vec<&[u8]>> {
 
 /// Whether a symlink at `path` (below the tree's root) could lead out of the tree.
 ///
-/// `text` is the target of the link. It may have `..` only at its beginning. After a name, which may itself be a link,
-/// `..` may lead anywhere.
+/// `..` is safe only at the beginning of the link's `target`: in `a/..`, `a` may itself be a link, and then `..` may
+/// lead anywhere.
 #[must_use]
-pub fn leads_out(path: &[u8], text: &[u8]) -> bool {
-    if text.starts_with(b"/") {
+pub fn leads_out(path: &[u8], target: &[u8]) -> bool {
+    if target.starts_with(b"/") {
         return true;
     }
-    // The link's own directory: as deep as its path has slashes.
+    // A link at `a/b/link` has depth 2: its target may begin with two `..`.
     let depth = path.iter().filter(|byte| **byte == b'/').count();
-    let mut parts = text.split(|byte| *byte == b'/').filter(|part| !matches!(*part, b"" | b"."));
-    let ups = parts.by_ref().take_while(|part| *part == b"..").count();
+    let mut parts = target.split(|byte| *byte == b'/').filter(|part| !matches!(*part, b"" | b"."));
+    let levels_up = parts.by_ref().take_while(|part| *part == b"..").count();
     // `take_while` has also consumed the first name after the leading `..` parts.
-    ups > depth || parts.any(|part| part == b"..")
+    levels_up > depth || parts.any(|part| part == b"..")
 }
 
 /// The directory part and the last name of a user's path. The name is empty if the path means a directory's content.
 pub(crate) fn split(path: &[u8]) -> (&[u8], &[u8]) {
-    let end = path.iter().rposition(|byte| *byte != b'/').map_or(0, |at| at + 1);
+    let end = path.iter().rposition(|byte| *byte != b'/').map_or(0, |index| index + 1);
     let path = path.get(..end).unwrap_or_default();
     let (dir, name) = match path.iter().rposition(|byte| *byte == b'/') {
         Some(0) => (&b"/"[..], path.get(1..).unwrap_or_default()),
-        Some(at) => (path.get(..at).unwrap_or_default(), path.get(at + 1..).unwrap_or_default()),
+        Some(index) => (path.get(..index).unwrap_or_default(), path.get(index + 1..).unwrap_or_default()),
         None => (&b"."[..], path),
     };
     if matches!(name, b"" | b"." | b"..") { (if path.is_empty() { b"/" } else { path }, b"") } else { (dir, name) }

@@ -67,7 +67,7 @@ fn with_retries(mut open: impl FnMut() -> nix::Result<OwnedFd>) -> io::Result<Ow
     }
 }
 
-/// Whether a file belongs to the kernel.
+/// Whether a file is on one of the [`KERNEL_FILE_SYSTEMS`].
 pub(crate) fn is_pseudo(file: impl AsFd) -> io::Result<bool> {
     let kind = fstatfs(file)?.filesystem_type().0;
     Ok(KERNEL_FILE_SYSTEMS.contains(&kind))

@@ -1,4 +1,6 @@
-//! The receiver: turns frames into files. The root of the sent tree can be a directory or a single file.
+//! The receiver of `minictl cp`: turns a stream of *frames* into files. Each file, directory or link is one `Entry`
+//! frame, and `Data` frames with a file's content follow its entry. The first entry has an empty path. It is the root
+//! of the sent tree, and can be a directory or a single file.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -60,6 +62,7 @@ pub struct Unpacker {
     /// Name of the tree's root in `dir`; empty if `dir` itself is the root.
     name: Vec<u8>,
     policy: Policy,
+    /// The file that receives the next `Data` frames.
     file: Option<(File, CopyEntry)>,
     /// Path and descriptor of the last entry's directory, which the next entry often needs too.
     parent: Option<(Vec<u8>, OwnedFd)>,
@@ -70,9 +73,9 @@ pub struct Unpacker {
 }
 
 impl Unpacker {
-    /// Prepares the copy of a tree to `path`. If there is no directory at `path`, the tree itself gets this path. If
-    /// there is one, the tree becomes its entry `name`, or with an empty `name` only the content of the tree goes into
-    /// it.
+    /// Prepares the copy of a tree to `path`, by the rules of `cp`. If `path` is an existing directory, the tree
+    /// becomes `path/name`; an empty `name` puts the tree's content directly into `path`. Otherwise the tree becomes
+    /// `path`.
     ///
     /// # Errors
     /// When the directory for the tree does not exist, or a file is in its place.
@@ -82,10 +85,10 @@ impl Unpacker {
         if !name.is_empty() && names(name).is_none_or(|names| names.len() != 1) {
             return Err(bad_name());
         }
-        let mut place = path.to_vec();
+        let mut root_path = path.to_vec();
         let (dir, name) = match base.open(path) {
             Ok(dir) if is_dir(&dir) => {
-                place = if path.ends_with(b"/") { [path, name].concat() } else { join(path, name) };
+                root_path = if path.ends_with(b"/") { [path, name].concat() } else { join(path, name) };
                 (dir, name.to_vec())
             }
             Ok(_) if name.is_empty() || path.ends_with(b"/") => {
@@ -107,18 +110,8 @@ impl Unpacker {
         if is_pseudo(&dir).map_err(|error| failed(path, error))? {
             return Err(TransferError::Pseudo { path: lossy(path) });
         }
-        let (file, parent, made) = (None, None, Vec::new());
-        Ok(Self {
-            dir,
-            root_path: place,
-            name,
-            policy,
-            file,
-            parent,
-            directories: made,
-            has_root: false,
-            complete: false,
-        })
+        let (file, parent, directories) = (None, None, Vec::new());
+        Ok(Self { dir, root_path, name, policy, file, parent, directories, has_root: false, complete: false })
     }
 
     /// Processes the next frame. Returns the file that was left out, if any.
@@ -143,7 +136,7 @@ impl Unpacker {
             },
             Frame::Entry(entry) => {
                 self.finish_file()?;
-                return self.make(entry);
+                return self.create_entry(entry);
             }
             Frame::Complete(_) => {
                 self.finish_file()?;
@@ -174,16 +167,18 @@ impl Unpacker {
         // Inner directories come first, because the permissions of an outer one may forbid to enter it.
         for entry in std::mem::take(&mut self.directories).into_iter().rev() {
             let failed = |error: io::Error| TransferError::io("set permissions of", entry_name(&entry.path), error);
-            let whole = join(&self.name, &entry.path);
+            let full_path = join(&self.name, &entry.path);
             // If something else has replaced the directory meanwhile, it stays as it is.
-            let Ok(dir) = open_below(self.dir.as_fd(), &whole, OFlag::O_RDONLY | OFlag::O_DIRECTORY) else { continue };
+            let Ok(dir) = open_below(self.dir.as_fd(), &full_path, OFlag::O_RDONLY | OFlag::O_DIRECTORY) else {
+                continue;
+            };
             self.set_attributes(&File::from(dir), &entry)
                 .map_err(|error| with_root_path(&self.root_path, failed(error)))?;
         }
         Ok(())
     }
 
-    fn make(&mut self, entry: CopyEntry) -> Result<Option<CopyLeft>, TransferError> {
+    fn create_entry(&mut self, entry: CopyEntry) -> Result<Option<CopyLeft>, TransferError> {
         let kind = Kind::try_from(entry.kind).map_err(|_| refused(&entry.path, "its kind is not known here"))?;
         if entry.path.is_empty() {
             if self.has_root || !matches!(kind, Kind::File | Kind::Directory) {
@@ -198,10 +193,10 @@ impl Unpacker {
         } else if !self.has_root {
             return Err(refused(&entry.path, "it comes before the tree that it is in"));
         }
-        let whole = join(&self.name, &entry.path);
-        let mut parts = names(&whole).ok_or_else(|| refused(&entry.path, "the path leads out of the tree"))?;
+        let full_path = join(&self.name, &entry.path);
+        let mut parts = names(&full_path).ok_or_else(|| refused(&entry.path, "the path leads out of the tree"))?;
         let name = parts.pop().unwrap_or_default().to_vec();
-        let dir = self.parent_of(&parts.join(&b'/'), &entry.path)?;
+        let dir = self.open_parent(&parts.join(&b'/'), &entry.path)?;
         match kind {
             Kind::Directory => self.make_dir(dir, &name, entry).map(|()| None),
             Kind::File => self.make_file(dir, &name, entry).map(|()| None),
@@ -210,16 +205,16 @@ impl Unpacker {
         }
     }
 
-    fn parent_of(&mut self, path: &[u8], entry: &[u8]) -> Result<OwnedFd, TransferError> {
-        let again =
+    fn open_parent(&mut self, path: &[u8], entry: &[u8]) -> Result<OwnedFd, TransferError> {
+        let duplicate =
             |dir: &OwnedFd| dir.try_clone().map_err(|error| TransferError::io("open", entry_name(entry), error));
-        if let Some((known, dir)) = &self.parent
-            && known == path
+        if let Some((cached_path, dir)) = &self.parent
+            && cached_path == path
         {
-            return again(dir);
+            return duplicate(dir);
         }
         let dir = self.open_dir(path, entry)?;
-        let copy = again(&dir)?;
+        let copy = duplicate(&dir)?;
         self.parent = Some((path.to_vec(), dir));
         Ok(copy)
     }
@@ -316,8 +311,8 @@ impl Unpacker {
 
     fn make_hard_link(&self, dir: OwnedFd, name: &[u8], entry: &CopyEntry) -> Result<(), TransferError> {
         let out = || refused(&entry.path, "the hard link leads out of the tree");
-        let whole = join(&self.name, &entry.link);
-        let mut parts = names(&whole).filter(|_| !entry.link.is_empty()).ok_or_else(out)?;
+        let full_path = join(&self.name, &entry.link);
+        let mut parts = names(&full_path).filter(|_| !entry.link.is_empty()).ok_or_else(out)?;
         let old = parts.pop().unwrap_or_default();
         let from = self.open_dir(&parts.join(&b'/'), &entry.path)?;
         if kind_at(from.as_fd(), old) != Some(SFlag::S_IFREG) {
@@ -345,19 +340,19 @@ fn remove_existing(dir: BorrowedFd<'_>, name: &[u8], entry: &CopyEntry) -> Resul
 }
 
 fn kind_at(dir: BorrowedFd<'_>, name: &[u8]) -> Option<SFlag> {
-    let about = fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok()?;
-    Some(SFlag::from_bits_truncate(about.st_mode) & SFlag::S_IFMT)
+    let stat = fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok()?;
+    Some(SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT)
 }
 
-fn is_dir(place: &OwnedFd) -> bool {
-    fstat(place).is_ok_and(|about| SFlag::from_bits_truncate(about.st_mode) & SFlag::S_IFMT == SFlag::S_IFDIR)
+fn is_dir(fd: &OwnedFd) -> bool {
+    fstat(fd).is_ok_and(|stat| SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFDIR)
 }
 
 /// Ignores EPERM: a user who may not change the owner of a file still gets the file.
-fn ignore_eperm(done: nix::Result<()>) -> io::Result<()> {
-    match done {
+fn ignore_eperm(result: nix::Result<()>) -> io::Result<()> {
+    match result {
         Err(Errno::EPERM) => Ok(()),
-        done => Ok(done?),
+        result => Ok(result?),
     }
 }
 
@@ -370,11 +365,11 @@ fn refused(path: &[u8], why: &'static str) -> TransferError {
 }
 
 /// Puts the path of the tree's root before the path of an entry in an error, so that the user can find the file.
-fn with_root_path(place: &[u8], mut error: TransferError) -> TransferError {
+fn with_root_path(root_path: &[u8], mut error: TransferError) -> TransferError {
     if let TransferError::Io { path, .. } | TransferError::Blocked { path, .. } | TransferError::Pseudo { path } =
         &mut error
     {
-        *path = if path == "." { lossy(place) } else { lossy(&join(place, path.as_bytes())) };
+        *path = if path == "." { lossy(root_path) } else { lossy(&join(root_path, path.as_bytes())) };
     }
     error
 }
