@@ -1,5 +1,8 @@
-//! Decides whether the pods of a batch may go to their proposed nodes, by the rules that concern them and the pods in
-//! each domain.
+//! Checks affinity, anti-affinity and topology spread constraints for a *batch*: the pods that one transaction binds,
+//! each to the node that a scheduler has proposed.
+//!
+//! Each rule becomes a limit on the number of certain pods in the node's *domain*, the nodes that share a label's
+//! value. For example, anti-affinity to `app=db` by zone means: the node's zone must have 0 pods with `app=db`.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -26,15 +29,15 @@ pub struct BatchPod<'a> {
     pub pod_rules: Option<&'a PodRules>,
 }
 
-/// A condition on the count in a node's domain: for affinity (`Near`), anti-affinity (`Apart`) or a spread (`Skew`).
+/// The kind of rule that limits the count in a node's domain.
 #[derive(Debug, Clone)]
 enum Rule {
-    Near,
-    /// Anti-affinity: the pod's own, or that of another pod towards it.
-    Apart {
+    Affinity,
+    /// `own`: the rule is in this pod's spec. Otherwise another pod has the rule, and it matches this pod.
+    AntiAffinity {
         own: bool,
     },
-    Skew(Spread),
+    Spread(Spread),
 }
 
 /// The conditions for one pod.
@@ -43,7 +46,7 @@ struct Conditions {
     /// Each condition, with the index of the counter that it applies to.
     checks: Vec<(usize, Rule)>,
     /// The pod matches all terms of its own affinity.
-    likes_itself: bool,
+    matches_own_affinity: bool,
     /// Indexes of the counters that count the pod once it is placed.
     counted_by: Vec<usize>,
 }
@@ -71,56 +74,58 @@ impl BatchRules {
             ids: HashMap::new(),
         };
         let mut all_conditions: Vec<Conditions> =
-            batch_pods.iter().map(|batch_pod| builder.own_rules(batch_pod)).collect();
+            batch_pods.iter().map(|batch_pod| builder.add_own_rules(batch_pod)).collect();
         // The anti-affinity of bound pods also applies to the pods of the batch. The batch's own rules have their
         // counters already.
         let concerns =
             |term: &&Term| batch_pods.iter().any(|batch_pod| builder.query.selects_pod(&term.who, batch_pod.pod));
         let terms: Vec<Term> = builder.query.anti_affinity_terms().filter(concerns).cloned().collect();
         for term in &terms {
-            builder.repelling(term);
+            builder.repelling_counter(term);
         }
         for (batch_pod, conditions) in batch_pods.iter().zip(&mut all_conditions) {
-            builder.relate(batch_pod, conditions);
+            builder.link_matching_counters(batch_pod, conditions);
         }
         builder.build(nodes, all_conditions)
     }
 
-    /// Whether the pod at a position may go to a node.
+    /// Checks whether the pod at `position` in the batch may go to a node.
     ///
     /// # Errors
     /// The rule that the pod would break, as text for users.
     pub fn admits(&self, position: usize, node: &str) -> Result<(), String> {
         let Some(conditions) = self.all_conditions.get(position) else { return Ok(()) };
-        let near = conditions.checks.iter().filter(|(_, rule)| matches!(rule, Rule::Near));
-        let nobody = near.into_iter().all(|(id, _)| self.counters.get(*id).is_none_or(|counter| counter.total() == 0));
-        let is_first = conditions.likes_itself && nobody;
-        let place = self.positions.get(node).copied();
+        let affinities = conditions.checks.iter().filter(|(_, rule)| matches!(rule, Rule::Affinity));
+        let no_pod_matches =
+            affinities.into_iter().all(|(id, _)| self.counters.get(*id).is_none_or(|counter| counter.total() == 0));
+        // Pods that want to be near each other could never start unless the first of them may go to an empty domain.
+        let is_first = conditions.matches_own_affinity && no_pod_matches;
+        let node_index = self.positions.get(node).copied();
         for (id, rule) in &conditions.checks {
             let Some(counter) = self.counters.get(*id) else { continue };
             let bounds = match rule {
-                Rule::Near => Bounds::near(is_first),
-                Rule::Apart { .. } => Bounds::APART,
-                Rule::Skew(spread) => {
+                Rule::Affinity => Bounds::near(is_first),
+                Rule::AntiAffinity { .. } => Bounds::APART,
+                Rule::Spread(spread) => {
                     let (domains, emptiest) = counter.domains();
                     Bounds::skew(spread, domains, emptiest)
                 }
             };
-            let count = place.and_then(|place| counter.of(place));
+            let count = node_index.and_then(|node_index| counter.of(node_index));
             if !bounds.admit(count) {
-                let domain = place.and_then(|place| self.domain(place, &counter.key));
-                return Err(why(counter, rule, domain.zip(count), bounds.most));
+                let domain = node_index.and_then(|node_index| self.domain(node_index, &counter.key));
+                return Err(refusal_message(counter, rule, domain.zip(count), bounds.most));
             }
         }
         Ok(())
     }
 
-    fn domain(&self, place: usize, key: &str) -> Option<&str> {
-        let node = self.nodes.get(place)?.as_ref()?.object.as_node()?;
+    fn domain(&self, node_index: usize, key: &str) -> Option<&str> {
+        let node = self.nodes.get(node_index)?.as_ref()?.object.as_node()?;
         node.meta().labels.get(key).map(String::as_str)
     }
 
-    /// Places a pod of the batch on a node.
+    /// Counts the pod at `position` on a node, for the checks of later pods.
     pub fn place(&mut self, position: usize, node: &str) {
         let (Some(conditions), Some(place)) = (self.all_conditions.get(position), self.positions.get(node)) else {
             return;
@@ -133,12 +138,13 @@ impl BatchRules {
     }
 }
 
-fn why(counter: &Counts, rule: &Rule, found: Option<(&str, i64)>, most: i64) -> String {
+/// `found` has the node's domain and the count there; `most` is the highest count that the rule allows.
+fn refusal_message(counter: &Counts, rule: &Rule, found: Option<(&str, i64)>, most: i64) -> String {
     let key = &counter.key;
     let Some((domain, count)) = found else {
         return format!("it has no label {key}, which a rule of the pod needs");
     };
-    let whom = || match &counter.counted {
+    let selected_pods = || match &counter.counted {
         Counted::Matching(all) => {
             let texts = all.iter().filter_map(|who| who.labels.as_ref()).map(LabelSelector::to_string);
             let texts = texts.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" and ");
@@ -149,12 +155,12 @@ fn why(counter: &Counts, rule: &Rule, found: Option<(&str, i64)>, most: i64) -> 
         }
     };
     match rule {
-        Rule::Near => format!("the pod's affinity wants {} in {key}={domain}", whom()),
-        Rule::Apart { own: true } => {
-            format!("the pod's anti-affinity keeps away from {key}={domain}, where {} is", whom())
+        Rule::Affinity => format!("the pod's affinity wants {} in {key}={domain}", selected_pods()),
+        Rule::AntiAffinity { own: true } => {
+            format!("the pod's anti-affinity keeps away from {key}={domain}, where {} is", selected_pods())
         }
-        Rule::Apart { own: false } => format!("the anti-affinity of a pod in {key}={domain} keeps it away"),
-        Rule::Skew(spread) => format!(
+        Rule::AntiAffinity { own: false } => format!("the anti-affinity of a pod in {key}={domain} keeps it away"),
+        Rule::Spread(spread) => format!(
             "{key}={domain} has {count} of the pods to be spread, and may have {} before another one comes (maxSkew {})",
             most.max(0),
             spread.max_skew
@@ -170,57 +176,59 @@ struct BatchRulesBuilder<'a> {
 }
 
 impl BatchRulesBuilder<'_> {
+    /// The index of a counter in `counters`. Adds the counter if it is new.
     fn counter(&mut self, counted: Counted, key: &str) -> usize {
-        let what = (counted, key.to_owned());
-        if let Some(id) = self.ids.get(&what) {
+        let counter_key = (counted, key.to_owned());
+        if let Some(id) = self.ids.get(&counter_key) {
             return *id;
         }
         let id = self.counters.len();
-        self.counters.push(self.query.counts(&what.0, key));
-        self.ids.insert(what, id);
+        self.counters.push(self.query.counts(&counter_key.0, key));
+        self.ids.insert(counter_key, id);
         id
     }
 
-    fn repelling(&mut self, term: &Term) -> usize {
+    fn repelling_counter(&mut self, term: &Term) -> usize {
         self.counter(Counted::Repelling(term.who.clone()), &term.topology_key)
     }
 
     /// Makes the counters that a pod's own rules need, and the pod's conditions on them.
-    fn own_rules(&mut self, batch_pod: &BatchPod) -> Conditions {
+    fn add_own_rules(&mut self, batch_pod: &BatchPod) -> Conditions {
         let mut conditions = Conditions::default();
         let Some(pod_rules) = batch_pod.pod_rules else { return conditions };
         let rules = &pod_rules.rules;
         let all: Vec<Who> = rules.affinity.iter().map(|term| term.who.clone()).collect();
-        conditions.likes_itself = all.iter().all(|who| self.query.selects_pod(who, batch_pod.pod));
+        conditions.matches_own_affinity = all.iter().all(|who| self.query.selects_pod(who, batch_pod.pod));
         for spread in &rules.spread {
             let inclusion = spread.inclusion(&rules.spread, &pod_rules.placement);
             let id = self.counter(Counted::Spread(spread.who.clone(), Box::new(inclusion)), &spread.topology_key);
-            conditions.checks.push((id, Rule::Skew(spread.clone())));
+            conditions.checks.push((id, Rule::Spread(spread.clone())));
         }
         for term in &rules.affinity {
             // As in Kubernetes, a pod counts for one term only if it matches all terms.
             let id = self.counter(Counted::Matching(all.clone()), &term.topology_key);
-            conditions.checks.push((id, Rule::Near));
+            conditions.checks.push((id, Rule::Affinity));
         }
         for term in &rules.anti_affinity {
             let id = self.counter(Counted::Matching(vec![term.who.clone()]), &term.topology_key);
-            conditions.checks.push((id, Rule::Apart { own: true }));
-            conditions.counted_by.push(self.repelling(term));
+            conditions.checks.push((id, Rule::AntiAffinity { own: true }));
+            conditions.counted_by.push(self.repelling_counter(term));
         }
         conditions.counted_by.sort_unstable();
         conditions.counted_by.dedup();
         conditions
     }
 
-    /// Links a pod of the batch with the counters that match it.
-    fn relate(&self, batch_pod: &BatchPod, conditions: &mut Conditions) {
+    /// Finds the counters whose selector matches a pod. A `Repelling` counter becomes a check of the pod. The other
+    /// counters count the pod once it is placed.
+    fn link_matching_counters(&self, batch_pod: &BatchPod, conditions: &mut Conditions) {
         for (id, counter) in self.counters.iter().enumerate() {
             if !self.query.counts_pod(&counter.counted, batch_pod.pod) {
                 continue;
             }
             match &counter.counted {
                 Counted::Matching(_) | Counted::Spread(..) => conditions.counted_by.push(id),
-                Counted::Repelling(_) => conditions.checks.push((id, Rule::Apart { own: false })),
+                Counted::Repelling(_) => conditions.checks.push((id, Rule::AntiAffinity { own: false })),
             }
         }
     }

@@ -1,5 +1,7 @@
-//! Keeps a server's counters of pods from batch to batch, so that each batch only has to count the changes since the
-//! last one.
+//! Keeps the API server's pod counters between transactions, so that each use only has to count the latest changes.
+//!
+//! A [`Counter`] has the number of certain pods in each topology domain, for example the pods with `app=web` in each
+//! zone. The server needs these numbers to check affinity, anti-affinity and spread constraints when it binds pods.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -14,7 +16,7 @@ use minipod_proto::{
 };
 
 use super::{
-    counter::{Change, ChangesSince, Counted, Counter, Counts, placed, selects_pod},
+    counter::{Change, ChangesSince, Counted, Counter, Counts, bound_pod, selects_pod},
     topology::Topology,
 };
 use crate::entry::Entry;
@@ -22,7 +24,8 @@ use crate::entry::Entry;
 /// Maximum number of counters in the cache. A new counter replaces the least recently used one.
 const COUNTERS_LIMIT: usize = 512;
 
-/// Maximum number of entries for nodes in all counters together. An entry takes 16 bytes.
+/// Limits the memory in large clusters. Each counter has an entry of 16 bytes for each node; this is the maximum number
+/// of entries in all counters together.
 const NODE_COUNTS_LIMIT: usize = 16 << 20;
 
 /// Access to the cluster's state.
@@ -37,14 +40,14 @@ pub struct ClusterView<'a> {
     pub nodes: &'a dyn Fn(i64) -> ChangesSince,
 }
 
-/// The changes of pods since a revision, by that revision. Most counters are at the same revision, so they share one
-/// answer of the cache.
+/// Remembers the results of [`ClusterView::pods`] by its argument. Most counters are at the same revision, so one call
+/// serves them all.
 #[derive(Default)]
 struct PodChanges(HashMap<i64, Rc<ChangesSince>>);
 
 impl PodChanges {
-    fn since(&mut self, at: i64, ask: &dyn Fn(i64) -> ChangesSince) -> Rc<ChangesSince> {
-        Rc::clone(self.0.entry(at).or_insert_with(|| Rc::new(ask(at))))
+    fn since(&mut self, revision: i64, fetch: &dyn Fn(i64) -> ChangesSince) -> Rc<ChangesSince> {
+        Rc::clone(self.0.entry(revision).or_insert_with(|| Rc::new(fetch(revision))))
     }
 }
 
@@ -52,20 +55,21 @@ impl PodChanges {
 #[derive(Debug)]
 pub struct CounterCache {
     topology: Topology,
-    /// By counted pods and topology key. The number is the value of `asked` at the last use.
-    kept: HashMap<(Counted, String), (Counter, u64)>,
-    /// Counters of the pods that have a required anti-affinity, by its term.
-    holders: HashMap<Term, Counter>,
-    /// All changes of pods up to this revision are counted in `holders`.
-    holders_at: i64,
-    /// How often any counter in `kept` was used.
-    asked: u64,
+    /// By counted pods and topology key. Each counter comes with the time of its last use, on `use_clock`.
+    counters: HashMap<(Counted, String), (Counter, u64)>,
+    /// For each required anti-affinity term, counts the bound pods that have the term. The size limits do not apply
+    /// here, because every new pod must be checked against all terms.
+    anti_affinity: HashMap<Term, Counter>,
+    /// All changes of pods up to this revision are counted in `anti_affinity`.
+    anti_affinity_revision: i64,
+    /// A logical clock, which advances by one with each use of a counter.
+    use_clock: u64,
 }
 
 impl Default for CounterCache {
     fn default() -> CounterCache {
-        let (topology, kept, holders) = Default::default();
-        CounterCache { topology, kept, holders, holders_at: -1, asked: 0 }
+        let (topology, counters, anti_affinity) = Default::default();
+        CounterCache { topology, counters, anti_affinity, anti_affinity_revision: -1, use_clock: 0 }
     }
 }
 
@@ -86,15 +90,16 @@ impl CounterCache {
         self.topology.follow(cluster_view.nodes);
         let nodes = nodes.iter().map(|name| self.topology.id(name)).collect();
         let mut query = CounterQuery { counter_cache: self, cluster_view, pod_changes: PodChanges::default(), nodes };
-        query.follow_holders();
+        query.update_anti_affinity();
         query
     }
 
-    fn make_room(&mut self) {
+    fn evict_if_full(&mut self) {
         let limit = COUNTERS_LIMIT.min(NODE_COUNTS_LIMIT / self.topology.count().max(1)).max(1);
-        while self.kept.len() >= limit {
-            let oldest = self.kept.iter().min_by_key(|(_, (_, asked))| *asked).map(|(what, _)| what.clone());
-            oldest.and_then(|what| self.kept.remove(&what));
+        while self.counters.len() >= limit {
+            let oldest =
+                self.counters.iter().min_by_key(|(_, (_, last_use))| *last_use).map(|(cache_key, _)| cache_key.clone());
+            oldest.and_then(|cache_key| self.counters.remove(&cache_key));
         }
     }
 }
@@ -105,90 +110,91 @@ impl CounterQuery<'_> {
         selects_pod(who, pod, self.cluster_view.labels_of)
     }
 
-    /// Whether a pod matches a counter, on any node.
+    /// Whether a pod matches the selector of `counted`, regardless of its node.
     pub fn counts_pod(&self, counted: &Counted, pod: &Pod) -> bool {
         counted.selects_pod(pod, self.cluster_view.labels_of)
     }
 
     /// The required anti-affinity terms of bound pods.
     pub fn anti_affinity_terms(&self) -> impl Iterator<Item = &Term> {
-        self.counter_cache.holders.keys()
+        self.counter_cache.anti_affinity.keys()
     }
 
-    /// The nodes; `None` for one that does not exist.
+    /// The nodes that were passed to [`CounterCache::query`]; `None` for a node that does not exist.
     pub fn nodes(&self) -> Vec<Option<Arc<Entry>>> {
         self.nodes.iter().map(|id| self.counter_cache.topology.entry(*id).cloned()).collect()
     }
 
-    /// The counts for the domains of the nodes.
+    /// The current counts in the domains of the query's nodes. `key` is the topology key.
     pub fn counts(&mut self, counted: &Counted, key: &str) -> Counts {
-        let CounterCache { topology, kept, holders, .. } = &mut *self.counter_cache;
+        let CounterCache { topology, counters, anti_affinity, .. } = &mut *self.counter_cache;
         if let Counted::Repelling(who) = counted {
             let term = Term { who: who.clone(), topology_key: key.to_owned() };
-            if let Some(counter) = holders.get_mut(&term) {
+            if let Some(counter) = anti_affinity.get_mut(&term) {
                 counter.follow_nodes(topology);
                 return counter.counts(&self.nodes, topology);
             }
-            return Counter::blank(counted.clone(), key, topology).counts(&self.nodes, topology);
+            return Counter::without_nodes(counted.clone(), key, topology).counts(&self.nodes, topology);
         }
-        let what = (counted.clone(), key.to_owned());
-        if !kept.contains_key(&what) {
-            self.counter_cache.make_room();
+        let cache_key = (counted.clone(), key.to_owned());
+        if !counters.contains_key(&cache_key) {
+            self.counter_cache.evict_if_full();
         }
-        let CounterCache { topology, kept, asked, .. } = &mut *self.counter_cache;
-        *asked += 1;
-        let (counter, last) =
-            kept.entry(what).or_insert_with(|| (Counter::new(counted.clone(), key, topology), *asked));
-        *last = *asked;
+        let CounterCache { topology, counters, use_clock, .. } = &mut *self.counter_cache;
+        *use_clock += 1;
+        let (counter, last_use) =
+            counters.entry(cache_key).or_insert_with(|| (Counter::new(counted.clone(), key, topology), *use_clock));
+        *last_use = *use_clock;
         counter.follow_nodes(topology);
-        let changes = |at| self.pod_changes.since(at, self.cluster_view.pods);
+        let changes = |revision| self.pod_changes.since(revision, self.cluster_view.pods);
         counter.follow_pods(changes, self.cluster_view.labels_of, self.cluster_view.namespaces_at, topology);
         counter.counts(&self.nodes, topology)
     }
 
-    fn follow_holders(&mut self) {
-        let changes = self.pod_changes.since(self.counter_cache.holders_at, self.cluster_view.pods);
-        let at = match &*changes {
-            ChangesSince::Changes(changes, at) => {
-                for change in changes.iter().filter(|change| !is_alike(change)) {
-                    let (before, after) = (placed(change.0.as_deref()), placed(change.1.as_deref()));
-                    self.hold(before, -1);
-                    self.hold(after, 1);
+    fn update_anti_affinity(&mut self) {
+        let changes = self.pod_changes.since(self.counter_cache.anti_affinity_revision, self.cluster_view.pods);
+        let revision = match &*changes {
+            ChangesSince::Changes(changes, revision) => {
+                for change in changes.iter().filter(|change| !keeps_node_and_rules(change)) {
+                    let (before, after) = (bound_pod(change.0.as_deref()), bound_pod(change.1.as_deref()));
+                    self.count_anti_affinity(before, -1);
+                    self.count_anti_affinity(after, 1);
                 }
-                *at
+                *revision
             }
-            ChangesSince::All(pods, at) => {
-                self.counter_cache.holders.clear();
+            ChangesSince::All(pods, revision) => {
+                self.counter_cache.anti_affinity.clear();
                 for entry in pods {
-                    self.hold(placed(Some(entry)), 1);
+                    self.count_anti_affinity(bound_pod(Some(entry)), 1);
                 }
-                *at
+                *revision
             }
         };
-        self.counter_cache.holders.retain(|_, counter| !counter.is_empty());
-        self.counter_cache.holders_at = at;
+        self.counter_cache.anti_affinity.retain(|_, counter| !counter.is_empty());
+        self.counter_cache.anti_affinity_revision = revision;
     }
 
-    fn hold(&mut self, pod: Option<(&str, &Pod)>, change: i64) {
+    /// Adds `delta` on the pod's node to the counter of each of the pod's anti-affinity terms.
+    fn count_anti_affinity(&mut self, pod: Option<(&str, &Pod)>, delta: i64) {
         let Some((node, pod)) = pod else { return };
-        let CounterCache { topology, holders, .. } = &mut *self.counter_cache;
+        let CounterCache { topology, anti_affinity, .. } = &mut *self.counter_cache;
         // Equal terms of a pod count once. A pod with an invalid term was never bound.
         let terms: BTreeSet<Term> = Rules::anti_affinity_of(pod).unwrap_or_default().into_iter().collect();
         let node = topology.id(node);
         for term in terms {
-            let counter = holders.entry(term).or_insert_with_key(|term| {
+            let counter = anti_affinity.entry(term).or_insert_with_key(|term| {
                 Counter::new(Counted::Repelling(term.who.clone()), &term.topology_key, topology)
             });
             counter.follow_nodes(topology);
-            counter.add(Some(node), change);
+            counter.add(Some(node), delta);
         }
     }
 }
 
 /// Whether a change leaves the pod's anti-affinity and node as they were. Most changes are of the status.
-fn is_alike((before, after): &Change) -> bool {
+fn keeps_node_and_rules((before, after): &Change) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return false };
-    match (placed(Some(before)), placed(Some(after))) {
+    match (bound_pod(Some(before)), bound_pod(Some(after))) {
         (None, None) => true,
         (Some((old_node, old)), Some((new_node, new))) => {
             let same = before.spec_revision == after.spec_revision && old.meta().uid == new.meta().uid;

@@ -184,8 +184,8 @@ fn counters_that_nobody_asks_for_are_forgotten() {
         quiet(&mut counter_cache, &kind(n), &|_| ChangesSince::Changes(Vec::new(), 1));
         quiet(&mut counter_cache, &kind(0), &|_| ChangesSince::Changes(Vec::new(), 1));
     }
-    let has = |n: usize| counter_cache.kept.contains_key(&(kind(n), "zone".to_owned()));
-    assert_eq!(counter_cache.kept.len(), COUNTERS_LIMIT);
+    let has = |n: usize| counter_cache.counters.contains_key(&(kind(n), "zone".to_owned()));
+    assert_eq!(counter_cache.counters.len(), COUNTERS_LIMIT);
     assert!(has(0) && !has(1));
 }
 

@@ -1,12 +1,15 @@
-//! Checks bindings against the rules between pods: required affinity and anti-affinity, and `DoNotSchedule` spreads.
-//! Such a rule limits the number of certain pods in a topology domain, which is the set of nodes with the same value of
+//! Checks bindings against the rules between pods: required affinity, required anti-affinity, and topology spread
+//! constraints (*spreads*) with `DoNotSchedule`. A binding gives a pod its node, and a *batch* is the bindings of one
+//! transaction.
+//!
+//! Each rule limits the number of certain pods in a topology *domain*, which is the set of nodes with the same value of
 //! a label, for example a zone. This module does no I/O; [`crate::binding`] reads and writes the store.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`registered_rules`] | keeps the selectors of all rules in the store, where every binding compares them |
+//! | [`registered_rules`] | keeps the selectors of all rules in the store, so that every server knows them |
 //! | [`topology`] | numbers the nodes and their domains |
-//! | [`counter`] | counts the pods that match a selector in each domain, and follows the changes of the cache |
+//! | [`counter`] | counts the pods that match a selector in each domain, as pods and nodes change |
 //! | [`counter_cache`] | keeps a server's counters from batch to batch |
 //! | [`batch_rules`] | checks the pods of one batch against all rules that concern them |
 

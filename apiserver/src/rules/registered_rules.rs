@@ -1,5 +1,8 @@
 //! The keys in the store that keep two servers from breaking a rule between pods by binding at the same time.
 //!
+//! A *binding* is the transaction that gives a pod its node. When it *compares* a key, it fails if the key was written
+//! since the server read it.
+//!
 //! - `/minipod/rules/announced` has the selectors of all rules, the *announcements*. A server adds a rule's selector
 //!   before it binds a pod with the rule. Every binding compares this key, so every binding knows all rules.
 //! - `/minipod/turns/<number>` are the *conflict keys*. Each announcement belongs to one of them. The binding of a pod
@@ -69,9 +72,10 @@ impl Announcement {
 
     /// Whether this announcement certainly matches all pods that the other one matches.
     fn covers(&self, other: &Announcement) -> bool {
-        let everywhere =
-            || !other.anywhere && other.namespaces.iter().all(|one| self.namespaces.binary_search(one).is_ok());
-        (self.labels.is_empty() || self.labels == other.labels) && (self.anywhere || everywhere())
+        let has_all_namespaces = || {
+            !other.anywhere && other.namespaces.iter().all(|namespace| self.namespaces.binary_search(namespace).is_ok())
+        };
+        (self.labels.is_empty() || self.labels == other.labels) && (self.anywhere || has_all_namespaces())
     }
 
     /// Its conflict key, by FNV-1a, which gives the same result in every server and every build.
@@ -90,9 +94,11 @@ impl Announcement {
 #[derive(Debug, Default)]
 pub struct RegisteredRules {
     all: Vec<Announcement>,
-    /// The parsed selector and the conflict key of each.
+    /// The parsed selector and the conflict key of each announcement, in the order of `all`.
     parsed: Vec<(LabelSelector, ConflictKeys)>,
+    /// Indexes into `all`.
     by_namespace: HashMap<String, Vec<usize>>,
+    /// Indexes of the announcements for any namespace.
     anywhere: Vec<usize>,
 }
 
@@ -102,17 +108,21 @@ impl RegisteredRules {
         all.sort_unstable();
         all.dedup();
         let (mut by_namespace, mut anywhere) = (HashMap::<String, Vec<usize>>::new(), Vec::new());
-        for (index, one) in all.iter().enumerate() {
-            if one.anywhere {
+        for (index, announcement) in all.iter().enumerate() {
+            if announcement.anywhere {
                 anywhere.push(index);
             }
-            for namespace in &one.namespaces {
+            for namespace in &announcement.namespaces {
                 by_namespace.entry(namespace.clone()).or_default().push(index);
             }
         }
         // An invalid selector, which no server writes, matches everything. That costs time and breaks no rule.
-        let parsed =
-            all.iter().map(|one| (LabelSelector::parse(&one.labels).unwrap_or_default(), one.conflict_key())).collect();
+        let parsed = all
+            .iter()
+            .map(|announcement| {
+                (LabelSelector::parse(&announcement.labels).unwrap_or_default(), announcement.conflict_key())
+            })
+            .collect();
         RegisteredRules { all, parsed, by_namespace, anywhere }
     }
 
@@ -136,8 +146,8 @@ impl RegisteredRules {
 
     /// Whether the server should remove outdated announcements when it adds this many new ones. The removal reads all
     /// pods, so it does not happen with every new announcement.
-    pub fn is_to_prune(&self, more: usize) -> bool {
-        let next = self.len() + more;
+    pub fn is_to_prune(&self, additions: usize) -> bool {
+        let next = self.len() + additions;
         self.len() / PRUNE_EVERY < next / PRUNE_EVERY || next > LIMIT
     }
 
@@ -153,40 +163,40 @@ impl RegisteredRules {
 
     /// Conflict keys of all announcements that match a pod with these labels.
     pub fn conflict_keys_of(&self, namespace: &str, labels: &Labels) -> ConflictKeys {
-        let speaking = self.in_namespace(namespace).filter(|(_, (selector, _))| selector.matches(labels));
-        speaking.fold(0, |conflict_keys, (_, (_, conflict_key))| conflict_keys | conflict_key)
+        let matching = self.in_namespace(namespace).filter(|(_, (selector, _))| selector.matches(labels));
+        matching.fold(0, |conflict_keys, (_, (_, conflict_key))| conflict_keys | conflict_key)
     }
 
-    /// Conflict keys of the announcements that cover this one; `None` if none does.
-    pub fn covering(&self, one: &Announcement) -> Option<ConflictKeys> {
-        // Every announcement that covers this one also has this one's first namespace, or is for any namespace.
-        let first = one.namespaces.first().map_or("", String::as_str);
-        let covering = self.in_namespace(first).filter(|(other, _)| other.covers(one));
+    /// Conflict keys of the announcements that cover `announcement` (match all its pods); `None` if none does.
+    pub fn covering(&self, announcement: &Announcement) -> Option<ConflictKeys> {
+        // A covering announcement must include every namespace of the given one, so a search in the first is enough.
+        let first = announcement.namespaces.first().map_or("", String::as_str);
+        let covering = self.in_namespace(first).filter(|(other, _)| other.covers(announcement));
         let conflict_keys = covering.fold(0, |conflict_keys, (_, (_, conflict_key))| conflict_keys | conflict_key);
         (conflict_keys != 0).then_some(conflict_keys)
     }
 
-    /// Adds announcements. With `needed` it removes those that cover none of the needed ones. Returns the new set and
-    /// the conflict keys of the removed ones.
+    /// Returns a copy with `additions`, and the conflict keys of the announcements that it has pruned. It prunes only
+    /// if `needed` is given: an old announcement then stays if it covers an announcement in `needed`.
     pub fn with(
         &self,
-        more: &[Announcement],
+        additions: &[Announcement],
         needed: Option<&BTreeSet<Announcement>>,
     ) -> (RegisteredRules, ConflictKeys) {
         let (mut all, mut dropped) = (self.all.clone(), 0);
         if let Some(needed) = needed {
-            all.retain(|one| {
-                let keep = needed.contains(one) || needed.iter().any(|other| one.covers(other));
-                dropped |= if keep { 0 } else { one.conflict_key() };
+            all.retain(|announcement| {
+                let keep = needed.contains(announcement) || needed.iter().any(|other| announcement.covers(other));
+                dropped |= if keep { 0 } else { announcement.conflict_key() };
                 keep
             });
         }
-        all.extend(more.iter().cloned());
+        all.extend(additions.iter().cloned());
         let next = RegisteredRules::new(all);
         if next.len() <= LIMIT {
             return (next, dropped);
         }
-        let coarse = next.all.into_iter().map(|one| Announcement { labels: String::new(), ..one });
+        let coarse = next.all.into_iter().map(|announcement| Announcement { labels: String::new(), ..announcement });
         let coarse = RegisteredRules::new(coarse.collect());
         if coarse.len() <= LIMIT { (coarse, dropped) } else { (RegisteredRules::everything(), dropped) }
     }

@@ -1,5 +1,5 @@
-//! Numbers the nodes and their topology domains. So a counter of pods ([`super::counter`]) can keep its data for each
-//! node in an array, without names.
+//! Numbers the nodes and their topology domains. A *domain* is the set of nodes with the same value of a label, for
+//! example a zone. With the numbers, a counter of pods ([`super::counter`]) can use arrays instead of maps by name.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,8 +11,8 @@ use crate::entry::Entry;
 /// The domain of a node without the label.
 pub const NO_DOMAIN: u32 = u32::MAX;
 
-/// The topology is built again when it knows more nodes than this, and more than half of them are deleted. A similar
-/// limit applies to its list of changes, see [`Topology::needs_rebuild`].
+/// Deleted nodes keep their numbers until the topology is rebuilt. Up to this many numbered nodes, they are no reason
+/// for a rebuild, see [`Topology::needs_rebuild`].
 const REBUILD_AT: usize = 1 << 16;
 
 /// Maximum number of node labels whose domains are numbered. Each label takes one number for every node. Only labels
@@ -23,7 +23,7 @@ const KEYS_LIMIT: usize = 1_024;
 #[derive(Debug)]
 pub struct Topology {
     /// All changes of nodes up to this revision are applied.
-    at: i64,
+    revision: i64,
     /// The number of each node, by name.
     ids: HashMap<String, usize>,
     /// By the node's number. `None`: the node does not exist.
@@ -39,7 +39,7 @@ struct LabelDomains {
     /// The number of each domain, by the label's value.
     numbers: HashMap<String, u32>,
     /// The domain of each node, by the node's number.
-    of: Vec<u32>,
+    by_node: Vec<u32>,
 }
 
 impl LabelDomains {
@@ -49,11 +49,11 @@ impl LabelDomains {
             let next = u32::try_from(self.numbers.len()).unwrap_or(NO_DOMAIN);
             *self.numbers.entry(value.clone()).or_insert(next)
         });
-        if self.of.len() <= id {
-            self.of.resize(id + 1, NO_DOMAIN);
+        if self.by_node.len() <= id {
+            self.by_node.resize(id + 1, NO_DOMAIN);
         }
-        if let Some(of) = self.of.get_mut(id) {
-            *of = number;
+        if let Some(domain) = self.by_node.get_mut(id) {
+            *domain = number;
         }
     }
 }
@@ -61,40 +61,41 @@ impl LabelDomains {
 impl Default for Topology {
     fn default() -> Topology {
         let (ids, nodes, by_label, changed) = Default::default();
-        Topology { at: -1, ids, nodes, by_label, changed }
+        Topology { revision: -1, ids, nodes, by_label, changed }
     }
 }
 
 impl Topology {
     /// Applies changes of nodes. `changes_since` returns the changes since a revision.
     pub fn follow(&mut self, changes_since: impl FnOnce(i64) -> ChangesSince) {
-        match changes_since(self.at) {
-            ChangesSince::Changes(changes, at) => {
+        match changes_since(self.revision) {
+            ChangesSince::Changes(changes, revision) => {
                 for (before, after) in changes {
                     let Some(name) = after.as_ref().or(before.as_ref()).map(|entry| entry.key.clone()) else {
                         continue;
                     };
                     self.set(&name, after);
                 }
-                self.at = at;
+                self.revision = revision;
             }
-            ChangesSince::All(nodes, at) => {
-                let mut gone =
+            ChangesSince::All(nodes, revision) => {
+                // A known node that is missing from the new list keeps `None`, and so is deleted.
+                let mut updates =
                     self.nodes.iter().flatten().map(|node| (node.key.clone(), None)).collect::<HashMap<_, _>>();
-                gone.extend(nodes.into_iter().map(|node| (node.key.clone(), Some(node))));
-                for (name, node) in gone {
+                updates.extend(nodes.into_iter().map(|node| (node.key.clone(), Some(node))));
+                for (name, node) in updates {
                     self.set(&name, node);
                 }
-                self.at = at;
+                self.revision = revision;
             }
         }
     }
 
     fn set(&mut self, name: &str, node: Option<Arc<Entry>>) {
         let id = self.id(name);
-        let Some(place) = self.nodes.get_mut(id) else { return };
-        let old = std::mem::replace(place, node);
-        let (old, new) = (old.as_deref().and_then(as_node), place.as_deref().and_then(as_node));
+        let Some(slot) = self.nodes.get_mut(id) else { return };
+        let old = std::mem::replace(slot, node);
+        let (old, new) = (old.as_deref().and_then(as_node), slot.as_deref().and_then(as_node));
         let same = match (old, new) {
             (Some(old), Some(new)) => old.meta().labels == new.meta().labels && old.spec().taints == new.spec().taints,
             (None, None) => true,
@@ -147,12 +148,12 @@ impl Topology {
         self.by_label.insert(key.to_owned(), domains);
     }
 
-    /// The domain of a node, for a label after [`Topology::number_domains`].
+    /// The domain of a node for the label `key`. Call [`Topology::number_domains`] for the label first.
     pub fn domain(&self, id: usize, key: &str) -> u32 {
-        self.by_label.get(key).and_then(|domains| domains.of.get(id)).copied().unwrap_or(NO_DOMAIN)
+        self.by_label.get(key).and_then(|domains| domains.by_node.get(id)).copied().unwrap_or(NO_DOMAIN)
     }
 
-    /// The number of the changed node, for each change of labels or taints, in order.
+    /// A log of node numbers. A node is appended when it is created or deleted, or when its labels or taints change.
     pub fn changed(&self) -> &[usize] {
         &self.changed
     }
