@@ -1,4 +1,7 @@
-//! Spreads bindings over transactions, each within the store's limits. Pure.
+//! Splits bindings of pods to nodes into *batches*, each small enough for one transaction of the store. No I/O.
+//!
+//! A binding writes the pod, perhaps its volume claims, and the node's *ledger* (the record of its resources in use).
+//! So three pods without claims on one node take four keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,14 +27,14 @@ pub struct Load<'a> {
 }
 
 /// Makes batches that keep the order of the items.
-pub fn in_order<T>(items: Vec<T>, of: impl Fn(&T) -> Load<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
+pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> Load<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
     let (mut batches, mut nodes) = (Vec::<Vec<T>>::new(), BTreeSet::new());
     // Keys and bytes of the last batch, without the keys of its nodes' ledgers.
     let (mut keys, mut bytes) = (0_usize, 0_usize);
     for item in items {
-        let load = of(&item);
-        let all = keys + load.keys + nodes.len() + usize::from(!nodes.contains(load.node));
-        if batches.is_empty() || all > limits.keys || bytes.saturating_add(load.bytes) > limits.bytes {
+        let load = load_of(&item);
+        let keys_with_item = keys + load.keys + nodes.len() + usize::from(!nodes.contains(load.node));
+        if batches.is_empty() || keys_with_item > limits.keys || bytes.saturating_add(load.bytes) > limits.bytes {
             nodes.clear();
             (keys, bytes) = (0, 0);
             batches.push(Vec::new());
@@ -47,12 +50,12 @@ pub fn in_order<T>(items: Vec<T>, of: impl Fn(&T) -> Load<'_>, limits: Transacti
 
 /// Makes batches that keep the pods of a node together. Only a node with too many pods for one transaction is spread
 /// over several.
-pub fn by_node<T>(items: Vec<T>, of: impl Fn(&T) -> Load<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
+pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> Load<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
     let mut nodes: BTreeMap<String, Vec<T>> = BTreeMap::new();
     for item in items {
-        match nodes.get_mut(of(&item).node) {
+        match nodes.get_mut(load_of(&item).node) {
             Some(group) => group.push(item),
-            None => drop(nodes.insert(of(&item).node.to_owned(), vec![item])),
+            None => drop(nodes.insert(load_of(&item).node.to_owned(), vec![item])),
         }
     }
     let mut batches: Vec<Vec<T>> = Vec::new();
@@ -60,17 +63,18 @@ pub fn by_node<T>(items: Vec<T>, of: impl Fn(&T) -> Load<'_>, limits: Transactio
     let (mut keys, mut bytes) = (limits.keys, 0_usize);
     for mut group in nodes.into_values() {
         while !group.is_empty() {
-            let (count, own, size) = fitting(group.iter().map(&of), limits);
+            let (count, group_keys, group_bytes) = fitting_prefix(group.iter().map(&load_of), limits);
             let rest = group.split_off(count);
             match batches.last_mut() {
                 Some(last)
-                    if keys.saturating_add(own + 1) <= limits.keys && bytes.saturating_add(size) <= limits.bytes =>
+                    if keys.saturating_add(group_keys + 1) <= limits.keys
+                        && bytes.saturating_add(group_bytes) <= limits.bytes =>
                 {
-                    (keys, bytes) = (keys + own + 1, bytes + size);
+                    (keys, bytes) = (keys + group_keys + 1, bytes + group_bytes);
                     last.append(&mut group);
                 }
                 _ => {
-                    (keys, bytes) = (own + 1, size);
+                    (keys, bytes) = (group_keys + 1, group_bytes);
                     batches.push(std::mem::take(&mut group));
                 }
             }
@@ -80,8 +84,9 @@ pub fn by_node<T>(items: Vec<T>, of: impl Fn(&T) -> Load<'_>, limits: Transactio
     batches
 }
 
-/// The number of a node's items that fit into one transaction, at least one, with their keys and bytes.
-fn fitting<'a>(loads: impl Iterator<Item = Load<'a>>, limits: TransactionLimits) -> (usize, usize, usize) {
+/// How many of a node's first items fit into one transaction, as (items, keys without the ledger, bytes). The first
+/// item always counts as fitting.
+fn fitting_prefix<'a>(loads: impl Iterator<Item = Load<'a>>, limits: TransactionLimits) -> (usize, usize, usize) {
     let (mut count, mut keys, mut bytes) = (0, 0, 0_usize);
     for load in loads {
         if count > 0 && (keys + load.keys + 1 > limits.keys || bytes.saturating_add(load.bytes) > limits.bytes) {
@@ -98,7 +103,7 @@ mod tests {
 
     type Item = (char, &'static str, usize, usize);
 
-    fn of(item: &Item) -> Load<'_> {
+    fn load_of(item: &Item) -> Load<'_> {
         Load { node: item.1, bytes: item.2, keys: item.3 }
     }
 
@@ -112,7 +117,8 @@ mod tests {
             (name, node, bytes.parse().expect("a number"), keys)
         });
         let items: Vec<Item> = items.collect();
-        let batches = if way == "in order" { in_order(items, of, limits) } else { by_node(items, of, limits) };
+        let batches =
+            if way == "in order" { in_order(items, load_of, limits) } else { by_node(items, load_of, limits) };
         for batch in &batches {
             let nodes: BTreeSet<&str> = batch.iter().map(|item| item.1).collect();
             let bytes: usize = batch.iter().map(|item| item.2).sum();

@@ -1,5 +1,5 @@
-//! The volume claims of a batch's pods. The data of a claim is on one node. The first pod that is bound with a claim
-//! chooses that node, in the transaction that binds the pod.
+//! Checks the PersistentVolumeClaims of a *batch*: the pods that one transaction binds to nodes. The data of a claim is
+//! on one node. The first pod that is bound with a claim chooses that node, in the transaction that binds the pod.
 //!
 //! Only one pod may use a claim with the access mode ReadWriteOncePod. Each binding with such a claim also writes the
 //! claim. So if the claim's revision has not changed, no other pod has been bound with the claim in the meantime.
@@ -28,7 +28,7 @@ pub struct ClaimState {
     pub user: Option<User>,
 }
 
-/// The identity of a pod.
+/// A pod that uses a claim, or wants to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
     /// Its metadata.uid.
@@ -43,16 +43,16 @@ pub struct Claims {
     /// By `namespace/name`. A claim that does not exist is missing.
     known: BTreeMap<String, ClaimState>,
     /// By position in the batch: each pod and its claims.
-    of_each: Vec<(User, Vec<String>)>,
+    pod_claims: Vec<(User, Vec<String>)>,
     /// The nodes of the claims that the transaction writes, by claim. It writes a claim if its node is new, or if only
     /// one pod may use it.
-    chosen: BTreeMap<String, String>,
+    nodes_to_write: BTreeMap<String, String>,
 }
 
 impl Claims {
-    /// `of_each` has the pods of the batch, each with the keys of its claims. `known` has the claims that exist.
-    pub fn new(of_each: Vec<(User, Vec<String>)>, known: BTreeMap<String, ClaimState>) -> Claims {
-        Claims { known, of_each, chosen: BTreeMap::new() }
+    /// `pod_claims` has the pods of the batch, each with the keys of its claims. `known` has the claims that exist.
+    pub fn new(pod_claims: Vec<(User, Vec<String>)>, known: BTreeMap<String, ClaimState>) -> Claims {
+        Claims { known, pod_claims, nodes_to_write: BTreeMap::new() }
     }
 
     /// Checks whether a pod's claims allow a node.
@@ -60,7 +60,7 @@ impl Claims {
     /// # Errors
     /// The reason, if they do not.
     pub fn admits(&self, position: usize, node: &str) -> Result<(), String> {
-        let Some((pod, keys)) = self.of_each.get(position) else { return Ok(()) };
+        let Some((pod, keys)) = self.pod_claims.get(position) else { return Ok(()) };
         for key in keys {
             let name = key.split_once('/').map_or(key.as_str(), |(_, name)| name);
             let Some(ClaimState { claim, user, .. }) = self.known.get(key) else {
@@ -73,9 +73,9 @@ impl Claims {
             if let Some(user) = user.as_ref().filter(|user| user.uid != pod.uid) {
                 return Err(claims::taken(name, &user.name));
             }
-            match self.chosen.get(key).map(String::as_str).or_else(|| claim.node()) {
-                Some(there) if there != node => {
-                    return Err(format!("the data of persistentvolumeclaim {name:?} is on node {there}"));
+            match self.nodes_to_write.get(key).map(String::as_str).or_else(|| claim.node()) {
+                Some(data_node) if data_node != node => {
+                    return Err(format!("the data of persistentvolumeclaim {name:?} is on node {data_node}"));
                 }
                 _ => {}
             }
@@ -85,7 +85,7 @@ impl Claims {
 
     /// Notes that a pod goes to a node, and its claims with it.
     pub fn place(&mut self, position: usize, node: &str) {
-        let Some((pod, keys)) = self.of_each.get(position) else { return };
+        let Some((pod, keys)) = self.pod_claims.get(position) else { return };
         for key in keys {
             let Some(known) = self.known.get_mut(key) else { continue };
             let is_for_one = known.claim.is_for_one_pod();
@@ -93,7 +93,7 @@ impl Claims {
                 known.user = Some(pod.clone());
             }
             if is_for_one || known.claim.node().is_none() {
-                self.chosen.insert(key.clone(), node.to_owned());
+                self.nodes_to_write.insert(key.clone(), node.to_owned());
             }
         }
     }
@@ -105,7 +105,7 @@ impl Claims {
 
     /// The claims that the transaction writes, by key, in their new state.
     pub(super) fn placed(&self) -> impl Iterator<Item = (&str, PersistentVolumeClaim)> {
-        self.chosen.iter().filter_map(|(key, node)| {
+        self.nodes_to_write.iter().filter_map(|(key, node)| {
             let mut claim = self.known.get(key)?.claim.clone();
             claim.place(Some(node));
             claim.meta_mut().resource_version.clear();
@@ -123,8 +123,8 @@ impl Binder {
         }
         all.sort();
         all.dedup();
-        let places = all.iter().map(|key| keys::object(Kind::PersistentVolumeClaim, key)).collect();
-        let items = self.registry.storage.get_many(places).await?;
+        let store_keys = all.iter().map(|key| keys::object(Kind::PersistentVolumeClaim, key)).collect();
+        let items = self.registry.storage.get_many(store_keys).await?;
         let known = all.into_iter().zip(items).filter_map(|(key, item)| {
             let item = item?;
             // A claim that cannot be decoded counts as missing.
@@ -133,8 +133,8 @@ impl Binder {
         });
         let mut known: BTreeMap<String, ClaimState> = known.collect();
         if known.values().any(|known| known.claim.is_for_one_pod()) {
-            // The cache must reach a revision that was read after the claims. Then it shows every binding that wrote
-            // one of these claims before, and every pod that ended before.
+            // `user_of` searches the server's cache, which may lag. So wait until the cache has the store's current
+            // revision. It then shows every pod that was bound, or had ended, when the claims were read.
             self.reach(self.registry.storage.revision().await?).await?;
             for (key, known) in known.iter_mut().filter(|(_, known)| known.claim.is_for_one_pod()) {
                 known.user = self.user_of(key)?;
@@ -156,12 +156,12 @@ impl Binder {
             detail: error.to_string(),
         })?;
         let (pods, _) = self.registry.cache.list(Kind::Pod, &filter);
-        let has_it = |entry: &Arc<Entry>| {
+        let as_user = |entry: &Arc<Entry>| {
             let pod = entry.object.as_pod().filter(|pod| pod.node_name().is_some() && !pod.is_terminal())?;
             let user = || User { uid: pod.uid().to_owned(), name: pod.name().to_owned() };
             claims::of_pod(pod).contains(name).then(user)
         };
-        Ok(pods.iter().find_map(has_it))
+        Ok(pods.iter().find_map(as_user))
     }
 }
 
@@ -187,22 +187,22 @@ mod tests {
             [("n/free", known(None, false)), ("n/on-a", known(Some("a"), false)), ("n/ends", known(None, true))];
         let there = there.map(|(key, known)| (key.to_owned(), known)).into();
         let pods: [&[&str]; 6] = [&[], &["n/free"], &["n/free", "n/on-a"], &["n/on-a"], &["n/ends"], &["n/none"]];
-        let of_each = pods.map(|keys| (User::default(), keys.iter().map(|key| (*key).to_owned()).collect())).into();
-        let mut claims = Claims::new(of_each, there);
-        let told = |claims: &Claims, node: &str| -> Vec<String> {
+        let pod_claims = pods.map(|keys| (User::default(), keys.iter().map(|key| (*key).to_owned()).collect())).into();
+        let mut claims = Claims::new(pod_claims, there);
+        let refusals = |claims: &Claims, node: &str| -> Vec<String> {
             (0..6).map(|position| claims.admits(position, node).err().unwrap_or_default()).collect()
         };
         let on_a = "the data of persistentvolumeclaim \"on-a\" is on node a";
         let (ends, none) =
             ("persistentvolumeclaim \"ends\" is being deleted", "persistentvolumeclaim \"none\" not found");
-        assert_eq!(told(&claims, "a"), ["", "", "", "", ends, none]);
-        assert_eq!(told(&claims, "b"), ["", "", on_a, on_a, ends, none]);
+        assert_eq!(refusals(&claims, "a"), ["", "", "", "", ends, none]);
+        assert_eq!(refusals(&claims, "b"), ["", "", on_a, on_a, ends, none]);
         claims.place(0, "a");
         assert_eq!(claims.placed().count(), 0);
         claims.place(1, "b");
         let on_b = "the data of persistentvolumeclaim \"free\" is on node b";
-        assert_eq!(told(&claims, "a"), ["", on_b, on_b, "", ends, none]);
-        assert_eq!(told(&claims, "b"), ["", "", on_a, on_a, ends, none]);
+        assert_eq!(refusals(&claims, "a"), ["", on_b, on_b, "", ends, none]);
+        assert_eq!(refusals(&claims, "b"), ["", "", on_a, on_a, ends, none]);
         let placed: Vec<_> =
             claims.placed().map(|(key, claim)| (key.to_owned(), claim.node().map(str::to_owned))).collect();
         assert_eq!(placed, [("n/free".to_owned(), Some("b".to_owned()))]);
@@ -211,8 +211,8 @@ mod tests {
     fn a_claim_for_one_pod_is_written_with_each_pod_that_gets_it() {
         let mut one = known(Some("a"), false);
         one.claim.spec.get_or_insert_default().access_modes = vec![claims::ONE_POD.to_owned()];
-        let of_each: Vec<_> = ["x", "y"].map(|name| (user(name), vec!["n/one".to_owned()])).into();
-        let mut claims = Claims::new(of_each.clone(), [("n/one".to_owned(), one.clone())].into());
+        let pod_claims: Vec<_> = ["x", "y"].map(|name| (user(name), vec!["n/one".to_owned()])).into();
+        let mut claims = Claims::new(pod_claims.clone(), [("n/one".to_owned(), one.clone())].into());
         assert_eq!(claims.admits(1, "a"), Ok(()));
         claims.place(0, "a");
         assert_eq!(claims.placed().count(), 1, "its node is known, and still it is written");
@@ -220,7 +220,7 @@ mod tests {
         let why = claims.admits(1, "a").expect_err("another one has it");
         assert!(why.contains("is used by pod \"x\"") && why.contains("ReadWriteOncePod"), "{why}");
         one.user = Some(user("z"));
-        let claims = Claims::new(of_each, [("n/one".to_owned(), one)].into());
+        let claims = Claims::new(pod_claims, [("n/one".to_owned(), one)].into());
         assert!(claims.admits(0, "a").is_err_and(|why| why.contains("\"z\"")));
     }
 }

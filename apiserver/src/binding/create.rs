@@ -48,7 +48,8 @@ impl Binder {
         if let Some(why) = found.object.as_node().and_then(|node| refusal(pod, node)) {
             return Err(ApiError::Precondition(format!("spec.nodeName: {why}")));
         }
-        // The transaction compares the revision of the namespace, so the cache must show its newest state.
+        // The transaction fails unless the namespace has the revision that the cache shows. So wait until the cache has
+        // caught up with the store.
         self.reach(self.registry.storage.revision().await?).await?;
         let namespace = self.registry.namespace_guard(kind, &key).await?;
         let (uid, value) = (pod.uid().to_owned(), encode(kind, &key, &object)?);

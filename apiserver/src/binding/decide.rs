@@ -1,5 +1,6 @@
-//! Decides which pods may be bound to their proposed nodes. A proposal is a node, with the resources that the pod would
-//! take there ([`Charge`]). Pure: the caller passes in the state and writes the result.
+//! Decides which pods of a batch may be bound to the nodes that a scheduler has proposed. A proposal is a node, with
+//! the resources that the pod would take there ([`Charge`]). It must fit the node's [`Ledger`], the record of its
+//! resources in use. No I/O: the caller passes in the state and writes the result.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -115,14 +116,16 @@ impl Plan {
     }
 }
 
-/// Goes through the proposals in order, and grants each one that still fits. With `all`, it grants either all of them
-/// or none. `ledger_of` returns the known ledger of a node. `batch_rules` has the rules between pods; it is `None` if
-/// no rule concerns the batch. `claims` knows the nodes that have the data of the pods' volumes.
+/// Goes through the proposals in order, and grants each one that still fits.
+///
+/// - `ledger_of` returns the known ledger of a node.
+/// - `batch_rules` has the rules between pods, such as anti-affinity; `None` if no rule concerns the batch.
+/// - `claims` knows the nodes that have the data of the pods' volumes.
 pub fn plan<'a, 'l>(
     proposals: impl IntoIterator<Item = (&'a str, &'a Charge)>,
     ledger_of: impl Fn(&str) -> Option<&'l Ledger>,
     (mut batch_rules, claims): (Option<BatchRules>, &mut Claims),
-    all: bool,
+    all_or_none: bool,
 ) -> Plan {
     let mut plan = Plan::default();
     for (position, (node, charge)) in proposals.into_iter().enumerate() {
@@ -151,7 +154,7 @@ pub fn plan<'a, 'l>(
             Err(refusal) => plan.refused.push((position, refusal)),
         }
     }
-    if all && !plan.refused.is_empty() {
+    if all_or_none && !plan.refused.is_empty() {
         let others = std::mem::take(&mut plan.granted);
         plan.ledgers.clear();
         plan.refused.extend(others.into_iter().map(|position| (position, gang())));
@@ -159,7 +162,7 @@ pub fn plan<'a, 'l>(
     plan
 }
 
-/// The result of an item whose ALL batch (a gang) cannot be bound because of another item.
+/// The result of a pod that fails only because another pod of its all-or-none batch (a gang) cannot be bound.
 pub fn gang() -> BindResult {
     result(Code::Gang, "another pod of the batch could not be bound")
 }

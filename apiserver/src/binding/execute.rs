@@ -1,5 +1,12 @@
 //! Carries out bindings: reads the state, asks [`super::decide`] for a plan, and writes it in a transaction. If the
 //! state has changed meanwhile, the transaction fails, and the server plans again.
+//!
+//! - An *item* is a scheduler's request to bind one pod to one node. A *batch* is the items of one transaction.
+//! - A node's *ledger* is the store's record of its resources in use.
+//! - A *guard* makes the transaction fail if a key has changed since it was read: the transaction *compares* the key.
+//! - A *conflict key* stands for rules between pods, such as anti-affinity. All bindings that a rule concerns compare
+//!   and write its key, so only one of two concurrent bindings succeeds.
+//! - The *cache* is this server's copy of the store, and may lag.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,6 +57,7 @@ const BINDING_BYTES: usize = 512;
 
 /// An item that may still be bound.
 pub(super) struct Candidate {
+    /// The item's position in the request.
     index: usize,
     item: Arc<Item>,
     /// The pod's state in the store. A pod that does not exist yet has the revision 0.
@@ -95,17 +103,18 @@ impl Binder {
         &self,
         items: &[Arc<Item>],
         keys: Vec<String>,
-        all: bool,
+        all_or_none: bool,
     ) -> Result<Vec<BindResult>, ApiError> {
         let (candidates, mut done) = self.candidates(items, &keys).await?;
-        let lanes = if all { vec![self.one_lane(items, candidates)?] } else { self.lanes(candidates) };
-        if all && !done.is_empty() {
+        let lanes = if all_or_none { vec![self.one_lane(items, candidates)?] } else { self.lanes(candidates) };
+        if all_or_none && !done.is_empty() {
             let rest = lanes.iter().flat_map(|lane| lane.batches.iter().flatten());
             done.extend(rest.map(|candidate| (candidate.index, decide::gang())));
         } else {
             // The lanes may end in any order, because each result carries its position.
             let lanes = lanes.into_iter();
-            let mut lanes = stream::iter(lanes).map(|lane| self.bind_lane(lane, all)).buffer_unordered(IN_FLIGHT);
+            let mut lanes =
+                stream::iter(lanes).map(|lane| self.bind_lane(lane, all_or_none)).buffer_unordered(IN_FLIGHT);
             while let Some(results) = lanes.next().await {
                 done.extend(results);
             }
@@ -119,28 +128,27 @@ impl Binder {
         Ok(results)
     }
 
-    /// Splits the items into those that may still be bound and results for the others, whose pod is gone, already
-    /// bound, or otherwise unfit for any node. Before it refuses an item because of the cache's state, it reads the pod
-    /// from the store, unless the reason can never change.
+    /// Returns the items that may still be bound, and the refusals of the other items, for example for a deleted pod.
+    /// The cache may lag, so a refusal whose reason could change is first checked against the store.
     async fn candidates(&self, items: &[Arc<Item>], keys: &[String]) -> Result<(Vec<Candidate>, Results), ApiError> {
         let cached = self.registry.cache.get_many(Kind::Pod, keys.iter().map(String::as_str));
         let candidate = |index, item: &Arc<Item>, pod, needs| {
             let (item, namespace) = (Arc::clone(item), None);
             Candidate { index, item, pod, needs, namespace }
         };
-        let (mut candidates, mut done, mut unsure) = (Vec::with_capacity(items.len()), Results::new(), Vec::new());
+        let (mut candidates, mut done, mut to_reread) = (Vec::with_capacity(items.len()), Results::new(), Vec::new());
         for (index, ((item, key), cached)) in items.iter().zip(keys).zip(cached).enumerate() {
             match (decide::judge_pod(item, cached.as_deref()), cached) {
                 (Ok(needs), Some(pod)) => candidates.push(candidate(index, item, pod, needs)),
                 (Err(result), _) if decide::is_final(&result) => done.push((index, *result)),
-                (_, cached) => unsure.push((index, item, key, cached)),
+                (_, cached) => to_reread.push((index, item, key, cached)),
             }
         }
-        let reads = unsure.iter().map(|(_, _, key, _)| keys::object(Kind::Pod, key)).collect();
+        let reads = to_reread.iter().map(|(_, _, key, _)| keys::object(Kind::Pod, key)).collect();
         let reads = self.registry.storage.get_many(reads).await?;
-        for ((index, item, key, cached), read) in unsure.into_iter().zip(reads) {
+        for ((index, item, key, cached), read) in to_reread.into_iter().zip(reads) {
             let read = read.map(|read| Entry::decode(Kind::Pod, key, &read.value, read.revision)).transpose()?;
-            let fresh = read.map(|read| Arc::new(same_spec(read, cached.as_deref())));
+            let fresh = read.map(|read| Arc::new(with_known_spec_revision(read, cached.as_deref())));
             match (decide::judge_pod(item, fresh.as_deref()), fresh) {
                 (Ok(needs), Some(pod)) => candidates.push(candidate(index, item, pod, needs)),
                 (Err(result), _) => done.push((index, *result)),
@@ -156,27 +164,28 @@ impl Binder {
     fn lanes(&self, candidates: Vec<Candidate>) -> Vec<Lane> {
         let rule_keys = self.registry.cache.rule_keys();
         let limit = self.registry.storage.max_ops();
-        let (mut plain, mut ruled, mut conflict_keys) = (Vec::new(), Vec::new(), 0);
+        let (mut without_rules, mut with_rules, mut conflict_keys) = (Vec::new(), Vec::new(), 0);
         for candidate in candidates {
             let own = self.conflict_keys_for(&rule_keys, &candidate);
             conflict_keys |= own;
-            if own == 0 { plain.push(candidate) } else { ruled.push(candidate) }
+            if own == 0 { without_rules.push(candidate) } else { with_rules.push(candidate) }
         }
-        // `others` is the number of keys that the transaction compares for the rules between pods. Every binding
-        // compares at least one, that of the announced rules.
-        let limits = |others: usize| TransactionLimits { keys: limit.saturating_sub(others), bytes: BATCH_BYTES };
-        let plain = batches::by_node(plain, load, limits(1)).into_iter();
-        let mut lanes: Vec<Lane> = plain.map(|batch| Lane { batches: vec![batch], conflict_keys: 0 }).collect();
-        if !ruled.is_empty() {
-            let batches = batches::in_order(ruled, load, limits(1 + registered_rules::CONFLICT_KEYS));
+        // Some keys of each transaction are reserved for the rules between pods: one for the store's list of all rules,
+        // and the conflict keys if a rule applies.
+        let limits =
+            |reserved_keys: usize| TransactionLimits { keys: limit.saturating_sub(reserved_keys), bytes: BATCH_BYTES };
+        let without_rules = batches::by_node(without_rules, load, limits(1)).into_iter();
+        let mut lanes: Vec<Lane> = without_rules.map(|batch| Lane { batches: vec![batch], conflict_keys: 0 }).collect();
+        if !with_rules.is_empty() {
+            let batches = batches::in_order(with_rules, load, limits(1 + registered_rules::CONFLICT_KEYS));
             // This lane takes longest, so it starts first.
             lanes.insert(0, Lane { batches, conflict_keys });
         }
         lanes
     }
 
-    /// Puts an ALL batch into one transaction. A batch that is too large for that is an error, whatever else is wrong
-    /// with it.
+    /// Puts an all-or-none request into one transaction. A request that does not fit is an error, even if its items
+    /// would be refused anyway.
     fn one_lane(&self, items: &[Arc<Item>], candidates: Vec<Candidate>) -> Result<Lane, ApiError> {
         let rule_keys = self.registry.cache.rule_keys();
         let limit = self.registry.storage.max_ops();
@@ -196,38 +205,43 @@ impl Binder {
         Ok(Lane { batches: vec![candidates], conflict_keys })
     }
 
-    pub(super) async fn bind_lane(&self, lane: Lane, all: bool) -> Results {
+    pub(super) async fn bind_lane(&self, lane: Lane, all_or_none: bool) -> Results {
         let mut done = Results::new();
         // The locks of conflict keys come before those of nodes, both in a fixed order, so that two lanes cannot
         // deadlock. Both kinds of locks only keep the calls of one server from making each other's transactions fail.
-        let mut held = Vec::new();
+        let mut locks = Vec::new();
         for conflict_key in registered_rules::numbers(lane.conflict_keys) {
             if let Some(lock) = self.conflict_key_locks.get(conflict_key) {
-                held.push(lock.lock().await);
+                locks.push(lock.lock().await);
             }
         }
         for batch in lane.batches {
-            done.extend(self.bind_batch(batch, all).await);
+            done.extend(self.bind_batch(batch, all_or_none).await);
         }
         done
     }
 
     /// Writes one batch in a transaction, and repeats it until each item is bound or refused.
-    async fn bind_batch(&self, batch: Vec<Candidate>, all: bool) -> Results {
+    async fn bind_batch(&self, batch: Vec<Candidate>, all_or_none: bool) -> Results {
         let mut contention = Contention::default();
-        let done = self.bind_with_retries(batch, &mut contention, all).await;
+        let done = self.bind_with_retries(batch, &mut contention, all_or_none).await;
         self.release(contention).await;
         done
     }
 
-    async fn bind_with_retries(&self, mut batch: Vec<Candidate>, contention: &mut Contention, all: bool) -> Results {
+    async fn bind_with_retries(
+        &self,
+        mut batch: Vec<Candidate>,
+        contention: &mut Contention,
+        all_or_none: bool,
+    ) -> Results {
         let nodes: BTreeSet<String> = batch.iter().map(|candidate| candidate.item.node.clone()).collect();
         // Locked in the order of their names, so that two batches cannot deadlock.
         let mut writers = Vec::with_capacity(nodes.len());
         for node in &nodes {
             writers.push(self.registry.writers.take(node).await);
         }
-        let mut known = self.known(&nodes);
+        let mut known = self.known_ledgers(&nodes);
         let (mut min_revision, mut done) = (MinRevision::default(), Results::new());
         let mut backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
         let mut failure = decide::result(Code::Conflict, format!("the store was contended {ATTEMPTS} times"));
@@ -235,7 +249,7 @@ impl Binder {
             if batch.is_empty() {
                 return done;
             }
-            match self.attempt(&mut batch, &mut known, (&mut min_revision, contention), &mut done, all).await {
+            match self.attempt(&mut batch, &mut known, (&mut min_revision, contention), &mut done, all_or_none).await {
                 Ok(()) => {}
                 // The guards make a second attempt safe. If the first transaction was written after all, they fail, and
                 // the pods are found to be bound.
@@ -265,7 +279,7 @@ impl Binder {
     }
 
     /// The newest ledgers that this server knows.
-    fn known(&self, nodes: &BTreeSet<String>) -> KnownLedgers {
+    fn known_ledgers(&self, nodes: &BTreeSet<String>) -> KnownLedgers {
         let cached = self.registry.cache.ledgers(nodes.iter().map(String::as_str));
         let newest = nodes.iter().zip(cached).map(|(node, cached)| {
             let newest = self.registry.writers.newest(node, cached);
@@ -282,13 +296,13 @@ impl Binder {
         known: &mut KnownLedgers,
         (min_revision, contention): (&mut MinRevision, &mut Contention),
         done: &mut Results,
-        all: bool,
+        all_or_none: bool,
     ) -> Result<(), StoreError> {
-        let mut rule_snapshot = self.snapshot_rules(batch, min_revision.seen).await?;
+        let mut rule_snapshot = self.snapshot_rules(batch, min_revision.next_attempt).await?;
         if rule_snapshot.batch_rules.is_some() {
-            let newer = self.newer(batch);
+            let newer = self.newer_cached_pods(batch);
             if !newer.is_empty() {
-                self.rejudge(batch, newer, done, all);
+                self.recheck_pods(batch, newer, done, all_or_none);
                 return Ok(());
             }
         }
@@ -298,13 +312,13 @@ impl Binder {
         let mut claims = self.claims(batch).await?;
         let proposals = batch.iter().map(|candidate| (candidate.item.node.as_str(), &candidate.needs.charge));
         let ledger_of = |node: &str| known.get(node).and_then(|(ledger, _)| ledger.as_deref());
-        let mut plan = decide::plan(proposals, ledger_of, (batch_rules, &mut claims), all);
+        let mut plan = decide::plan(proposals, ledger_of, (batch_rules, &mut claims), all_or_none);
         // The cache may lag. It may still show a deleted pod that breaks a rule, or lack a new pod that a rule needs.
         // So a refusal by a rule is final only if the cache has reached the revision that the store had during this
         // call.
-        if plan.rules_refuse() && rule_snapshot.revision < min_revision.sure {
-            min_revision.sure = self.registry.storage.revision().await?;
-            min_revision.seen = min_revision.seen.max(min_revision.sure);
+        if plan.rules_refuse() && rule_snapshot.revision < min_revision.final_refusal {
+            min_revision.final_refusal = self.registry.storage.revision().await?;
+            min_revision.next_attempt = min_revision.next_attempt.max(min_revision.final_refusal);
             return Ok(());
         }
         if plan.granted.is_empty() {
@@ -364,7 +378,7 @@ impl Binder {
                 for (node, ledger) in ledgers {
                     self.registry.writers.wrote(&node, Some(ledger), revision);
                 }
-                self.settle(batch, plan, revision, done);
+                self.record_results(batch, plan, revision, done);
             }
             Outcome::Lost { present } => {
                 let mut present = present.into_iter();
@@ -378,21 +392,22 @@ impl Binder {
                 }
                 // The claims' keys come after these. They are not needed, because every attempt reads the claims again.
                 let present: Vec<_> = present.take(rule_snapshot.guards().count()).collect();
-                let overtaken = rule_snapshot.overtaken_at(&present);
-                min_revision.seen = min_revision.seen.max(overtaken);
-                if overtaken > 0 {
-                    min_revision.seen =
-                        min_revision.seen.max(self.lost_conflict_keys(contention, &rule_snapshot, &present).await?);
+                let conflict_revision = rule_snapshot.conflict_revision(&present);
+                min_revision.next_attempt = min_revision.next_attempt.max(conflict_revision);
+                if conflict_revision > 0 {
+                    min_revision.next_attempt = min_revision
+                        .next_attempt
+                        .max(self.handle_conflict(contention, &rule_snapshot, &present).await?);
                 }
                 let newer = plan.granted.iter().zip(fresh).filter_map(|(position, item)| {
                     let known = &batch.get(*position)?.pod;
                     let changed = item.as_ref().map_or(0, |item| item.revision) != known.revision;
                     let read =
                         item.and_then(|item| Entry::decode(Kind::Pod, &known.key, &item.value, item.revision).ok());
-                    changed.then(|| (*position, read.map(|read| Arc::new(same_spec(read, Some(known))))))
+                    changed.then(|| (*position, read.map(|read| Arc::new(with_known_spec_revision(read, Some(known))))))
                 });
                 let newer = newer.collect();
-                self.rejudge(batch, newer, done, all);
+                self.recheck_pods(batch, newer, done, all_or_none);
             }
         }
         Ok(())
@@ -400,7 +415,7 @@ impl Binder {
 
     /// The pods that have a newer revision in the cache. A transaction of unknown outcome may have bound such a pod,
     /// and the rules would then count the pod against itself.
-    fn newer(&self, batch: &[Candidate]) -> Vec<(usize, Option<Arc<Entry>>)> {
+    fn newer_cached_pods(&self, batch: &[Candidate]) -> Vec<(usize, Option<Arc<Entry>>)> {
         let keys = batch.iter().map(|candidate| candidate.pod.key.as_str());
         let cached = self.registry.cache.get_many(Kind::Pod, keys).into_iter().enumerate();
         let known = |position: usize| batch.get(position).map_or(0, |candidate| candidate.pod.revision);
@@ -434,7 +449,7 @@ impl Binder {
         Ok(())
     }
 
-    fn settle(&self, batch: &mut Vec<Candidate>, plan: Plan, revision: i64, done: &mut Results) {
+    fn record_results(&self, batch: &mut Vec<Candidate>, plan: Plan, revision: i64, done: &mut Results) {
         for position in plan.granted {
             let Some(candidate) = batch.get(position) else { continue };
             let mut bound = decide::result(Code::Bound, "");
@@ -448,12 +463,12 @@ impl Binder {
     }
 
     /// Checks pods of the batch again, with their newer state. `newer` has the position and the state of each.
-    fn rejudge(
+    fn recheck_pods(
         &self,
         batch: &mut Vec<Candidate>,
         newer: Vec<(usize, Option<Arc<Entry>>)>,
         done: &mut Results,
-        all: bool,
+        all_or_none: bool,
     ) {
         let mut settled = BTreeSet::new();
         for (position, pod) in newer {
@@ -470,7 +485,7 @@ impl Binder {
                 (Ok(_), None) => {}
             }
         }
-        if all && !settled.is_empty() {
+        if all_or_none && !settled.is_empty() {
             done.extend(batch.iter().filter(|c| !settled.contains(&c.index)).map(|c| (c.index, decide::gang())));
             batch.clear();
         }
@@ -483,9 +498,9 @@ fn load(candidate: &Candidate) -> Load<'_> {
     Load { node: candidate.node(), keys, bytes: candidate.pod.inner.len() + BINDING_BYTES }
 }
 
-/// Corrects the `spec_revision` of a pod that was just read from the store, which has only the revision of the last
-/// write. If the cached pod has the same generation, its `spec_revision` holds.
-fn same_spec(mut read: Entry, known: Option<&Entry>) -> Entry {
+/// Sets `spec_revision`, the revision of the last change of the spec, in a pod that was just read. The store only knows
+/// the last write of any field. If `known` has the same generation, the spec is unchanged and its value applies.
+fn with_known_spec_revision(mut read: Entry, known: Option<&Entry>) -> Entry {
     if let Some(known) = known {
         let (old, new) = (known.object.meta(), read.object.meta());
         if old.uid == new.uid && old.generation == new.generation {

@@ -1,4 +1,7 @@
-//! Holds conflict keys for a server that keeps losing them.
+//! Reserves conflict keys for an API server whose transactions keep failing on them.
+//!
+//! A *conflict key* is a key in the store that stands for rules between pods. A transaction that binds a batch of pods
+//! writes the keys of their rules. It fails if one of these keys is newer than the server's cache of the store shows.
 //!
 //! When another server writes the same conflict key all the time, the transactions of a server whose cache lags always
 //! fail: before the cache shows the last write, the next one has followed. So after [`LOSSES`] failures the server
@@ -35,7 +38,10 @@ pub(super) struct Contention {
 impl Contention {
     /// Notes that the batch has written these keys itself, which ended their hold.
     pub(super) fn note_written(&mut self, conflict_keys: ConflictKeys) {
-        self.held = self.held.map(|(held, at)| (held & !conflict_keys, at)).filter(|(held, _)| *held != 0);
+        self.held = self
+            .held
+            .map(|(held, hold_revision)| (held & !conflict_keys, hold_revision))
+            .filter(|(held, _)| *held != 0);
     }
 }
 
@@ -52,10 +58,10 @@ impl Binder {
         has_waited
     }
 
-    /// Notes a transaction that failed because of conflict keys, and holds these keys after the third failure. Returns
-    /// the revision that the cache must reach before the next attempt. `present` has the present items of the compared
-    /// keys.
-    pub(super) async fn lost_conflict_keys(
+    /// Counts a transaction that failed because of conflict keys, and holds these keys after [`LOSSES`] failures.
+    /// `present` has the store's current values of the keys in [`RuleSnapshot::guards`]. Returns the revision of the
+    /// new hold, which the cache must reach before the next attempt; 0 without a new hold.
+    pub(super) async fn handle_conflict(
         &self,
         contention: &mut Contention,
         rule_snapshot: &RuleSnapshot,
@@ -64,10 +70,10 @@ impl Binder {
         contention.losses += 1;
         contention.held = None;
         let conflict_keys = rule_snapshot.conflict_keys();
-        // The first key is that of the announcements, which nobody holds.
+        // `present` begins with the list of all rules. That is no conflict key, so it is skipped.
         let foreign = |item: &Item| !item.value.is_empty() && item.value != self.id.as_bytes();
         let is_held = present.iter().skip(1).flatten().any(foreign);
-        // The server does not take a hold away from another one.
+        // A server never replaces another server's hold.
         if contention.losses < LOSSES || conflict_keys == 0 || is_held {
             return Ok(0);
         }
@@ -75,30 +81,30 @@ impl Binder {
         // fail once.
         let hold = |conflict_key| Write::Put(keys::conflict_key(conflict_key), self.id.as_bytes().to_vec());
         let writes = registered_rules::numbers(conflict_keys).map(hold).collect();
-        let at = self.registry.storage.put(writes).await?;
-        self.note_written(conflict_keys, at);
+        let hold_revision = self.registry.storage.put(writes).await?;
+        self.note_written(conflict_keys, hold_revision);
         self.holds.increment();
         tracing::debug!(
             conflict_keys,
-            revision = at,
+            revision = hold_revision,
             "conflict keys are held for bindings that came too late again and again"
         );
-        contention.held = Some((conflict_keys, at));
-        Ok(at)
+        contention.held = Some((conflict_keys, hold_revision));
+        Ok(hold_revision)
     }
 
     /// Ends the holds that are left when the batch is done.
     pub(super) async fn release(&self, contention: Contention) {
-        let Some((conflict_keys, at)) = contention.held else { return };
+        let Some((conflict_keys, hold_revision)) = contention.held else { return };
         let guards = registered_rules::numbers(conflict_keys)
-            .map(|conflict_key| Guard::new(keys::conflict_key(conflict_key), at))
+            .map(|conflict_key| Guard::new(keys::conflict_key(conflict_key), hold_revision))
             .collect();
         let writes = registered_rules::numbers(conflict_keys)
             .map(|conflict_key| Write::Put(keys::conflict_key(conflict_key), Vec::new()))
             .collect();
         match self.registry.storage.txn(guards, writes).await {
             Ok(Outcome::Done { revision }) => self.note_written(conflict_keys, revision),
-            // Another server has written one of the keys. The other holds end by their time.
+            // Another server has written one of the keys. The holds on the remaining keys expire after `HOLD`.
             Ok(Outcome::Lost { .. }) => {}
             Err(error) => tracing::debug!(%error, "conflict keys are not freed"),
         }
@@ -106,10 +112,10 @@ impl Binder {
 }
 
 /// When the last hold that another server has on these keys ends; `None` if there is none.
-fn held_until(rule_keys: &RuleKeys, conflict_keys: ConflictKeys, own: &[u8], now: Instant) -> Option<Instant> {
+fn held_until(rule_keys: &RuleKeys, conflict_keys: ConflictKeys, own_id: &[u8], now: Instant) -> Option<Instant> {
     let held =
         registered_rules::numbers(conflict_keys).filter_map(|conflict_key| rule_keys.held.get(conflict_key)?.as_ref());
-    held.filter(|held| *held.by != *own).map(|held| held.seen + HOLD).filter(|until| *until > now).max()
+    held.filter(|held| *held.by != *own_id).map(|held| held.seen + HOLD).filter(|until| *until > now).max()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Binds pods to nodes. Any number of schedulers propose nodes for pods, and this module decides which proposals hold.
+//! Binds pods to nodes. Any number of schedulers propose nodes for pods, and this module accepts or refuses each.
 //!
 //! A binding writes the pod and the node's ledger (its resources in use, see [`crate::ledger`]) in one transaction. The
 //! transaction also compares the revisions of all keys that the decision depends on. If one of them has changed,
@@ -16,8 +16,8 @@
 //! | [`create`] | creates pods that name their node; no scheduler proposes it |
 //!
 //! Two servers that bind at the same moment do not see each other's pods, and could break a rule between pods together.
-//! Conflict keys prevent this. Both transactions compare and write the same key, so the second one fails, and its
-//! server decides again ([`crate::rules::registered_rules`]).
+//! *Conflict keys* prevent this: each rule has a key in the store, which both transactions compare and write. So the
+//! second transaction fails, and its server decides again ([`crate::rules::registered_rules`]).
 
 mod batches;
 pub mod claims;
@@ -53,7 +53,7 @@ const ITEMS_LIMIT: usize = 4_096;
 
 /// Binds pods to nodes.
 pub struct Binder {
-    /// The value that this server writes into a conflict key to hold it, see [`hold`].
+    /// This server's id. The server writes it into a conflict key to ask other servers to wait, see [`hold`].
     id: String,
     registry: Arc<Registry>,
     recorder: Recorder,
@@ -63,7 +63,7 @@ pub struct Binder {
     /// the key again.
     last_writes: Mutex<[i64; CONFLICT_KEYS]>,
     counter_cache: Mutex<CounterCache>,
-    /// Set when this server has announced the rules of the pods that it found at its start.
+    /// Set once the store lists the rules of all pods that existed at this server's start.
     caught_up: tokio::sync::OnceCell<()>,
     metrics: Arc<Metrics>,
     retries: Arc<Counter>,

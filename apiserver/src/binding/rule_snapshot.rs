@@ -1,9 +1,10 @@
-//! Collects the rules between pods that a batch could break, and the keys that its transaction must compare to keep
-//! them.
+//! Collects the rules between pods, such as anti-affinity, that a *batch* could break. A batch is the pods that one
+//! transaction binds. The server reads the rules from its *cache* of the store, which may lag. So the transaction
+//! *compares* some keys: it fails if they have changed since that read.
 //!
-//! Before a server binds a pod with a rule, it announces the rule's selector in the store. Every binding compares the
-//! announcements. The binding of a pod that matches an announcement also writes the announcement's conflict key.
-//! [`crate::rules::registered_rules`] explains why two servers then cannot break a rule together.
+//! Before a server binds a pod with a rule, it adds the rule's selector to a list in the store, the *announcements*.
+//! Every binding compares this list. Each announcement also has a *conflict key*, which the binding of a matching pod
+//! compares and writes. [`crate::rules::registered_rules`] explains why two servers then cannot break a rule together.
 
 use std::{collections::BTreeSet, sync::PoisonError};
 
@@ -30,15 +31,15 @@ use crate::{
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MinRevision {
     /// The cache must reach this revision before the next attempt.
-    pub(super) seen: i64,
-    /// A refusal by a rule is final if the cache had reached this revision: the store's revision at some time after the
-    /// call began. `i64::MAX` until it is read.
-    pub(super) sure: i64,
+    pub(super) next_attempt: i64,
+    /// A lagging cache can make a rule refuse a pod wrongly, so a refusal is final only from this revision on. It is
+    /// `i64::MAX` until the first refusal, and then the store's revision at that time.
+    pub(super) final_refusal: i64,
 }
 
 impl Default for MinRevision {
     fn default() -> MinRevision {
-        MinRevision { seen: 0, sure: i64::MAX }
+        MinRevision { next_attempt: 0, final_refusal: i64::MAX }
     }
 }
 
@@ -46,11 +47,12 @@ impl Default for MinRevision {
 pub(super) struct RuleSnapshot {
     /// The cache showed all changes up to this revision, and perhaps later ones.
     pub(super) revision: i64,
+    /// The revision of the last write of the announcements.
     announced_at: i64,
     /// Conflict keys of the batch, with the revisions of their last writes.
     conflict_keys: Vec<(usize, i64)>,
     /// Conflict keys of each pod, by its position in the batch.
-    of_each: Vec<ConflictKeys>,
+    keys_by_pod: Vec<ConflictKeys>,
     /// Rules and counts; `None` if no rule concerns a pod of the batch.
     pub(super) batch_rules: Option<BatchRules>,
 }
@@ -58,8 +60,10 @@ pub(super) struct RuleSnapshot {
 impl RuleSnapshot {
     /// The keys that the transaction compares.
     pub(super) fn guards(&self) -> impl Iterator<Item = Guard> {
-        let conflict_keys =
-            self.conflict_keys.iter().map(|(conflict_key, at)| Guard::new(keys::conflict_key(*conflict_key), *at));
+        let conflict_keys = self
+            .conflict_keys
+            .iter()
+            .map(|(conflict_key, revision)| Guard::new(keys::conflict_key(*conflict_key), *revision));
         std::iter::once(Guard::new(keys::registered_rules(), self.announced_at)).chain(conflict_keys)
     }
 
@@ -68,10 +72,11 @@ impl RuleSnapshot {
         self.conflict_keys.iter().fold(0, |all, (conflict_key, _)| all | 1 << conflict_key)
     }
 
-    /// The revision that the cache must reach after a failed transaction; 0 if none of these keys has changed.
-    /// `present` has the present items of the keys in [`RuleSnapshot::guards`].
-    pub(super) fn overtaken_at(&self, present: &[Option<Item>]) -> i64 {
-        let expected = std::iter::once(self.announced_at).chain(self.conflict_keys.iter().map(|(_, at)| *at));
+    /// After a failed transaction: the newest revision among the compared keys that have changed; 0 if none has.
+    /// `present` has the store's current values of the keys in [`RuleSnapshot::guards`].
+    pub(super) fn conflict_revision(&self, present: &[Option<Item>]) -> i64 {
+        let expected =
+            std::iter::once(self.announced_at).chain(self.conflict_keys.iter().map(|(_, revision)| *revision));
         let now = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
         expected.zip(now).filter(|(expected, now)| expected != now).map(|(_, now)| now).max().unwrap_or(0)
     }
@@ -80,7 +85,7 @@ impl RuleSnapshot {
     pub(super) fn conflict_keys_of(&self, positions: &[usize]) -> ConflictKeys {
         positions
             .iter()
-            .filter_map(|position| self.of_each.get(*position))
+            .filter_map(|position| self.keys_by_pod.get(*position))
             .fold(0, |all, conflict_keys| all | conflict_keys)
     }
 }
@@ -90,7 +95,9 @@ impl Binder {
     pub(super) fn conflict_keys_for(&self, rule_keys: &RuleKeys, candidate: &Candidate) -> ConflictKeys {
         let own =
             candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors()).filter_map(Announcement::of);
-        let own = own.map(|one| rule_keys.registered_rules.covering(&one).unwrap_or_else(|| one.conflict_key()));
+        let own = own.map(|announcement| {
+            rule_keys.registered_rules.covering(&announcement).unwrap_or_else(|| announcement.conflict_key())
+        });
         own.fold(matching_conflict_keys(&rule_keys.registered_rules, candidate), |all, conflict_keys| {
             all | conflict_keys
         })
@@ -103,29 +110,29 @@ impl Binder {
         batch: &[Candidate],
         mut min_revision: i64,
     ) -> Result<RuleSnapshot, StoreError> {
-        self.caught_up.get_or_try_init(|| self.catch_up()).await?;
+        self.caught_up.get_or_try_init(|| self.announce_existing_rules()).await?;
         for _ in 0..ATTEMPTS {
             self.reach(min_revision).await?;
-            // This must be the first read of the cache. Later reads may then only be newer than the keys that the
-            // transaction compares.
+            // Read the keys before the pods. A binding between the two reads then fails the transaction. In the other
+            // order it would go unnoticed.
             let rule_keys = self.registry.cache.rule_keys();
-            let (mut of_each, mut missing) = (Vec::with_capacity(batch.len()), BTreeSet::new());
+            let (mut keys_by_pod, mut missing) = (Vec::with_capacity(batch.len()), BTreeSet::new());
             for candidate in batch {
                 let mut conflict_keys = matching_conflict_keys(&rule_keys.registered_rules, candidate);
                 let selectors = candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors());
-                for one in selectors.filter_map(Announcement::of) {
-                    match rule_keys.registered_rules.covering(&one) {
+                for announcement in selectors.filter_map(Announcement::of) {
+                    match rule_keys.registered_rules.covering(&announcement) {
                         Some(own) => conflict_keys |= own,
-                        None => drop(missing.insert(one)),
+                        None => drop(missing.insert(announcement)),
                     }
                 }
-                of_each.push(conflict_keys);
+                keys_by_pod.push(conflict_keys);
             }
             if !missing.is_empty() {
                 min_revision = min_revision.max(self.announce(&missing).await?);
                 continue;
             }
-            let all = of_each.iter().fold(0, |all, conflict_keys| all | conflict_keys);
+            let all = keys_by_pod.iter().fold(0, |all, conflict_keys| all | conflict_keys);
             if self.wait_for_holds(&rule_keys, all).await {
                 continue;
             }
@@ -135,15 +142,15 @@ impl Binder {
                 min_revision = min_revision.max(own);
                 continue;
             }
-            let ruled = all != 0 || batch.iter().any(|candidate| candidate.needs.pod_rules.is_some());
+            let has_rules = all != 0 || batch.iter().any(|candidate| candidate.needs.pod_rules.is_some());
             let conflict_keys = registered_rules::numbers(all)
                 .map(|conflict_key| (conflict_key, rule_keys.conflict_keys.get(conflict_key).copied().unwrap_or(0)));
             return Ok(RuleSnapshot {
                 revision: rule_keys.revision,
                 announced_at: rule_keys.announced_at,
                 conflict_keys: conflict_keys.collect(),
-                of_each,
-                batch_rules: ruled.then(|| self.batch_rules(batch)),
+                keys_by_pod,
+                batch_rules: has_rules.then(|| self.batch_rules(batch)),
             });
         }
         Err(contended("look at the rules between pods", "they changed"))
@@ -176,33 +183,38 @@ impl Binder {
 
     /// Announces the rules of pods that older servers bound without announcing them. Runs once, before the first
     /// binding.
-    async fn catch_up(&self) -> Result<(), StoreError> {
+    async fn announce_existing_rules(&self) -> Result<(), StoreError> {
         self.reach(self.registry.storage.revision().await?).await?;
         let registered_rules = self.registry.cache.rule_keys().registered_rules;
-        let missing = self.needed().into_iter().filter(|one| registered_rules.covering(one).is_none()).collect();
+        let missing = self
+            .needed_announcements()
+            .into_iter()
+            .filter(|announcement| registered_rules.covering(announcement).is_none())
+            .collect();
         self.announce(&missing).await.map(drop)
     }
 
     /// Adds announcements to the store. Returns the revision at which the store has them.
-    async fn announce(&self, more: &BTreeSet<Announcement>) -> Result<i64, StoreError> {
+    async fn announce(&self, additions: &BTreeSet<Announcement>) -> Result<i64, StoreError> {
         for attempt in 0..ATTEMPTS {
-            // Read before the pods that `needed` looks through, for the same reason as in `snapshot_rules`.
+            // Read the keys before the pods, so that a binding between the two reads fails the transaction.
             let rule_keys = self.registry.cache.rule_keys();
             let (item, _) = self.registry.storage.get(keys::registered_rules()).await?;
-            let at = item.as_ref().map_or(0, |item| item.revision);
+            let list_revision = item.as_ref().map_or(0, |item| item.revision);
             let known = item.map_or_else(RegisteredRules::default, |item| {
                 RegisteredRules::decode(&item.value).unwrap_or_else(|_| RegisteredRules::everything())
             });
-            let more: Vec<Announcement> = more.iter().filter(|one| known.covering(one).is_none()).cloned().collect();
-            if more.is_empty() {
-                return Ok(at);
+            let additions: Vec<Announcement> =
+                additions.iter().filter(|announcement| known.covering(announcement).is_none()).cloned().collect();
+            if additions.is_empty() {
+                return Ok(list_revision);
             }
             // Only the first attempts remove old announcements. A removal compares conflict keys, so it might never
             // succeed while other servers write these all the time.
-            let prunes = known.is_to_prune(more.len()) && attempt < ATTEMPTS / 4;
-            let needed = prunes.then(|| self.needed());
-            let (next, dropped) = known.with(&more, needed.as_ref());
-            let mut guards = vec![Guard::new(keys::registered_rules(), at)];
+            let prunes = known.is_to_prune(additions.len()) && attempt < ATTEMPTS / 4;
+            let needed = prunes.then(|| self.needed_announcements());
+            let (next, dropped) = known.with(&additions, needed.as_ref());
+            let mut guards = vec![Guard::new(keys::registered_rules(), list_revision)];
             // Another server may have just bound a pod whose rule needs one of the removed announcements. That binding
             // wrote the announcement's conflict key, so the comparison of the key finds it.
             guards.extend(registered_rules::numbers(dropped).map(|conflict_key| {
@@ -227,7 +239,7 @@ impl Binder {
     }
 
     /// Announcements for the rules of all pods that have not ended.
-    fn needed(&self) -> BTreeSet<Announcement> {
+    fn needed_announcements(&self) -> BTreeSet<Announcement> {
         let pods = self.registry.cache.all(Kind::Pod);
         let living = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| !pod.is_terminal());
         // A pod with invalid rules was never bound.
@@ -235,6 +247,7 @@ impl Binder {
         all_rules.flat_map(|pod_rules| pod_rules.selectors().filter_map(Announcement::of).collect::<Vec<_>>()).collect()
     }
 
+    /// Waits until the cache has reached a revision.
     pub(super) async fn reach(&self, revision: i64) -> Result<(), StoreError> {
         if self.registry.cache.revision() >= revision {
             return Ok(());
@@ -266,8 +279,8 @@ impl Binder {
         }
         let mut last_writes = self.last_writes.lock().unwrap_or_else(PoisonError::into_inner);
         for conflict_key in registered_rules::numbers(conflict_keys) {
-            if let Some(at) = last_writes.get_mut(conflict_key) {
-                *at = revision.max(*at);
+            if let Some(last_write) = last_writes.get_mut(conflict_key) {
+                *last_write = revision.max(*last_write);
             }
         }
     }
