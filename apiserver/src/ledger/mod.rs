@@ -168,20 +168,20 @@ impl Ledger {
     }
 
     fn fits(&self, charge: &Charge) -> Result<(), Refusal> {
-        let mut short = Vec::new();
+        let mut shortfalls = Vec::new();
         for (name, amount) in charge.requests.iter().filter(|(_, amount)| *amount > 0) {
             let free = self.free(name);
             if amount > free {
                 let shortfall = resources::Shortfall { resource: name.to_owned(), requested: amount, free };
-                short.push(shortfall.to_string());
+                shortfalls.push(shortfall.to_string());
             }
         }
         for port in &charge.ports {
             if self.ports.iter().any(|taken| taken.pod_uid != charge.uid && taken.collides(port)) {
-                short.push(format!("host port {}/{} is taken", port.port, port.protocol));
+                shortfalls.push(format!("host port {}/{} is taken", port.port, port.protocol));
             }
         }
-        if short.is_empty() { Ok(()) } else { Err(Refusal::NoFit(short.join(", "))) }
+        if shortfalls.is_empty() { Ok(()) } else { Err(Refusal::NoFit(shortfalls.join(", "))) }
     }
 
     /// Checks whether a pod on this node may grow from `before` to `after`. Only resources that grow are checked,
@@ -190,17 +190,18 @@ impl Ledger {
     /// # Errors
     /// [`Refusal::NoFit`], and whether the pod would not fit even if it were alone on the node.
     pub fn has_room_for_more(&self, before: &Charge, after: &Charge) -> Result<(), (Refusal, bool)> {
-        let (mut short, mut never) = (Vec::new(), false);
+        let (mut shortfalls, mut never_fits) = (Vec::new(), false);
         for (name, amount) in after.requests.iter() {
-            let more = amount.saturating_sub(before.requests.get(name));
+            let growth = amount.saturating_sub(before.requests.get(name));
             let free = self.free(name);
-            if more > 0 && more > free {
+            if growth > 0 && growth > free {
                 let free = free.saturating_add(before.requests.get(name));
-                never |= amount > self.allocatable.get(name).copied().unwrap_or(0);
-                short.push(resources::Shortfall { resource: name.to_owned(), requested: amount, free }.to_string());
+                never_fits |= amount > self.allocatable.get(name).copied().unwrap_or(0);
+                shortfalls
+                    .push(resources::Shortfall { resource: name.to_owned(), requested: amount, free }.to_string());
             }
         }
-        if short.is_empty() { Ok(()) } else { Err((Refusal::NoFit(short.join(", ")), never)) }
+        if shortfalls.is_empty() { Ok(()) } else { Err((Refusal::NoFit(shortfalls.join(", ")), never_fits)) }
     }
 
     fn free(&self, name: &str) -> i64 {

@@ -1,5 +1,7 @@
-//! Locks that order this server's writes of each node's ledger. The store's comparison of revisions keeps the ledgers
-//! right. The locks only keep the calls of one server from making each other's transactions fail.
+//! Locks that order this API server's writes of each node's ledger, the record of the node's resources in use.
+//!
+//! Correctness does not depend on the locks: a transaction fails if the ledger has changed since it was read. The locks
+//! only keep the calls of one server from making each other's transactions fail.
 
 use std::{
     collections::HashMap,
@@ -12,13 +14,14 @@ use super::Ledger;
 
 /// Above this number of locks, the server removes those that nobody holds. Their nodes may be gone, and a lock that is
 /// needed again is made again.
-const LOCKS: usize = 100_000;
+const LOCKS_LIMIT: usize = 100_000;
 
 /// One lock for each node, and the ledgers that this server wrote last.
 #[derive(Default)]
 pub struct Writers {
     locks: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
-    /// Ledgers stay here until the cache shows them. So most writes need one round trip to the store, and no read.
+    /// The last written ledger of each node, with its revision. It stays here until the server's cache of the store has
+    /// caught up, so the next write need not read the store first.
     recent: Mutex<HashMap<String, (Arc<Ledger>, i64)>>,
 }
 
@@ -32,7 +35,7 @@ impl Writers {
     pub async fn take(&self, node: &str) -> Writer {
         let lock = {
             let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
-            if locks.len() > LOCKS {
+            if locks.len() > LOCKS_LIMIT {
                 locks.retain(|_, lock| Arc::strong_count(lock) > 1);
             }
             match locks.get(node) {
@@ -46,9 +49,10 @@ impl Writers {
     /// The newer one of the cached ledger and this server's last write.
     pub fn newest(&self, node: &str, cached: Option<(Arc<Ledger>, i64)>) -> Option<(Arc<Ledger>, i64)> {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        let ours = recent.get(node).filter(|(_, revision)| cached.as_ref().is_none_or(|cached| cached.1 < *revision));
-        match ours.cloned() {
-            Some(ours) => Some(ours),
+        let own_write =
+            recent.get(node).filter(|(_, revision)| cached.as_ref().is_none_or(|cached| cached.1 < *revision));
+        match own_write.cloned() {
+            Some(own_write) => Some(own_write),
             None => {
                 recent.remove(node);
                 cached
