@@ -23,9 +23,9 @@ pub(super) const GATED: (&str, &str) = ("SchedulingGated", "Scheduling is blocke
 /// others.
 const NAME_LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// Number of random characters that are appended to generateName.
-const SUFFIX: usize = 5;
+const SUFFIX_LENGTH: usize = 5;
 /// Maximum number of characters of generateName that are kept, so that the name fits into a DNS label.
-const STEM_LIMIT: usize = 63 - SUFFIX;
+const STEM_LIMIT: usize = 63 - SUFFIX_LENGTH;
 
 /// Prepares a new object: sets defaults, generates a name if needed, and sets the fields that belong to the server.
 ///
@@ -82,7 +82,7 @@ fn generated_name(stem: &str, random: &[u8; 16]) -> String {
     let stem: String = stem.chars().take(STEM_LIMIT).collect();
     let letter = |byte: &u8| NAME_LETTERS.get(usize::from(*byte) % NAME_LETTERS.len()).copied().map_or('x', char::from);
     // The first bytes of a random UUID are all random.
-    stem + &random.iter().take(SUFFIX).map(letter).collect::<String>()
+    stem + &random.iter().take(SUFFIX_LENGTH).map(letter).collect::<String>()
 }
 
 /// Validates a new object. The error has all problems.
@@ -142,12 +142,12 @@ pub fn resolve_priority(object: &mut Object, cache: &Cache) -> Result<(), ApiErr
         })
         .collect();
     match &mut object.kind {
-        Some(object::Kind::Pod(pod)) => prioritise(pod.spec_mut(), &classes),
+        Some(object::Kind::Pod(pod)) => set_priority(pod.spec_mut(), &classes),
         _ => Ok(()),
     }
 }
 
-fn prioritise(spec: &mut PodSpec, classes: &[&PriorityClass]) -> Result<(), ApiError> {
+fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass]) -> Result<(), ApiError> {
     let name = |class: &PriorityClass| class.metadata.as_ref().map(|meta| meta.name.clone()).unwrap_or_default();
     let class = if spec.priority_class_name.is_empty() {
         classes.iter().filter(|class| class.global_default).min_by_key(|class| class.value)
@@ -205,7 +205,7 @@ mod tests {
             ("system-node-critical", None, &all[..], Ok(2_000_001_000)),
         ] {
             let mut spec = PodSpec { priority_class_name: given.into(), priority: stated, ..PodSpec::default() };
-            let done = prioritise(&mut spec, classes);
+            let done = set_priority(&mut spec, classes);
             match want {
                 Ok(value) => {
                     done.expect(given);

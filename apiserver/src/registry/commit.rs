@@ -1,4 +1,8 @@
-//! Writes the decision on an object, in one transaction with the ledger that depends on the object.
+//! Creates, changes and deletes one object in the store.
+//!
+//! Each write is a transaction with *guards*: it fails if a guarded key has changed since it was read, and is then
+//! tried again with the new state. A node's *ledger* is the store's record of its allocatable and used resources. If a
+//! write of a pod or node affects a ledger, the same transaction updates the ledger.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,15 +25,15 @@ const OBJECT_LIMIT_BYTES: usize = 1_400_000;
 
 /// A change of a node's ledger.
 #[derive(Debug)]
-enum Booking {
+enum LedgerChange {
     /// A pod on the node ends.
     Release(Charge),
     /// A pod is created on the node.
     Take(Charge),
-    /// The requests of a pod on the node change. With `checked`, the resources that grow must fit.
-    Change { before: Charge, after: Charge, checked: bool },
+    /// The requests of a pod on the node change. With `must_fit`, the resources that grow must fit.
+    Resize { before: Charge, after: Charge, must_fit: bool },
     /// The node object changes.
-    Follow(Box<minipod_proto::v1::Node>),
+    NodeChanged(Box<minipod_proto::v1::Node>),
     /// The node object is deleted.
     NodeGone,
 }
@@ -37,11 +41,11 @@ enum Booking {
 /// A transaction that is ready to be sent.
 pub(super) struct Transaction {
     pub(super) part: Part,
-    booked: Option<Booked>,
+    ledger_write: Option<LedgerWrite>,
 }
 
-/// The ledger in a [`Transaction`].
-struct Booked {
+/// The write of a ledger in a [`Transaction`], with this server's lock on the ledger.
+struct LedgerWrite {
     node: String,
     /// The new ledger; `None` if the ledger is deleted.
     next: Option<Arc<Ledger>>,
@@ -52,7 +56,7 @@ impl Transaction {
     /// Sends the transaction.
     pub(super) async fn run(self, registry: &Registry) -> Result<Outcome, ApiError> {
         let outcome = registry.write_batcher.txn(self.part).await?;
-        if let (Outcome::Done { revision }, Some(Booked { node, next, writer })) = (&outcome, self.booked) {
+        if let (Outcome::Done { revision }, Some(LedgerWrite { node, next, writer })) = (&outcome, self.ledger_write) {
             registry.writers.wrote(&node, next, *revision);
             drop(writer);
         }
@@ -61,7 +65,7 @@ impl Transaction {
 }
 
 /// The present state of an object.
-struct Base {
+struct CurrentState {
     entry: Arc<Entry>,
     /// The state comes from the cache, which may be behind the store.
     cached: bool,
@@ -80,8 +84,8 @@ impl Registry {
         self.modify_while(kind, key, None, decide).await
     }
 
-    /// As [`Registry::modify`], but the transaction also compares another key. Returns [`ApiError::Overtaken`] if that
-    /// key has changed.
+    /// As [`Registry::modify`], but writes only while the key of `guard` is unchanged. Otherwise it returns
+    /// [`ApiError::Overtaken`].
     ///
     /// # Errors
     /// As [`Registry::modify`].
@@ -95,7 +99,7 @@ impl Registry {
     where
         F: FnMut(&Object) -> Result<Verdict, ApiError>,
     {
-        let mut base = self.cache.get(kind, key).map(|entry| Base { entry, cached: true });
+        let mut base = self.cache.get(kind, key).map(|entry| CurrentState { entry, cached: true });
         let mut ledger_hint = None;
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         for attempt in 0..ATTEMPTS {
@@ -104,11 +108,12 @@ impl Registry {
                 None => {
                     let read = self.read(kind, key).await?;
                     let entry = read.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?;
-                    Base { entry: Arc::new(entry), cached: false }
+                    CurrentState { entry: Arc::new(entry), cached: false }
                 }
             };
             let entry = &*present.entry;
             let verdict = match decide(&entry.object) {
+                // No transaction would notice a stale cache here, so decide again with the store's state.
                 Ok(Verdict::Keep) | Err(_) if present.cached => continue,
                 verdict => verdict?,
             };
@@ -134,15 +139,15 @@ impl Registry {
                     if let Some(guard) = guard
                         && present.next().flatten().map_or(0, |item| item.revision) != guard.revision
                     {
-                        let held = String::from_utf8_lossy(&guard.key).into_owned();
+                        let guard_key = String::from_utf8_lossy(&guard.key).into_owned();
                         return Err(ApiError::Overtaken(format!(
-                            "{held} has changed since revision {}",
+                            "{guard_key} has changed since revision {}",
                             guard.revision
                         )));
                     }
                     let object = object.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?;
                     let entry = Entry::decode(kind, key, &object.value, object.revision)?;
-                    base = Some(Base { entry: Arc::new(entry), cached: false });
+                    base = Some(CurrentState { entry: Arc::new(entry), cached: false });
                     ledger_hint = present.next();
                 }
             }
@@ -165,9 +170,9 @@ impl Registry {
         let object_key = keys::object(kind, key);
         let value = encode(kind, key, &object)?;
         let uid = object.meta().uid.clone();
-        // Only a node, or a pod that names its node, changes a ledger. There are few of them, and each attempt needs
-        // the decoded object.
-        let (booked, note) = match booking(None, Some(&object))? {
+        // A node, or a pod that names its node, changes a ledger, and each attempt needs its decoded form. Any other
+        // object is handed to the cache, which then need not decode it when the store reports the write.
+        let (object_with_ledger, note) = match ledger_change(None, Some(&object))? {
             Some(_) => (Some(object), None),
             None => {
                 let decoded = DecodedValue::Object(Box::new(object));
@@ -181,7 +186,7 @@ impl Registry {
                 None => self.namespace_guard(kind, key).await?,
             };
             let guarded = extra.is_some();
-            let outcome = match &booked {
+            let outcome = match &object_with_ledger {
                 Some(object) => self.write(kind, key, None, Some(object), extra, ledger_hint.take()).await?,
                 None => {
                     let guards = std::iter::once(Guard::new(object_key.clone(), 0)).chain(extra).collect();
@@ -202,15 +207,15 @@ impl Registry {
                     if present.next().flatten().is_some() {
                         return Err(ApiError::Exists { kind, key: key.to_owned() });
                     }
-                    let second = if guarded { present.next().flatten() } else { None };
+                    let extra_item = if guarded { present.next().flatten() } else { None };
                     if let Some(guard) = &guard
-                        && second.as_ref().map_or(0, |item| item.revision) != guard.revision
+                        && extra_item.as_ref().map_or(0, |item| item.revision) != guard.revision
                     {
                         let detail = format!("{} changed meanwhile", String::from_utf8_lossy(&guard.key));
                         return Err(ApiError::Stale { kind, key: key.to_owned(), detail });
                     }
                     // The cache was behind. Before the next attempt it must show the newest revision of the namespace.
-                    match second.filter(|_| guard.is_none()) {
+                    match extra_item.filter(|_| guard.is_none()) {
                         Some(namespace) => self.cache.reach(namespace.revision).await?,
                         None if guarded && guard.is_none() => {
                             let (namespace, _) = key.split_once('/').unwrap_or_default();
@@ -226,7 +231,8 @@ impl Registry {
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
-    /// Makes one attempt to write an object. The guards are that of the object, then `extra`, then that of the ledger.
+    /// Makes one attempt to write an object. After a conflict, [`Outcome::Lost`] lists the current values in the order
+    /// of the guards: the object, `extra`, the ledger.
     async fn write(
         &self,
         kind: Kind,
@@ -258,18 +264,18 @@ impl Registry {
             None => Write::Delete(object_key),
         }];
         if kind == Kind::Node && new.is_none() {
-            // The machine may come back only with a new certificate.
+            // Deleting a node revokes its certificates, so the machine must get a new one to come back.
             let revoked_before_us = self.now().unix_ms().saturating_mul(1_000);
             let identity = NodeIdentity { machine: String::new(), revoked_before_us };
             writes.push(Write::Put(keys::node_identity(key), identity.encode_to_vec()));
         }
-        let mut booked = None;
-        if let Some((node, booking)) = booking(old.map(|old| &old.object), new)? {
+        let mut ledger_write = None;
+        if let Some((node, change)) = ledger_change(old.map(|old| &old.object), new)? {
             let writer = self.writers.take(&node).await;
             let (ledger, revision) = self.ledger(&node, ledger_hint).await?;
-            let next = book(&node, ledger.as_deref(), booking)?;
-            // The ledger is also compared for a new node whose ledger needs no change. Such a ledger is left from a
-            // former node of that name, and may be deleted at any moment.
+            let next = apply_ledger_change(&node, ledger.as_deref(), change)?;
+            // A new node may find a matching ledger from a former node of that name. That ledger needs no write, but
+            // still a guard, because it may be deleted at any moment.
             if next.is_some() || old.is_none() {
                 guards.push(Guard::new(keys::ledger(&node), revision));
             }
@@ -278,10 +284,10 @@ impl Registry {
                     Some(ledger) => Write::Put(keys::ledger(&node), ledger.encode_to_vec()),
                     None => Write::Delete(keys::ledger(&node)),
                 });
-                booked = Some(Booked { writer, node, next: next.map(Arc::new) });
+                ledger_write = Some(LedgerWrite { writer, node, next: next.map(Arc::new) });
             }
         }
-        Ok(Transaction { part: Part { guards, writes }, booked })
+        Ok(Transaction { part: Part { guards, writes }, ledger_write })
     }
 
     /// A node's ledger and its revision (0: there is none), from the hint, the cache or the store. `hint` is the
@@ -341,20 +347,20 @@ pub fn encode(kind: Kind, key: &str, object: &Object) -> Result<Vec<u8>, ApiErro
 
 /// The change of a ledger that follows from a change of an object, with the name of the ledger's node. A bound pod
 /// never changes its node, so only one ledger can change.
-fn booking(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(String, Booking)>, ApiError> {
-    let broken = |error| ApiError::Invalid(format!("spec: the requests cannot be summed: {error}"));
+fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(String, LedgerChange)>, ApiError> {
+    let invalid_requests = |error| ApiError::Invalid(format!("spec: the requests cannot be summed: {error}"));
     let either = new.or(old);
     if either.is_some_and(|object| object.as_pod().is_some()) {
         let charge = |object: Option<&Object>| -> Result<Option<(String, Charge)>, ApiError> {
             let Some(pod) = object.and_then(Object::as_pod) else { return Ok(None) };
-            let charged = ledger::charged(pod).map_err(broken)?;
+            let charged = ledger::charged(pod).map_err(invalid_requests)?;
             Ok(charged.map(|(node, charge)| (node.to_owned(), charge)))
         };
         return Ok(match (charge(old)?, charge(new)?) {
-            (Some((node, charge)), None) => Some((node, Booking::Release(charge))),
-            (None, Some((node, charge))) => Some((node, Booking::Take(charge))),
+            (Some((node, charge)), None) => Some((node, LedgerChange::Release(charge))),
+            (None, Some((node, charge))) => Some((node, LedgerChange::Take(charge))),
             (Some((node, before)), Some((_, after))) if before.requests != after.requests => {
-                Some((node, Booking::Change { before, after, checked: grants(old, new) }))
+                Some((node, LedgerChange::Resize { before, after, must_fit: grants_resources(old, new) }))
             }
             _ => None,
         });
@@ -363,10 +369,10 @@ fn booking(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(String,
     Ok(match (node(old), node(new)) {
         (_, Some(new)) => Some((
             new.metadata.as_ref().map(|meta| meta.name.clone()).unwrap_or_default(),
-            Booking::Follow(Box::new(new)),
+            LedgerChange::NodeChanged(Box::new(new)),
         )),
         (Some(old), None) => {
-            Some((old.metadata.as_ref().map(|meta| meta.name.clone()).unwrap_or_default(), Booking::NodeGone))
+            Some((old.metadata.as_ref().map(|meta| meta.name.clone()).unwrap_or_default(), LedgerChange::NodeGone))
         }
         (None, None) => None,
     })
@@ -374,17 +380,21 @@ fn booking(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(String,
 
 /// Whether a change of a pod grants it resources, which then must fit. A change that the node reports has happened
 /// already, so it needs no check.
-fn grants(old: Option<&Object>, new: Option<&Object>) -> bool {
+fn grants_resources(old: Option<&Object>, new: Option<&Object>) -> bool {
     let (Some(old), Some(new)) = (old, new) else { return false };
-    let waits = |object: &Object| object.as_pod().is_some_and(|pod| resize::pending(pod).is_some());
-    old.meta().generation != new.meta().generation || (waits(old) && !waits(new))
+    let has_pending_resize = |object: &Object| object.as_pod().is_some_and(|pod| resize::pending(pod).is_some());
+    old.meta().generation != new.meta().generation || (has_pending_resize(old) && !has_pending_resize(new))
 }
 
-/// Applies a booking to a ledger. Returns `None` if the ledger stays as it is, and `Some(None)` if it is deleted.
-fn book(node: &str, ledger: Option<&Ledger>, booking: Booking) -> Result<Option<Option<Ledger>>, ApiError> {
+/// Returns the changed ledger: `None` if the ledger stays as it is, and `Some(None)` if it is deleted.
+fn apply_ledger_change(
+    node: &str,
+    ledger: Option<&Ledger>,
+    change: LedgerChange,
+) -> Result<Option<Option<Ledger>>, ApiError> {
     let mut next = ledger.cloned().unwrap_or_default();
-    match booking {
-        Booking::Release(charge) => {
+    match change {
+        LedgerChange::Release(charge) => {
             if ledger.is_none() {
                 // This cannot happen through API servers. Without a ledger there is nothing to release.
                 tracing::warn!(node, pod = charge.uid, "a pod ends on a node without a ledger");
@@ -392,7 +402,7 @@ fn book(node: &str, ledger: Option<&Ledger>, booking: Booking) -> Result<Option<
             }
             next.release(&charge);
         }
-        Booking::Take(charge) => {
+        LedgerChange::Take(charge) => {
             let missing = || ApiError::Precondition(format!("spec.nodeName: node {node:?} does not exist"));
             let admitted = ledger.ok_or_else(missing)?.admits(&charge);
             admitted.map_err(|refusal| match refusal {
@@ -406,12 +416,12 @@ fn book(node: &str, ledger: Option<&Ledger>, booking: Booking) -> Result<Option<
             })?;
             next.take(&charge);
         }
-        Booking::Change { before, after, checked } => {
+        LedgerChange::Resize { before, after, must_fit } => {
             if ledger.is_none() {
                 tracing::warn!(node, pod = after.uid, "a pod changes on a node without a ledger");
                 return Ok(None);
             }
-            if checked && let Err((refusal, never)) = next.has_room_for_more(&before, &after) {
+            if must_fit && let Err((refusal, never)) = next.has_room_for_more(&before, &after) {
                 let short = match refusal {
                     Refusal::NoFit(short) => short,
                     Refusal::Gone | Refusal::Unschedulable(_) => String::new(),
@@ -421,10 +431,10 @@ fn book(node: &str, ledger: Option<&Ledger>, booking: Booking) -> Result<Option<
             next.release(&before);
             next.take(&after);
         }
-        Booking::Follow(object) => {
+        LedgerChange::NodeChanged(object) => {
             next.follow(&object).map_err(|error| ApiError::Invalid(format!("status.allocatable: {error}")))?;
         }
-        Booking::NodeGone => next.deleting = true,
+        LedgerChange::NodeGone => next.deleting = true,
     }
     if next.deleting && next.pods() == 0 {
         return Ok(ledger.map(|_| None));

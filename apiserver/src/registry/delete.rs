@@ -1,5 +1,5 @@
-//! Deletes objects. A pod that runs on a node is only marked, with a time by which it must end, and removed when its
-//! node has ended it.
+//! Deletes objects. An object that cannot go at once is only *marked*: it gets a `metadata.deletionTimestamp`. For
+//! example, a running pod is marked with the end of its grace period, and removed when its node has stopped it.
 
 use std::sync::Arc;
 
@@ -20,11 +20,11 @@ impl Registry {
         let kind = keys::kind(&request.kind)?;
         let key = keys::object_key(kind, &request.namespace, &request.name)?;
         let now = self.now();
-        let decided = |object: &Object, is_orphan: bool| {
+        let decide_deletion = |object: &Object, is_orphan: bool| {
             check_preconditions(object, &request.uid, &request.resource_version)?;
             decide(object, if is_orphan { Some(0) } else { request.grace_period_seconds }, now)
         };
-        let written = self.end(kind, &key, decided).await?;
+        let written = self.end(kind, &key, decide_deletion).await?;
         Ok(DeleteResponse { object: Some(written.object), gone: written.gone })
     }
 
@@ -47,20 +47,21 @@ impl Registry {
     /// When the store cannot be read or written.
     pub(crate) async fn remove_orphan(&self, pod: &Entry) -> Result<(), ApiError> {
         let now = self.now();
-        let decided = |object: &Object, is_orphan: bool| {
-            let is_meant = is_orphan && object.meta().uid == pod.object.meta().uid;
-            if is_meant { decide(object, Some(0), now) } else { Ok(Verdict::Keep) }
+        let decide_deletion = |object: &Object, is_orphan: bool| {
+            let is_same_orphan = is_orphan && object.meta().uid == pod.object.meta().uid;
+            if is_same_orphan { decide(object, Some(0), now) } else { Ok(Verdict::Keep) }
         };
-        match self.end(Kind::Pod, &pod.key, decided).await {
+        match self.end(Kind::Pod, &pod.key, decide_deletion).await {
             Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// As [`Registry::modify`], for the deletion of an object. `decide` also learns whether the object is an orphan: a
-    /// pod whose node does not exist, so that no agent will end it. The cache may be behind and lack a node that
-    /// exists. So this call reads the node from the store, and the decision on an orphan is written only while the node
-    /// does not exist.
+    /// As [`Registry::modify`], for the deletion of an object. The second argument of `decide` says whether the object
+    /// is an *orphan*: a pod whose node does not exist, so that no agent will stop it.
+    ///
+    /// A lagging cache may lack a node that exists. So this call confirms the absence in the store, and the write fails
+    /// if the node exists by then.
     ///
     /// # Errors
     /// As [`Registry::modify`].
@@ -68,14 +69,14 @@ impl Registry {
     where
         F: FnMut(&Object, bool) -> Result<Verdict, ApiError>,
     {
-        let mut gone: Option<String> = None;
+        let mut absent_node: Option<String> = None;
         for _ in 0..ATTEMPTS {
-            let mut doubt = None;
-            let absent = gone.as_ref().map(|node| Guard::new(keys::object(Kind::Node, node), 0));
-            let written = self.modify_while(kind, key, absent.as_ref(), |object| {
+            let mut node_to_check = None;
+            let absence_guard = absent_node.as_ref().map(|node| Guard::new(keys::object(Kind::Node, node), 0));
+            let written = self.modify_while(kind, key, absence_guard.as_ref(), |object| {
                 let node = self.unknown_node(object);
-                doubt = node.clone().filter(|_| node != gone);
-                match &doubt {
+                node_to_check = node.clone().filter(|_| node != absent_node);
+                match &node_to_check {
                     Some(node) => Err(ApiError::Unavailable(format!("whether node {node} is gone is not known"))),
                     None => decide(object, node.is_some()),
                 }
@@ -83,13 +84,13 @@ impl Registry {
             let written = written.await;
             if matches!(written, Err(ApiError::Overtaken(_))) {
                 // The node exists again.
-                gone = None;
+                absent_node = None;
                 continue;
             }
-            let Some(node) = doubt else { return written };
+            let Some(node) = node_to_check else { return written };
             match self.read(Kind::Node, &node).await? {
                 Some(entry) => self.cache.reach(entry.revision).await?,
-                None => gone = Some(node),
+                None => absent_node = Some(node),
             }
         }
         let detail = format!("its node came and went {ATTEMPTS} times meanwhile");
@@ -122,9 +123,9 @@ pub(super) fn goes_last(object: &Object) -> bool {
 pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<Verdict, ApiError> {
     match &object.kind {
         Some(object::Kind::Pod(pod)) => {
-            let wanted = grace.unwrap_or_else(|| pod.spec().grace_seconds());
-            let wanted = if wanted < 0 { 1 } else { wanted };
-            let grace = if waits_for_node(object) { wanted } else { 0 };
+            let requested = grace.unwrap_or_else(|| pod.spec().grace_seconds());
+            let requested = if requested < 0 { 1 } else { requested };
+            let grace = if waits_for_node(object) { requested } else { 0 };
             if grace == 0 && object.meta().finalizers.is_empty() {
                 return Ok(Verdict::Remove);
             }
@@ -150,14 +151,14 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<V
 
 /// Marks an object for deletion. If it has a mark already, its time can only become earlier.
 fn mark(object: &Object, grace: i64, now: Time) -> Verdict {
-    let at = now.plus_seconds(grace);
-    let marked = object.meta().deletion_timestamp;
-    if marked.is_some_and(|marked| marked.unix_ms() <= at.unix_ms()) {
+    let deadline = now.plus_seconds(grace);
+    let old_deadline = object.meta().deletion_timestamp;
+    if old_deadline.is_some_and(|old_deadline| old_deadline.unix_ms() <= deadline.unix_ms()) {
         return Verdict::Keep;
     }
     let mut object = object.clone();
     if let Some(meta) = object.meta_mut() {
-        meta.deletion_timestamp = Some(at);
+        meta.deletion_timestamp = Some(deadline);
         meta.deletion_grace_period_seconds = Some(grace);
         meta.generation = meta.generation.saturating_add(1);
     }

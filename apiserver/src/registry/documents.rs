@@ -1,5 +1,5 @@
-//! The rules of single kinds that are stored as JSON. The fields and their types are in documents.proto, and
-//! `minipod_proto::validate` checks them.
+//! Defaults and validation for *documents*: the kinds of objects that are stored as JSON, such as roles. This file has
+//! the rules that are specific to a kind. `minipod_proto::validate` checks fields and types against documents.proto.
 
 use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding, validate};
 use minipod_proto::{

@@ -1,17 +1,17 @@
 //! Evicts pods: deletes them if their disruption budgets allow it. Also preempts pods for schedulers, without regard to
 //! budgets.
 //!
-//! A budget allows a number of evictions at a time. An eviction that counts against a budget marks the pod and writes
-//! the budget in one transaction, which compares both. So two evictions at the same time never exceed the budget, even
-//! at different API servers: the transaction of the second one fails, and its next attempt counts the pod that the
-//! first one has marked.
+//! A budget (PodDisruptionBudget) allows a number of evictions at a time. An eviction sets the pod's
+//! `deletionTimestamp` and updates the budget's status in one transaction, which fails if either has changed since it
+//! was read. So two concurrent evictions never exceed the budget, even at different API servers: the second transaction
+//! fails, and its next attempt sees that one more pod is terminating.
 
 use std::time::Duration;
 
 use minipod_daemon::backoff::Backoff;
 use minipod_proto::{
     Kind, Resource,
-    disruption::{self, Scope, Standing, Verdict as ResponseKind},
+    disruption::{self, Scope, Standing, Verdict as BudgetVerdict},
     v1::{DeleteResponse, EvictRequest, Object, Time, preempt_request::Nominee},
 };
 
@@ -24,17 +24,17 @@ use crate::{
 };
 
 /// Reason and message of the condition of an evicted pod.
-const TARGET: (&str, &str) = ("EvictionByEvictionAPI", "evicted through the API");
+const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evicted through the API");
 
 /// The decision on an eviction.
 #[derive(Debug)]
 struct Plan {
     /// The decision on the pod.
     verdict: Verdict,
-    /// Keys of the budgets that apply to the pod, with their revisions.
-    compared: Vec<(String, i64)>,
+    /// Key and revision of each budget that selects the pod. The transaction fails if one of them has changed.
+    budget_revisions: Vec<(String, i64)>,
     /// The budgets against which the eviction counts, in their new state.
-    taken: Vec<(String, Object)>,
+    budget_updates: Vec<(String, Object)>,
 }
 
 impl Registry {
@@ -67,11 +67,11 @@ impl Registry {
                 return Ok(DeleteResponse { object: Some(new.unwrap_or_else(|| pod.object.clone())), gone });
             }
             let budget = |key: &str| keys::object(Kind::PodDisruptionBudget, key);
-            let compared = plan.compared.iter().map(|(key, revision)| Guard::new(budget(key), *revision));
-            let taken = plan.taken.iter().map(|(key, object)| Write::Put(budget(key), object.encode_inner()));
+            let guards = plan.budget_revisions.iter().map(|(key, revision)| Guard::new(budget(key), *revision));
+            let writes = plan.budget_updates.iter().map(|(key, object)| Write::Put(budget(key), object.encode_inner()));
             let mut transaction = self.transaction(Kind::Pod, &key, Some(&pod), new.as_ref(), None, None).await?;
-            transaction.part.guards.extend(compared);
-            transaction.part.writes.extend(taken);
+            transaction.part.guards.extend(guards);
+            transaction.part.writes.extend(writes);
             if let Outcome::Done { revision } = transaction.run(self).await? {
                 let gone = new.is_none();
                 let mut object = new.unwrap_or_else(|| pod.object.clone());
@@ -89,8 +89,8 @@ impl Registry {
 }
 
 impl Registry {
-    /// Ends a pod, with its own grace period, to free resources for a pod with a higher priority. `message` names that
-    /// pod. Returns `false` if the pod has ended, is already being ended, or was replaced by another one.
+    /// Deletes a pod, with its own grace period, to free resources for a pod with a higher priority. `message` names
+    /// the preempting pod. Returns `false` if the pod is gone, is already being deleted, or has a different uid.
     ///
     /// # Errors
     /// When the pod cannot be written.
@@ -105,7 +105,7 @@ impl Registry {
                     return Ok(Verdict::Keep);
                 }
                 ended = true;
-                ending(object, is_orphan, ("PreemptionByScheduler", message), now)
+                delete_with_reason(object, is_orphan, ("PreemptionByScheduler", message), now)
             })
             .await;
         match written {
@@ -115,8 +115,8 @@ impl Registry {
         }
     }
 
-    /// Nominates a node for a pod: other pods on this node are ended for it. If two schedulers nominate nodes for the
-    /// same pod, only the first one succeeds.
+    /// Sets a pending pod's `status.nominatedNodeName`: the node on which other pods are preempted for it. If two
+    /// schedulers nominate nodes for the same pod, only the first succeeds.
     ///
     /// # Errors
     /// When the pod does not wait any more, or does not have the nomination that the scheduler knew.
@@ -124,15 +124,16 @@ impl Registry {
         let key = keys::object_key(Kind::Pod, &nominee.namespace, &nominee.pod)?;
         keys::check_name("node", &nominee.node)?;
         let decide = |object: &Object| {
-            let waits = object.as_pod().filter(|pod| {
+            let pending_pod = object.as_pod().filter(|pod| {
                 pod.uid() == nominee.uid && pod.node_name().is_none() && !pod.is_terminating() && !pod.is_terminal()
             });
-            let Some(pod) = waits else {
+            let Some(pod) = pending_pod else {
                 return Err(ApiError::Precondition(format!("pod {key} does not wait for a place any more")));
             };
-            let now = &pod.status().nominated_node_name;
-            if *now != nominee.seen {
-                let detail = if now.is_empty() { "it has none".to_owned() } else { format!("it is {now}") };
+            let current_node = &pod.status().nominated_node_name;
+            if *current_node != nominee.seen {
+                let detail =
+                    if current_node.is_empty() { "it has none".to_owned() } else { format!("it is {current_node}") };
                 return Err(ApiError::Precondition(format!(
                     "the nomination of pod {key} is not {:?} any more: {detail}",
                     nominee.seen
@@ -147,14 +148,14 @@ impl Registry {
 }
 
 /// Decides on the deletion of a pod with its own grace period. Sets the condition that gives users the reason.
-fn ending(object: &Object, is_orphan: bool, why: (&str, &str), now: Time) -> Result<Verdict, ApiError> {
+fn delete_with_reason(object: &Object, is_orphan: bool, why: (&str, &str), now: Time) -> Result<Verdict, ApiError> {
     Ok(match delete::decide(object, is_orphan.then_some(0), now)? {
         Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, why, now)),
         other => other,
     })
 }
 
-/// Sets the condition of a pod that somebody has chosen to end.
+/// Sets the condition DisruptionTarget, with `why` as its reason and message.
 fn with_disruption_target(mut object: Box<Object>, why: (&str, &str), now: Time) -> Box<Object> {
     if let Some(pod) = object.as_pod_mut() {
         pod.status_mut().set_condition(disruption::DISRUPTION_TARGET, "True", why.0, why.1, now);
@@ -165,7 +166,7 @@ fn with_disruption_target(mut object: Box<Object>, why: (&str, &str), now: Time)
 /// Decides on an eviction. `budgets` are those of the pod's namespace.
 fn decide(object: &Object, budgets: &[Budgeted], grace: Option<i64>, now: Time) -> Result<Plan, ApiError> {
     let Some(pod) = object.as_pod() else { return Err(ApiError::Invalid("only a pod can be evicted".into())) };
-    let (mut compared, mut taken, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut budget_revisions, mut budget_updates, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
     for (entry, pods) in budgets.iter().filter(|_| !disruption::goes_freely(pod)) {
         let Some(budget) = entry.object.as_budget() else { continue };
         // Validation refuses a budget with an invalid selector.
@@ -173,26 +174,26 @@ fn decide(object: &Object, budgets: &[Budgeted], grace: Option<i64>, now: Time) 
             continue;
         }
         let standing = Standing::of(budget.spec(), *pods);
-        compared.push((entry.key.clone(), entry.revision));
+        budget_revisions.push((entry.key.clone(), entry.revision));
         match standing.judge(budget.spec(), pod) {
-            ResponseKind::Free => {}
-            ResponseKind::Counts => {
+            BudgetVerdict::Free => {}
+            BudgetVerdict::Counts => {
                 let mut budget = budget.clone();
                 budget.status = Some(standing.without(pod).status(&budget, now));
                 budget.meta_mut().resource_version.clear();
-                taken.push((entry.key.clone(), budget.into()));
+                budget_updates.push((entry.key.clone(), budget.into()));
             }
-            ResponseKind::Refused => refusals.push(format!("the disruption budget {} {standing}", budget.name())),
+            BudgetVerdict::Refused => refusals.push(format!("the disruption budget {} {standing}", budget.name())),
         }
     }
     if !refusals.is_empty() {
         return Err(ApiError::Budget { pod: object.key(), detail: refusals.join("; ") });
     }
     let verdict = match delete::decide(object, grace, now)? {
-        Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, TARGET, now)),
+        Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, EVICTION_REASON, now)),
         other => other,
     };
-    Ok(Plan { verdict, compared, taken })
+    Ok(Plan { verdict, budget_revisions, budget_updates })
 }
 
 #[cfg(test)]
@@ -284,15 +285,19 @@ mod tests {
             };
             let budgets: Vec<Budgeted> = budgets.iter().map(counted).collect();
             let shown = decide(&pod, &budgets, None, now).map(|plan| {
-                let compared: Vec<String> = plan.compared.iter().map(|(key, at)| format!("{key}@{at}")).collect();
+                let budget_revisions: Vec<String> =
+                    plan.budget_revisions.iter().map(|(key, at)| format!("{key}@{at}")).collect();
                 let allowed = |object: &Object| {
                     object
                         .as_budget()
                         .and_then(|budget| budget.status.clone())
                         .map_or(-1, |one| one.disruptions_allowed)
                 };
-                let taken: Vec<String> =
-                    plan.taken.iter().map(|(key, object)| format!("{key} allows {}", allowed(object))).collect();
+                let budget_updates: Vec<String> = plan
+                    .budget_updates
+                    .iter()
+                    .map(|(key, object)| format!("{key} allows {}", allowed(object)))
+                    .collect();
                 let verdict = match plan.verdict {
                     Verdict::Keep => "kept".to_owned(),
                     Verdict::Remove => "removed".to_owned(),
@@ -302,7 +307,7 @@ mod tests {
                         format!("at {}", object.meta().deletion_timestamp.map_or(0, |at| at.seconds))
                     }
                 };
-                format!("{verdict}, compared [{}], taken [{}]", compared.join(" "), taken.join(" "))
+                format!("{verdict}, compared [{}], taken [{}]", budget_revisions.join(" "), budget_updates.join(" "))
             });
             assert_eq!(
                 shown.map_err(|error| error.to_string()),

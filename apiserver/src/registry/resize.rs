@@ -1,6 +1,7 @@
-//! Changes the CPU and memory of a pod while it exists. The new resources are always written into the spec. If they fit
-//! on the node, the same transaction grants them in the node's ledger. Otherwise the resize waits, and the node's
-//! session grants it when enough resources are free.
+//! Changes the CPU and memory of an existing pod. The new resources are always written into the spec. If they fit on
+//! the node, the same transaction *grants* them: it records them as allocated in the pod's status, and in the node's
+//! *ledger* of used resources. Otherwise the resize waits. The task that serves the node's agent calls `grant_resize`
+//! when enough is free.
 
 use minipod_proto::{
     Kind, resize,
@@ -21,18 +22,18 @@ impl Registry {
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.name)?;
         if request.dry_run {
             let old = self.read(Kind::Pod, &key).await?.ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
-            return Ok(match granted(&old.object, &request)? {
+            return Ok(match decide_grant(&old.object, &request)? {
                 Verdict::Put(new) => *new,
                 Verdict::Keep | Verdict::Remove => old.object,
             });
         }
-        let first = self.modify(Kind::Pod, &key, |old| granted(old, &request)).await;
+        let first = self.modify(Kind::Pod, &key, |old| decide_grant(old, &request)).await;
         let second = match first {
             // The ledger may have come from a cache that was behind, and enough resources may be free now.
             Err(ApiError::NoRoom { .. }) => {
                 let now = self.storage.revision().await?;
                 self.cache.reach(now).await?;
-                self.modify(Kind::Pod, &key, |old| granted(old, &request)).await
+                self.modify(Kind::Pod, &key, |old| decide_grant(old, &request)).await
             }
             done => done,
         };
@@ -44,7 +45,7 @@ impl Registry {
                     (resize::DEFERRED, format!("node {node} has no room now: {short}"))
                 };
                 let now = self.now();
-                self.modify(Kind::Pod, &key, |old| deferred(old, &request, (reason, &message), now)).await
+                self.modify(Kind::Pod, &key, |old| decide_deferral(old, &request, (reason, &message), now)).await
             }
             done => done,
         };
@@ -73,7 +74,7 @@ impl Registry {
 }
 
 /// The pod with the requested resources, validated.
-fn changed(old: &Object, request: &ResizeRequest) -> Result<Option<Pod>, ApiError> {
+fn with_requested_resources(old: &Object, request: &ResizeRequest) -> Result<Option<Pod>, ApiError> {
     check_preconditions(old, &request.uid, &request.resource_version)?;
     let Some(pod) = old.as_pod() else { return Ok(None) };
     let mut new = pod.clone();
@@ -108,14 +109,14 @@ fn allocate(pod: &mut Pod) {
 
 /// Puts the new resources into the pod's spec, and grants them if the pod is bound. The write of such a pod fails with
 /// [`ApiError::NoRoom`] if they do not fit on the node.
-fn granted(old: &Object, request: &ResizeRequest) -> Result<Verdict, ApiError> {
-    let Some(mut new) = changed(old, request)? else { return Ok(Verdict::Keep) };
+fn decide_grant(old: &Object, request: &ResizeRequest) -> Result<Verdict, ApiError> {
+    let Some(mut new) = with_requested_resources(old, request)? else { return Ok(Verdict::Keep) };
     // Only a bound pod has allocated resources. Its status keeps the old resources as those in force until the node
     // reports the new ones.
-    if let Some(was) = old.as_pod().filter(|pod| pod.node_name().is_some()) {
+    if let Some(old_pod) = old.as_pod().filter(|pod| pod.node_name().is_some()) {
         let status = new.status_mut();
-        if resize::pending(was).is_none() {
-            resize::set_allocated(status, was);
+        if resize::pending(old_pod).is_none() {
+            resize::set_allocated(status, old_pod);
         }
         allocate(&mut new);
     }
@@ -124,17 +125,17 @@ fn granted(old: &Object, request: &ResizeRequest) -> Result<Verdict, ApiError> {
 }
 
 /// Puts the new resources into the pod's spec without granting them, and sets a condition with the reason.
-fn deferred(
+fn decide_deferral(
     old: &Object,
     request: &ResizeRequest,
     (reason, message): (&str, &str),
     now: Time,
 ) -> Result<Verdict, ApiError> {
-    let Some(mut new) = changed(old, request)? else { return Ok(Verdict::Keep) };
-    let Some(was) = old.as_pod() else { return Ok(Verdict::Keep) };
+    let Some(mut new) = with_requested_resources(old, request)? else { return Ok(Verdict::Keep) };
+    let Some(old_pod) = old.as_pod() else { return Ok(Verdict::Keep) };
     let generation = new.metadata.as_ref().map_or(0, |meta| meta.generation);
     let status = new.status_mut();
-    resize::hold_allocated(status, was);
+    resize::hold_allocated(status, old_pod);
     status.set_condition(resize::PENDING, "True", reason, message, now);
     if let Some(condition) = status.conditions.iter_mut().find(|one| one.r#type == resize::PENDING) {
         condition.observed_generation = generation;
