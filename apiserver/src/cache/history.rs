@@ -100,15 +100,15 @@ impl Past {
 /// The past changes of one kind.
 #[derive(Debug, Default)]
 struct Changes {
-    kept: VecDeque<Arc<Past>>,
+    queue: VecDeque<Arc<Past>>,
     bytes: usize,
-    /// Every change after this revision is kept.
+    /// `queue` has every change after this revision.
     oldest: i64,
 }
 
 impl Changes {
     fn drop_oldest(&mut self) -> usize {
-        let Some(dropped) = self.kept.pop_front() else { return 0 };
+        let Some(dropped) = self.queue.pop_front() else { return 0 };
         let bytes = dropped.bytes();
         self.bytes -= bytes;
         self.oldest = dropped.revision;
@@ -145,8 +145,8 @@ impl History {
 
     /// The changes of a kind after a revision.
     pub fn after(&self, kind: Kind, revision: i64) -> VecDeque<Arc<Past>> {
-        let kept = &self.kinds[kind as usize].kept;
-        kept.range(kept.partition_point(|past| past.revision <= revision)..).cloned().collect()
+        let queue = &self.kinds[kind as usize].queue;
+        queue.range(queue.partition_point(|past| past.revision <= revision)..).cloned().collect()
     }
 
     /// Adds a change. If the history exceeds a limit, it drops the oldest changes of the kind that takes the most
@@ -156,8 +156,8 @@ impl History {
         let changes = &mut self.kinds[kind as usize];
         changes.bytes += past.bytes();
         self.bytes += past.bytes();
-        changes.kept.push_back(Arc::new(past));
-        if changes.kept.len() > limits.history {
+        changes.queue.push_back(Arc::new(past));
+        if changes.queue.len() > limits.history {
             self.bytes -= changes.drop_oldest();
         }
         while self.bytes > limits.history_bytes
@@ -174,8 +174,8 @@ pub struct Recent {
     changes: VecDeque<(i64, counter::Change)>,
     /// All changes after this revision are in `changes`.
     since: i64,
-    /// The number of calls of [`Recent::tick`] after which the changes are dropped; 0: no changes are kept.
-    wanted: AtomicU8,
+    /// Calls of [`Recent::tick`] until the changes are dropped. Each read resets it. At 0, no changes are recorded.
+    ticks_left: AtomicU8,
 }
 
 impl Recent {
@@ -188,14 +188,14 @@ impl Recent {
     /// The changes after a revision; `None` if some of them are missing. The call also makes [`Recent::keep`] keep
     /// changes for a while.
     pub fn after(&self, revision: i64) -> Option<Vec<counter::Change>> {
-        self.wanted.store(2, Ordering::Relaxed);
+        self.ticks_left.store(2, Ordering::Relaxed);
         let first = self.changes.partition_point(|(at, _)| *at <= revision);
         (revision >= self.since).then(|| self.changes.range(first..).map(|(_, change)| change.clone()).collect())
     }
 
     /// Adds a change, if somebody has read changes lately.
     pub fn keep(&mut self, change: &Change) {
-        if self.wanted.load(Ordering::Relaxed) == 0 {
+        if self.ticks_left.load(Ordering::Relaxed) == 0 {
             self.since = change.revision;
             return;
         }
@@ -209,7 +209,7 @@ impl Recent {
 
     /// Drops all changes after two calls without a read in between. `revision` is the present one.
     pub fn tick(&mut self, revision: i64) {
-        let left = self.wanted.get_mut();
+        let left = self.ticks_left.get_mut();
         *left = left.saturating_sub(1);
         if *left == 0 {
             self.restart(revision);

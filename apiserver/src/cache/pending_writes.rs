@@ -1,9 +1,11 @@
 //! The objects and ledgers that this server is writing at the moment, in decoded form.
 //!
-//! Each write comes back on the store's watch, and the feed would decode what this server encoded a moment ago. So a
-//! writer first notes both forms of the value. If the feed then gets the same bytes for that key, it uses the noted
-//! decoded form. The notes only save work: the feed alone says what has happened and when, however a write ends and in
-//! whatever order writes come.
+//! The *feed* is the task that watches the store and updates the server's cache. It also receives the server's own
+//! writes, and would decode values that the server encoded a moment ago. So a writer first leaves a *note* here, with
+//! the bytes and the decoded value. If the feed gets the same bytes for that key, it takes the decoded value.
+//!
+//! Notes only save work. The cache changes only when the store reports a write, so a note of a failed or reordered
+//! write does no harm.
 
 use std::{
     collections::HashMap,
@@ -41,12 +43,13 @@ struct Writes {
 
 #[derive(Debug)]
 struct Write {
+    /// Tells this note from a later one for the same key, which an earlier writer must not remove.
     number: u64,
     value: Vec<u8>,
     decoded: DecodedValue,
 }
 
-/// The writer's hold on a note. Dropping it removes the note, unless [`WriteNote::written`] was called.
+/// The writer's handle for a note. Dropping it removes the note, unless [`WriteNote::written`] was called.
 #[derive(Debug)]
 pub struct WriteNote {
     pending: Arc<PendingWrites>,

@@ -1,4 +1,6 @@
-//! One watch: its filter, its queue of events, and the reasons for which the server ends it.
+//! One watch, a client's stream of changes to objects: its filter, its queue of events, and the reasons for which the
+//! server ends it. The server's cache of the store writes to a [`Watcher`], and the client's call reads from the
+//! matching [`Subscription`].
 
 use std::{
     collections::VecDeque,
@@ -75,7 +77,7 @@ impl Filter {
 pub struct Delivery {
     /// The type, from this watcher's view: an object that begins to match its filter is ADDED.
     pub kind: Type,
-    /// The object; `None` for a bookmark.
+    /// The object; `None` for a bookmark, an event that only reports a revision.
     pub entry: Option<Arc<Entry>>,
     /// The revision to resume from after this event; 0 before the first bookmark. Only the last event of a transaction
     /// has the transaction's revision. The others have the revision before it, so that a stream that breaks between
