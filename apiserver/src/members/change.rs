@@ -1,4 +1,7 @@
-//! Checks whether a member of the store may be added or removed, and explains a refusal to the operator. Pure.
+//! Checks whether a member may be added to or removed from the store, and explains a refusal to the operator. No I/O.
+//!
+//! The store is replicated over its *members*. It works while a majority (a *quorum*) of the *voters* answers. A
+//! *learner* is a member that gets the data but does not vote.
 
 use minipod_proto::v1::StoreMember;
 use minipod_store::{
@@ -36,12 +39,12 @@ fn names<'a>(members: impl IntoIterator<Item = &'a StoreMember>) -> String {
 }
 
 /// `c does not`, `b and c do not`.
-fn silence(silent: &[&StoreMember]) -> String {
+fn describe_silent(silent: &[&StoreMember]) -> String {
     format!("{} {} not", names(silent.iter().copied()), if silent.len() == 1 { "does" } else { "do" })
 }
 
 /// The voters that do not answer, if fewer than `needed` voters answer. `None`: enough of them answer.
-fn missing<'a>(voters: &[&'a StoreMember], needed: usize) -> Option<Vec<&'a StoreMember>> {
+fn silent_if_too_few<'a>(voters: &[&'a StoreMember], needed: usize) -> Option<Vec<&'a StoreMember>> {
     let (answering, silent): (Vec<_>, Vec<_>) = voters.iter().copied().partition(answers);
     (answering.len() < needed).then_some(silent)
 }
@@ -50,12 +53,12 @@ fn missing<'a>(voters: &[&'a StoreMember], needed: usize) -> Option<Vec<&'a Stor
 fn voters(members: &[StoreMember]) -> Result<Vec<&StoreMember>, String> {
     let voters: Vec<&StoreMember> = members.iter().filter(|member| !member.is_learner).collect();
     let needed = quorum(voters.len());
-    let Some(silent) = missing(&voters, needed) else { return Ok(voters) };
+    let Some(silent) = silent_if_too_few(&voters, needed) else { return Ok(voters) };
     Err(format!(
         "the store cannot change now: {needed} of its {} members must answer, and {}; start what is missing, or restore a snapshot if its data \
          is lost (docs/store.md, \"Restoring\")",
         voters.len(),
-        silence(&silent)
+        describe_silent(&silent)
     ))
 }
 
@@ -90,18 +93,18 @@ pub fn removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Resul
     if member.is_learner {
         return Ok(member.id);
     }
-    let left: Vec<&StoreMember> = voters.into_iter().filter(|other| other.id != member.id).collect();
-    if left.is_empty() {
+    let remaining: Vec<&StoreMember> = voters.into_iter().filter(|other| other.id != member.id).collect();
+    if remaining.is_empty() {
         return Err(format!("{} is the only member that votes: without it there is no store", name(member)));
     }
-    let needed = quorum(left.len());
-    let Some(silent) = missing(&left, needed) else { return Ok(member.id) };
+    let needed = quorum(remaining.len());
+    let Some(silent) = silent_if_too_few(&remaining, needed) else { return Ok(member.id) };
     Err(format!(
         "without {} the store would lose its quorum: {needed} of the {} members that are left must answer, and {}; start {names} first, or remove \
          {names} instead",
         name(member),
-        left.len(),
-        silence(&silent),
+        remaining.len(),
+        describe_silent(&silent),
         names = names(silent.iter().copied())
     ))
 }
@@ -143,12 +146,12 @@ pub fn addition(members: &[StoreMember], wanted: &str, listed: Option<&PeerMembe
     let voters = voters(members)?;
     let needed = quorum(voters.len() + 1);
     // A store of one member loses its quorum until the second one has started. It cannot grow in another way.
-    let Some(silent) = missing(&voters, needed).filter(|_| voters.len() > 1) else { return Ok(urls) };
+    let Some(silent) = silent_if_too_few(&voters, needed).filter(|_| voters.len() > 1) else { return Ok(urls) };
     Err(format!(
         "with one more member {needed} of {} must answer, and {}: the store would stand still until the new one has started; start {names} first, \
          or remove {names}",
         voters.len() + 1,
-        silence(&silent),
+        describe_silent(&silent),
         names = names(silent.iter().copied())
     ))
 }
@@ -189,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_removal_leaves_a_quorum() {
-        for (there, wanted, outcome) in [
+        for (existing, wanted, outcome) in [
             ("a b c", "c", Ok(0xa2)),
             ("a b -c", "c", Ok(0xa2)),
             ("a b -c", "A2", Ok(0xa2)),
@@ -212,9 +215,9 @@ mod tests {
             ("a b c", "", Err("no member \"\"")),
             ("a b b", "b", Err("give the id of one, a1 or a2")),
         ] {
-            match (removal(&members(there), Some(0xa0), wanted), outcome) {
-                (Err(told), Err(part)) => assert!(told.contains(part), "{there}, {wanted}: {told}"),
-                (done, expected) => assert_eq!(done, expected.map_err(str::to_owned), "{there}, {wanted}"),
+            match (removal(&members(existing), Some(0xa0), wanted), outcome) {
+                (Err(message), Err(part)) => assert!(message.contains(part), "{existing}, {wanted}: {message}"),
+                (done, expected) => assert_eq!(done, expected.map_err(str::to_owned), "{existing}, {wanted}"),
             }
         }
     }
@@ -223,7 +226,7 @@ mod tests {
     fn an_addition_is_listed_and_keeps_the_quorum() {
         let listed = parse_members("a=http://a:1,b=http://b:1,c=http://c:1").expect("members");
         let alone = PeerMembers::default();
-        for (there, wanted, listed, outcome) in [
+        for (existing, wanted, listed, outcome) in [
             ("a b", "c", Some(&listed), Ok("http://c:1")),
             ("a b", "http://c:1/", Some(&listed), Ok("http://c:1")),
             ("a b c", "c", Some(&listed), Err("c is a member already, at http://c:1")),
@@ -236,11 +239,11 @@ mod tests {
             ("a b c", "http://d", None, Err("write it like http://10.0.0.4:2380")),
             ("a b -c", "http://d:1", None, Err("with one more member 3 of 4 must answer, and c does not")),
         ] {
-            match (addition(&members(there), wanted, listed), outcome) {
-                (Err(told), Err(part)) => assert!(told.contains(part), "{there}, {wanted}: {told}"),
+            match (addition(&members(existing), wanted, listed), outcome) {
+                (Err(message), Err(part)) => assert!(message.contains(part), "{existing}, {wanted}: {message}"),
                 (done, expected) => {
                     let expected = expected.map(|url| vec![url.to_owned()]).map_err(str::to_owned);
-                    assert_eq!(done, expected, "{there}, {wanted}");
+                    assert_eq!(done, expected, "{existing}, {wanted}");
                 }
             }
         }

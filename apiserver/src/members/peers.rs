@@ -1,4 +1,5 @@
-//! API servers with an embedded store ask each other for the status of their members.
+//! The store is replicated. When it is embedded, each API server runs one replica, a *member*. With this module, API
+//! servers ask each other for the status of their members.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::tunnels::relay::Dialer;
 
 /// Time limit for the answer of a member. Members answer from memory.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The problem that is shown for a member whose API server does not know this call.
 pub const OLDER: &str = "its API server is of version 0.1.0, which does not tell other API servers its status";
@@ -25,15 +26,15 @@ pub const OLDER: &str = "its API server is of version 0.1.0, which does not tell
 /// # Errors
 /// The error at the last address, if none answers.
 pub async fn ask(dialer: &Dialer, member: &Known) -> Result<StoreMemberStatus, String> {
-    let mut last = "it has no address where other members reach it".to_owned();
+    let mut last_error = "it has no address where other members reach it".to_owned();
     for url in &member.peer_urls {
-        match tokio::time::timeout(PATIENCE, ask_at(dialer, url, member.id)).await {
+        match tokio::time::timeout(TIMEOUT, ask_at(dialer, url, member.id)).await {
             Ok(Ok(status)) => return Ok(status),
-            Ok(Err(problem)) => last = problem,
-            Err(_) => last = format!("{url} has not answered within {} s", PATIENCE.as_secs()),
+            Ok(Err(problem)) => last_error = problem,
+            Err(_) => last_error = format!("{url} has not answered within {} s", TIMEOUT.as_secs()),
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 async fn ask_at(dialer: &Dialer, url: &str, id: u64) -> Result<StoreMemberStatus, String> {
@@ -52,8 +53,8 @@ pub struct PeersApi(pub Remote);
 #[tonic::async_trait]
 impl StorePeers for PeersApi {
     async fn status(&self, _: Request<StorePeerStatusRequest>) -> Result<Response<StoreMember>, Status> {
-        let said = self.0.status().await.map_err(|error| Status::unavailable(with_causes(&error)))?;
-        let id = said.member_id;
-        Ok(Response::new(StoreMember { id, status: Some(said.into()), ..StoreMember::default() }))
+        let member_status = self.0.status().await.map_err(|error| Status::unavailable(with_causes(&error)))?;
+        let id = member_status.member_id;
+        Ok(Response::new(StoreMember { id, status: Some(member_status.into()), ..StoreMember::default() }))
     }
 }

@@ -1,5 +1,5 @@
-//! Reads the quota of an etcd older than 3.6. Such an etcd reports it only among its metrics, over HTTP/1 on the port
-//! for clients.
+//! Reads the quota, the maximum database size, of an etcd older than 3.6. Such an etcd reports it only among its
+//! metrics, over HTTP/1 on the port for clients.
 
 use std::time::{Duration, Instant};
 
@@ -12,9 +12,9 @@ use crate::storage::EtcdAccess;
 
 const METRIC: &str = "etcd_server_quota_backend_bytes";
 /// How long a quota is kept. It changes only when the etcd restarts.
-const KEEP: Duration = Duration::from_secs(60);
+const CACHE_DURATION: Duration = Duration::from_secs(60);
 /// Time limit for the etcd's answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// etcd's metrics take some 150 kB.
 const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
 
@@ -25,23 +25,23 @@ pub struct Quota(Mutex<Option<(Instant, u64)>>);
 impl Quota {
     /// The quota in bytes; 0 if the member at `address` does not report it.
     pub async fn get(&self, address: &str, access: &EtcdAccess) -> u64 {
-        let mut known = self.0.lock().await;
-        if let Some((at, quota)) = *known
-            && at.elapsed() < KEEP
+        let mut cached = self.0.lock().await;
+        if let Some((read_at, quota)) = *cached
+            && read_at.elapsed() < CACHE_DURATION
         {
             return quota;
         }
-        let answer = tokio::time::timeout(PATIENCE, metrics(address, access)).await;
-        let quota = answer.ok().and_then(Result::ok).as_deref().and_then(read).unwrap_or(0);
-        if quota == 0 && known.is_none() {
+        let answer = tokio::time::timeout(TIMEOUT, fetch_metrics(address, access)).await;
+        let quota = answer.ok().and_then(Result::ok).as_deref().and_then(parse_quota).unwrap_or(0);
+        if quota == 0 && cached.is_none() {
             tracing::warn!(address, "this etcd does not tell its quota: nothing warns before it is full");
         }
-        *known = Some((Instant::now(), quota));
+        *cached = Some((Instant::now(), quota));
         quota
     }
 }
 
-async fn metrics(address: &str, access: &EtcdAccess) -> std::io::Result<String> {
+async fn fetch_metrics(address: &str, access: &EtcdAccess) -> std::io::Result<String> {
     let mut stream = access.connect_http1(address).await?;
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
     stream.flush().await?;
@@ -51,7 +51,7 @@ async fn metrics(address: &str, access: &EtcdAccess) -> std::io::Result<String> 
 }
 
 /// Finds the quota in an answer with metrics, whose values look like `2.147483648e+09`.
-fn read(answer: &str) -> Option<u64> {
+fn parse_quota(answer: &str) -> Option<u64> {
     let value = answer.lines().find_map(|line| line.strip_prefix(METRIC)?.strip_prefix(' '))?;
     let bytes: f64 = value.trim().parse().ok()?;
     // The cast cannot overflow: a value that is too large becomes the largest `u64`.
@@ -74,8 +74,8 @@ mod tests {
             ("_more 5", None),
             ("", None),
         ] {
-            assert_eq!(read(&with(value)), quota, "{value:?}");
+            assert_eq!(parse_quota(&with(value)), quota, "{value:?}");
         }
-        assert_eq!(read("HTTP/1.0 404 Not Found\r\n\r\n"), None);
+        assert_eq!(parse_quota("HTTP/1.0 404 Not Found\r\n\r\n"), None);
     }
 }
