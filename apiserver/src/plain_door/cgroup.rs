@@ -20,7 +20,7 @@ use std::{
 use super::kernel::ClientSocket;
 
 /// Id of the topmost cgroup. Kernels before 5.15 can give this id to sockets of all cgroups, once something has used
-/// the controllers net_cls or net_prio of version 1. So this id is no answer.
+/// the controllers net_cls or net_prio of version 1. So for this id, the search in /proc decides.
 const TOPMOST: u64 = 1;
 
 /// Ids of cgroups outside of pods. An id never becomes wrong: the kernel does not give it to a second cgroup, and
@@ -29,7 +29,7 @@ static OUTSIDE: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
 /// Maximum number of ids in [`OUTSIDE`]. Each login and each start of a service makes a cgroup.
 const MAX_OUTSIDE: usize = 1000;
 
-/// Whether the process that has the socket is outside of all pods. Also false if this process cannot see the other one.
+/// Whether the process that has the socket is outside of all pods. False if the API server cannot see that process.
 ///
 /// # Errors
 /// When /proc cannot be read, or the process ends meanwhile.
@@ -49,8 +49,8 @@ fn has_only_version_2(cgroups: &str) -> bool {
 
 /// Whether a cgroup's path, or a part of it, has a pod's uid. Some cgroup managers write the uid with `_` for `-`.
 fn has_pod_uid(path: &str) -> bool {
-    // Terminals, tmux and snap put a UUID into the names of their scopes (`vte-spawn-UUID.scope`), and `sudo` stays in
-    // such a scope. No pod has one.
+    // Terminals, tmux and snap put a UUID into the names of their systemd scopes (`vte-spawn-UUID.scope`), and `sudo`
+    // stays in such a scope. These UUIDs are no pod uids, so scopes are skipped.
     path.split('/').filter(|name| !name.ends_with(".scope")).any(|name| name.as_bytes().windows(36).any(is_uuid))
 }
 
@@ -67,7 +67,7 @@ pub(super) fn is_outside_by_id(id: u64) -> io::Result<bool> {
         return Ok(true);
     }
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
-    let found = tops(&mounts).iter().any(|top| has_cgroup_outside_of_pods(top, id));
+    let found = cgroup2_mounts(&mounts).iter().any(|top| has_cgroup_outside_of_pods(top, id));
     if found {
         let mut known = known();
         if known.len() >= MAX_OUTSIDE {
@@ -80,15 +80,15 @@ pub(super) fn is_outside_by_id(id: u64) -> io::Result<bool> {
 
 /// The folders where cgroup version 2 is mounted, from /proc/self/mountinfo (proc_pid_mountinfo(5)). A mount that shows
 /// only a pod's cgroup is left out, because the paths in it lack the pod's uid.
-fn tops(mounts: &str) -> Vec<PathBuf> {
+fn cgroup2_mounts(mounts: &str) -> Vec<PathBuf> {
     let lines = mounts.lines().filter_map(|line| line.split_once(" - "));
     let of_version_2 = lines.filter(|(_, kind)| kind.starts_with("cgroup2 "));
-    let tops = of_version_2.filter_map(|(mount, _)| {
+    let points = of_version_2.filter_map(|(mount, _)| {
         let mut fields = mount.split(' ').skip(3);
         let (root, point) = (fields.next()?, fields.next()?);
         (!has_pod_uid(root)).then(|| PathBuf::from(point))
     });
-    tops.collect()
+    points.collect()
 }
 
 /// Searches the cgroup `id` in the folder `top` and below, but not in the cgroups of pods. A cgroup that disappears
@@ -144,8 +144,8 @@ fn cgroups_of_holder(process: &Path, socket: &OsStr) -> io::Result<Option<String
     let Ok(files) = fs::read_dir(process.join("fd")) else { return Ok(None) };
     let is_socket = |file: &PathBuf| fs::read_link(file).is_ok_and(|target| target == socket);
     let Some(file) = files.flatten().map(|file| file.path()).find(is_socket) else { return Ok(None) };
-    // When the process ends, another one can get its number. But an open file in /proc stays with its process, and
-    // cannot be read after the process's end. So the process that has the socket after `open` is the one of the file.
+    // The process may end, and a new process may get its PID. An open file in /proc stays tied to its process, and
+    // cannot be read after that has ended. So open the file first, and then check again that the PID has the socket.
     let Ok(mut cgroup) = File::open(process.join("cgroup")) else { return Ok(None) };
     if !is_socket(&file) {
         return Ok(None);
@@ -204,6 +204,6 @@ mod tests {
              33 25 0:27 / /sys/fs/cgroup/pids rw - cgroup cgroup rw,pids\n\
              nonsense\n"
         );
-        assert_eq!(tops(&mounts), [Path::new("/sys/fs/cgroup"), Path::new("/host")]);
+        assert_eq!(cgroup2_mounts(&mounts), [Path::new("/sys/fs/cgroup"), Path::new("/host")]);
     }
 }

@@ -43,12 +43,12 @@ pub(super) fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Resul
     socket.connect(&NetlinkAddr::new(0, 0))?;
     // The kernel answers before `send` returns. If it does not, an error is better than waiting.
     socket.set_non_blocking(true)?;
-    socket.send(&question(client, server), 0)?;
+    socket.send(&encode_request(client, server), 0)?;
     let mut answer = Vec::with_capacity(ANSWER_BYTES);
     socket.recv(&mut answer, 0)?;
     let answer = NetlinkMessage::<SockDiagMessage>::deserialize(&answer).map_err(io::Error::other)?;
     match answer.payload {
-        NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(found)) => Ok(Some(described(&found))),
+        NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(found)) => Ok(Some(parse_response(&found))),
         NetlinkPayload::Error(refusal) => match refusal.to_io() {
             error if error.kind() == io::ErrorKind::NotFound => Ok(None),
             error => Err(error),
@@ -57,7 +57,7 @@ pub(super) fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Resul
     }
 }
 
-fn question(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
+fn encode_request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     // A server that listens on an IPv6 address sees its IPv4 clients with mapped addresses (::ffff:127.0.0.1).
     let (from, to) = (client.ip().to_canonical(), server.ip().to_canonical());
     let request = InetRequest {
@@ -83,7 +83,7 @@ fn question(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     bytes
 }
 
-fn described(found: &InetResponse) -> ClientSocket {
+fn parse_response(found: &InetResponse) -> ClientSocket {
     let InetResponse { header, nlas } = found;
     let cgroup = nlas.iter().find_map(|attribute| match attribute {
         Nla::Other(other) if other.kind() == CGROUP_ID && other.value_len() == size_of::<u64>() => {

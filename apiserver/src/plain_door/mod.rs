@@ -1,4 +1,5 @@
-//! Decides who may use the plain port on loopback: only processes of root that are not in a pod.
+//! Decides who may use the *plain port*, the API server's loopback port without TLS and login: only processes of root
+//! that are not in a pod.
 //!
 //! Call [`admits`] once, right after `accept`, and keep the answer for the life of the connection. `kernel` asks the
 //! kernel for the owner of the client's socket, `cgroup` finds out whether the client's process is in a pod, and
@@ -76,8 +77,8 @@ fn decide(
         return Err(Reason::Remote(client));
     }
     let unknown = |error: io::Error| Reason::Unknown(error.to_string());
-    // A closed socket has no inode. If the client is gone but another socket listens on the client's address, the
-    // kernel describes that one.
+    // A closed socket has no inode. The state is checked too: if the client is gone, the kernel may describe a socket
+    // that listens on the client's address instead.
     let is_open = |socket: &ClientSocket| socket.state == TCP_ESTABLISHED && socket.inode != 0;
     let socket = socket.map_err(unknown)?.filter(is_open).ok_or(Reason::Closed)?;
     if socket.uid != 0 {
