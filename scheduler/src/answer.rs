@@ -1,5 +1,8 @@
-//! Answers questions of the API servers, for `minictl why` and `minictl fit`. One task for each API server keeps a
-//! stream open. The scheduler's loop works on the answers between its turns, in slices of a few milliseconds.
+//! Answers the questions that API servers pass on from users: why a pod has no node (`minictl why`), and where new pods
+//! would run (`minictl fit`). One task for each API server keeps a stream open.
+//!
+//! Only the scheduler's main loop may use the [`Planner`], which knows the cluster. So the loop computes the answers,
+//! in *slices* of a few milliseconds, and schedules pods in between.
 //!
 //! ```text
 //!  API server ─SchedulerQuestion─▶ task ─Question─▶ loop ─oneshot─▶ task ─SchedulerMessage─▶ API server
@@ -12,7 +15,7 @@ use minipod_daemon::shutdown::Shutdown;
 use minipod_proto::v1::node_verdict::Short;
 use minipod_proto::v1::remedy::Pod as VictimPod;
 use minipod_proto::v1::scheduler_message::{Failure, Hello, Message};
-use minipod_proto::v1::scheduler_question::Question as Asked;
+use minipod_proto::v1::scheduler_question::Question as Query;
 use minipod_proto::v1::{
     Explanation, FitRequest, FitResponse, NodeVerdict, Remedy, SchedulerMessage, SchedulerQuestion, fit_response,
 };
@@ -37,7 +40,7 @@ const MAX_COPIES: i32 = 10_000;
 /// A question with the channel for its answer.
 #[derive(Debug)]
 pub struct Question {
-    asked: Asked,
+    query: Query,
     reply: oneshot::Sender<Message>,
 }
 
@@ -88,7 +91,7 @@ async fn serve_stream(server: &Client, name: &str, questions: &mpsc::Sender<Ques
             Err(status) => return status.to_string(),
         };
         let message = match question {
-            Some(asked) => answer_question(asked, questions).await,
+            Some(query) => answer_question(query, questions).await,
             None => failure(Code::Unimplemented, "this scheduler is older than the question"),
         };
         if answers.send(SchedulerMessage { id, message: Some(message) }).await.is_err() {
@@ -98,10 +101,10 @@ async fn serve_stream(server: &Client, name: &str, questions: &mpsc::Sender<Ques
 }
 
 /// Passes a question to the loop and waits for the answer.
-async fn answer_question(asked: Asked, questions: &mpsc::Sender<Question>) -> Message {
+async fn answer_question(query: Query, questions: &mpsc::Sender<Question>) -> Message {
     let (reply, answer) = oneshot::channel();
     let ending = || failure(Code::Unavailable, "the scheduler is ending");
-    if questions.send(Question { asked, reply }).await.is_err() {
+    if questions.send(Question { query, reply }).await.is_err() {
         return ending();
     }
     answer.await.unwrap_or_else(|_| ending())
@@ -124,16 +127,16 @@ pub struct Answering {
 
 #[derive(Debug)]
 enum Work {
-    /// The planner judges the nodes.
-    Judging(Inquiry),
-    /// The verdicts get the API's form.
-    Converting { found: Box<Found>, told: Vec<NodeVerdict> },
-    /// Places for pods that do not exist.
-    Fitting(Box<FitRequest>),
+    /// The planner finds a *verdict* for each node: the reason why the pod does not fit there.
+    CheckNodes(Inquiry),
+    /// Converts the verdicts into messages of the API. `verdicts` has those that are done.
+    ConvertVerdicts { diagnosis: Box<Diagnosis>, verdicts: Vec<NodeVerdict> },
+    /// Finds nodes for the pods of a `fit` question.
+    PlaceCopies(Box<FitRequest>),
 }
 
 #[derive(Debug)]
-struct Found {
+struct Diagnosis {
     why: plan::Explanation,
     remedies: Vec<plan::Remedy>,
     tried: usize,
@@ -143,16 +146,21 @@ struct Found {
 impl Answering {
     /// Accepts a question. The work begins with [`Answering::step`].
     pub fn begin(planner: &Planner, claims: &Claims, question: Question) -> Answering {
-        let Question { asked, reply } = question;
-        match asked {
-            Asked::Explain(explain) => {
+        let Question { query, reply } = question;
+        match query {
+            Query::Explain(explain) => {
                 let key = format!("{} (uid {})", explain.key, explain.uid);
                 let claims = claims.waiting_reason(&explain.uid).to_owned();
-                Answering { work: Work::Judging(planner.inquire(&explain.uid)), key, claims, reply }
+                Answering { work: Work::CheckNodes(planner.inquire(&explain.uid)), key, claims, reply }
             }
-            Asked::Fit(mut request) => {
+            Query::Fit(mut request) => {
                 request.pods.iter_mut().for_each(|pod| claims.pin_to_data(pod));
-                Answering { work: Work::Fitting(Box::new(request)), key: String::new(), claims: String::new(), reply }
+                Answering {
+                    work: Work::PlaceCopies(Box::new(request)),
+                    key: String::new(),
+                    claims: String::new(),
+                    reply,
+                }
             }
         }
     }
@@ -164,8 +172,10 @@ impl Answering {
             return None;
         }
         let message = match work {
-            Work::Judging(inquiry) => match planner.continue_inquiry(inquiry) {
-                Progress::More(inquiry) => return Some(Answering { work: Work::Judging(inquiry), key, claims, reply }),
+            Work::CheckNodes(inquiry) => match planner.continue_inquiry(inquiry) {
+                Progress::More(inquiry) => {
+                    return Some(Answering { work: Work::CheckNodes(inquiry), key, claims, reply });
+                }
                 Progress::Done(None) => {
                     let unknown = format!("pod {key} is not known to scheduler {name} yet, or not any more");
                     failure(Code::NotFound, unknown)
@@ -175,30 +185,30 @@ impl Answering {
                     Message::Explanation(Explanation { scheduler, summary, state, ..Explanation::default() })
                 }
                 Progress::Done(Some(PodState::Waits { why, remedies, tried, note })) => {
-                    let found = Box::new(Found { why, remedies, tried, note });
-                    let told = Vec::with_capacity(found.why.nodes.len());
-                    return Some(Answering { work: Work::Converting { found, told }, key, claims, reply });
+                    let diagnosis = Box::new(Diagnosis { why, remedies, tried, note });
+                    let verdicts = Vec::with_capacity(diagnosis.why.nodes.len());
+                    return Some(Answering { work: Work::ConvertVerdicts { diagnosis, verdicts }, key, claims, reply });
                 }
             },
-            Work::Converting { found, mut told } => {
-                let nodes = found.why.nodes.iter().enumerate().skip(told.len()).take(NODES_PER_SLICE);
-                told.extend(nodes.map(|(at, node)| verdict(planner, node, found.remedies.get(at))));
-                if told.len() < found.why.nodes.len() {
-                    return Some(Answering { work: Work::Converting { found, told }, key, claims, reply });
+            Work::ConvertVerdicts { diagnosis, mut verdicts } => {
+                let nodes = diagnosis.why.nodes.iter().enumerate().skip(verdicts.len()).take(NODES_PER_SLICE);
+                verdicts.extend(nodes.map(|(index, node)| verdict(planner, node, diagnosis.remedies.get(index))));
+                if verdicts.len() < diagnosis.why.nodes.len() {
+                    return Some(Answering { work: Work::ConvertVerdicts { diagnosis, verdicts }, key, claims, reply });
                 }
-                let Found { why, tried, note, .. } = *found;
-                let mut all = explanation(name, &why, told, tried);
+                let Diagnosis { why, tried, note, .. } = *diagnosis;
+                let mut answer = explanation(name, &why, verdicts, tried);
                 // `Claims::for_planner` added a gate for the missing claim. The user does not know that gate, so the
                 // answer leaves it out.
                 if why.gates.contains(&claims) {
-                    all.gates.retain(|gate| *gate != claims);
-                    all.summary.clone_from(&claims);
+                    answer.gates.retain(|gate| *gate != claims);
+                    answer.summary.clone_from(&claims);
                 }
-                let said = [note, claims].into_iter().filter(|text| !text.is_empty());
-                all.state = said.collect::<Vec<_>>().join("; ");
-                Message::Explanation(all)
+                let notes = [note, claims].into_iter().filter(|text| !text.is_empty());
+                answer.state = notes.collect::<Vec<_>>().join("; ");
+                Message::Explanation(answer)
             }
-            Work::Fitting(request) => fit(planner, name, &request),
+            Work::PlaceCopies(request) => fit(planner, name, &request),
         };
         // If the client has gone, nobody needs the answer.
         let _ = reply.send(message);
@@ -262,10 +272,10 @@ fn fit(planner: &mut Planner, name: &str, request: &FitRequest) -> Message {
         Err(error) => return failure(Code::InvalidArgument, error.to_string()),
     };
     let fit = planner.fit(&infos, copies);
-    let pod = |at: usize| infos.get(at).map_or_else(String::new, |info| info.name.to_string());
+    let pod = |index: usize| infos.get(index).map_or_else(String::new, |info| info.name.to_string());
     let copy = |copy: usize| i32::try_from(copy + 1).unwrap_or(i32::MAX);
-    let placements = fit.placements.iter().map(|(number, at, node)| fit_response::Placement {
-        pod: pod(*at),
+    let placements = fit.placements.iter().map(|(number, index, node)| fit_response::Placement {
+        pod: pod(*index),
         copy: copy(*number),
         node: node.clone(),
     });
@@ -280,7 +290,7 @@ fn fit(planner: &mut Planner, name: &str, request: &FitRequest) -> Message {
         answer.unplaced = pod(unplaced.pod);
         answer.unplaced_copy = copy(unplaced.copy);
         let nodes = unplaced.why.nodes.iter().enumerate();
-        let nodes = nodes.map(|(at, node)| verdict(planner, node, unplaced.remedies.get(at))).collect();
+        let nodes = nodes.map(|(index, node)| verdict(planner, node, unplaced.remedies.get(index))).collect();
         answer.why = Some(explanation(name, &unplaced.why, nodes, unplaced.tried));
     }
     Message::Fit(answer)

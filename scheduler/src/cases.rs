@@ -134,7 +134,7 @@ pub fn report(verdicts: &[Verdict]) -> String {
 }
 
 /// Returns an error if our result is not the expected one.
-fn same<T: PartialEq + std::fmt::Debug>(what: &str, ours: &T, expected: &T) -> Result<(), String> {
+fn expect_equal<T: PartialEq + std::fmt::Debug>(what: &str, ours: &T, expected: &T) -> Result<(), String> {
     if ours == expected { Ok(()) } else { Err(format!("{what}: ours {ours:?}, expected {expected:?}")) }
 }
 
@@ -162,17 +162,17 @@ impl Case {
         }
         for node in &self.nodes {
             let mut node = node.clone();
-            only_node(&self.args.plugin, &mut node);
+            strip_node(&self.args.plugin, &mut node);
             core.apply(Event::Node(NodeInfo::new(&node).map_err(|error| error.to_string())?));
         }
-        for (at, pod) in self.existing_pods.iter().enumerate() {
-            let mut pod = self.prepared(pod, &format!("existing-{at}"));
+        for (index, pod) in self.existing_pods.iter().enumerate() {
+            let mut pod = self.prepare_pod(pod, &format!("existing-{index}"));
             if pod.node_name().is_none() {
                 pod.spec_mut().node_name = "no-such-node".to_owned();
             }
             core.apply(Event::Pod(PodInfo::new(&pod).map_err(|error| error.to_string())?));
         }
-        let mut pod = self.prepared(&self.pod, "the-pod");
+        let mut pod = self.prepare_pod(&self.pod, "the-pod");
         pod.spec_mut().node_name.clear();
         let info = PodInfo::new(&pod).map_err(|error| error.to_string())?;
         let id = core.upsert_pod(info).ok_or("the pod has ended already")?;
@@ -180,9 +180,9 @@ impl Case {
     }
 
     /// Copies a pod, with only the properties that the case's plugin reads, and with `name` as its uid.
-    fn prepared(&self, pod: &Pod, name: &str) -> Pod {
+    fn prepare_pod(&self, pod: &Pod, name: &str) -> Pod {
         let mut pod = pod.clone();
-        only_pod(&self.args.plugin, &mut pod);
+        strip_pod(&self.args.plugin, &mut pod);
         let meta = pod.meta_mut();
         // Kubernetes' unit tests have pods with equal names or without a name. `name` is unique, because it contains
         // the pod's position in the list.
@@ -207,8 +207,9 @@ impl Case {
         for reason in core.explain(pod).nodes {
             // Kubernetes' plugin for spread constraints does not check the pod's node affinity, but minipod does. So a
             // node that the affinity excludes is not compared.
-            let elsewhere = self.args.plugin == "PodTopologySpread" && matches!(reason.reason, Some(Reason::Static(_)));
-            if let Some(fits) = expected.get(&reason.node).filter(|_| !elsewhere)
+            let is_excluded =
+                self.args.plugin == "PodTopologySpread" && matches!(reason.reason, Some(Reason::Static(_)));
+            if let Some(fits) = expected.get(&reason.node).filter(|_| !is_excluded)
                 && *fits != reason.reason.is_none()
             {
                 let ours = reason.reason.map_or("fits".to_owned(), |reason| reason.to_string());
@@ -233,7 +234,7 @@ impl Case {
             // Kubernetes also scores nodes on which the pod does not fit. minipod does not, so these nodes are not
             // compared.
             if let Some(score) = core.score(pod, id) {
-                ours.push((node, *theirs, self.concern(&score)));
+                ours.push((node, *theirs, self.plugin_score(&score)));
             }
         }
         if ours.is_empty() {
@@ -251,7 +252,7 @@ impl Case {
     }
 
     /// The part of our score that belongs to the case's plugin. A greater value is better.
-    fn concern(&self, score: &Score) -> (i64, i64) {
+    fn plugin_score(&self, score: &Score) -> (i64, i64) {
         match self.args.plugin.as_str() {
             "TaintToleration" => (-i64::from(score.fixed.untolerated.0), 0),
             "NodeAffinity" => (score.fixed.preference, 0),
@@ -293,7 +294,7 @@ impl Case {
                 one.victims.sort();
                 one
             });
-            same(&name, &ours, &theirs)?;
+            expect_equal(&name, &ours, &theirs)?;
         }
         let ours = core.preempt(pod).map(|one| core.node_name(one.node).to_owned());
         match ours {
@@ -308,17 +309,17 @@ impl Case {
         let expected: BTreeMap<String, i64> = serde_json::from_value(self.expect.clone())
             .map_err(|error| format!("expect: want resource: amount, {error}"))?;
         let ours = resources::pod_requests(self.pod.spec()).map_err(|error| error.to_string())?;
-        expected.iter().try_for_each(|(resource, amount)| same(resource, &ours.get(resource), amount))
+        expected.iter().try_for_each(|(resource, amount)| expect_equal(resource, &ours.get(resource), amount))
     }
 
     /// Checks whether a selector is valid, or whether it matches labels.
     fn selector(&self) -> Result<(), String> {
         let parsed = LabelSelector::parse(&self.args.selector);
         match (self.expect.get("valid").and_then(Value::as_bool), self.expect.get("matches").and_then(Value::as_bool)) {
-            (Some(valid), _) => same("valid", &parsed.is_ok(), &valid),
+            (Some(valid), _) => expect_equal("valid", &parsed.is_ok(), &valid),
             (None, Some(matches)) => {
                 let parsed = parsed.map_err(|error| error.to_string())?;
-                same("matches", &parsed.matches(&self.args.labels), &matches)
+                expect_equal("matches", &parsed.matches(&self.args.labels), &matches)
             }
             (None, None) => Err("expect: want valid or matches".to_owned()),
         }
@@ -328,18 +329,18 @@ impl Case {
     fn quantity(&self) -> Result<(), String> {
         let parsed = self.args.text.parse::<Quantity>();
         if self.expect.get("valid").and_then(Value::as_bool) == Some(false) {
-            return same("valid", &parsed.is_ok(), &false);
+            return expect_equal("valid", &parsed.is_ok(), &false);
         }
         let quantity = parsed.map_err(|error| error.to_string())?;
         let expected = |key: &str| self.expect.get(key);
         if let Some(canonical) = expected("canonical").and_then(Value::as_str) {
-            same("canonical", &quantity.to_string().as_str(), &canonical)?;
+            expect_equal("canonical", &quantity.to_string().as_str(), &canonical)?;
         }
         if let Some(value) = expected("value").and_then(Value::as_i64) {
-            same("value", &quantity.value_ceil(), &value)?;
+            expect_equal("value", &quantity.value_ceil(), &value)?;
         }
         if let Some(milli) = expected("milli").and_then(Value::as_i64) {
-            same("milli", &quantity.milli_value_ceil(), &milli)?;
+            expect_equal("milli", &quantity.milli_value_ceil(), &milli)?;
         }
         Ok(())
     }
@@ -347,7 +348,7 @@ impl Case {
 
 /// Removes everything from a node that the plugin does not read. If the plugin ignores resources, the node gets more
 /// than enough of them.
-fn only_node(plugin: &str, node: &mut Node) {
+fn strip_node(plugin: &str, node: &mut Node) {
     if plugin.is_empty() {
         return;
     }
@@ -367,7 +368,7 @@ fn only_node(plugin: &str, node: &mut Node) {
 }
 
 /// Removes everything from a pod that the plugin does not read.
-fn only_pod(plugin: &str, pod: &mut Pod) {
+fn strip_pod(plugin: &str, pod: &mut Pod) {
     if plugin.is_empty() {
         return;
     }

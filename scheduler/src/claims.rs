@@ -1,9 +1,10 @@
 //! Pods with volume claims. Such a pod must go to the node that has the data of its claims, and it waits for claims
 //! that do not exist.
 //!
-//! The planner does not know volume claims. It gets the pod with a node affinity for the node that has the data, or
-//! with a scheduling gate that stays closed until the claim exists. It also gets the names of claims that have no data
-//! yet, because all members of a gang that share such a claim must go to one node.
+//! The *planner*, which chooses the nodes, does not know volume claims. So this module gives it a modified pod: with a
+//! node affinity for the node that has the data, or with a scheduling gate that blocks the pod until the claim exists.
+//! The planner also gets the names of claims that have no data yet, because pods that are bound together and share such
+//! a claim must go to one node.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -42,8 +43,8 @@ enum DataLocation {
 #[derive(Debug)]
 struct Waiting {
     pod: Arc<Pod>,
-    /// The claim that the pod lacks, with the reason; empty when it has all.
-    lacks: String,
+    /// Why the pod cannot get one of its claims, as text for users; empty when it can get all.
+    claim_problem: String,
     /// The nodes that have the data of the pod's claims, in words; empty when no node has any yet.
     location: String,
 }
@@ -53,14 +54,14 @@ struct Waiting {
 pub struct PlannerPod<'a> {
     /// The pod.
     pub pod: Cow<'a, Pod>,
-    /// The claim that the pod lacks, if that was not reported yet.
-    pub lacks: Option<String>,
+    /// Why the pod cannot get one of its claims, if that was not reported yet.
+    pub claim_problem: Option<String>,
     /// Names of the pod's claims that have no data on any node yet.
     pub undecided: Vec<String>,
 }
 
 impl Claims {
-    /// Takes over a change of a claim. Returns the waiting pods that use the claim.
+    /// Applies a change of a claim. If its data location has changed, returns the waiting pods that use the claim.
     pub fn apply(&mut self, delta: Delta<PersistentVolumeClaim>) -> Vec<Arc<Pod>> {
         let (claim, location) = match delta {
             Delta::Added(claim) | Delta::Modified { new: claim, .. } => {
@@ -90,32 +91,32 @@ impl Claims {
     /// Records the claims of a changed or deleted pod. Returns the pods that wait for a claim which this pod has got or
     /// given back.
     pub fn record_user(&mut self, pod: &Pod, is_gone: bool) -> Vec<Arc<Pod>> {
-        let has_place = pod.node_name().is_some() && !pod.is_terminal() && !is_gone;
+        let is_user = pod.node_name().is_some() && !pod.is_terminal() && !is_gone;
         let mut changed = Vec::new();
         for key in keys(pod) {
             let users = self.users.entry(key.clone()).or_default();
-            let is_news = match has_place {
+            let has_changed = match is_user {
                 true => users.insert(pod.uid().to_owned(), pod.name().to_owned()).is_none(),
                 false => users.remove(pod.uid()).is_some(),
             };
             if users.is_empty() {
                 self.users.remove(&key);
             }
-            if is_news && self.for_one_pod.contains(&key) {
+            if has_changed && self.for_one_pod.contains(&key) {
                 changed.push(key);
             }
         }
         if changed.is_empty() { Vec::new() } else { self.pods_waiting_for(&changed) }
     }
 
-    /// The pods without a place that have one of these claims.
+    /// The pods without a node that use one of these claims.
     fn pods_waiting_for(&self, claims: &[String]) -> Vec<Arc<Pod>> {
-        let has_one = |pod: &Pod| keys(pod).iter().any(|key| claims.contains(key));
-        self.pods.values().filter(|waiting| has_one(&waiting.pod)).map(|waiting| Arc::clone(&waiting.pod)).collect()
+        let uses_any = |pod: &Pod| keys(pod).iter().any(|key| claims.contains(key));
+        self.pods.values().filter(|waiting| uses_any(&waiting.pod)).map(|waiting| Arc::clone(&waiting.pod)).collect()
     }
 
     /// The reason why a pod does not get a claim that only one pod may use; `None` if the claim is free.
-    fn taken(&self, key: &str, name: &str) -> Option<String> {
+    fn in_use_reason(&self, key: &str, name: &str) -> Option<String> {
         let user = self.users.get(key).filter(|_| self.for_one_pod.contains(key))?.values().next()?;
         Some(claims::taken(name, user))
     }
@@ -124,65 +125,67 @@ impl Claims {
     pub fn for_planner<'a>(&mut self, pod: &'a Arc<Pod>) -> PlannerPod<'a> {
         let names = claims::of_pod(pod);
         if names.is_empty() {
-            return PlannerPod { pod: Cow::Borrowed(pod), lacks: None, undecided: Vec::new() };
+            return PlannerPod { pod: Cow::Borrowed(pod), claim_problem: None, undecided: Vec::new() };
         }
         if pod.node_name().is_some() || pod.is_terminal() {
             self.forget(pod.uid());
-            return PlannerPod { pod: Cow::Borrowed(pod), lacks: None, undecided: Vec::new() };
+            return PlannerPod { pod: Cow::Borrowed(pod), claim_problem: None, undecided: Vec::new() };
         }
-        let mut shown = Pod::clone(pod);
-        let (mut lacks, mut later, mut places, mut open) = (String::new(), None, Vec::new(), Vec::new());
+        let mut modified = Pod::clone(pod);
+        let (mut claim_problem, mut in_use_problem, mut locations_text, mut open) =
+            (String::new(), None, Vec::new(), Vec::new());
         for name in names {
             let key = format!("{}/{name}", pod.namespace());
             let location = self.locations.get(&key);
             if matches!(location, Some(DataLocation::Undecided | DataLocation::Node(_)))
-                && let Some(taken) = self.taken(&key, name)
+                && let Some(reason) = self.in_use_reason(&key, name)
             {
                 // If another claim of the pod is missing, the pod gets that reason first.
-                later.get_or_insert(taken);
+                in_use_problem.get_or_insert(reason);
                 continue;
             }
-            let against = match location {
+            let problem = match location {
                 Some(DataLocation::Undecided) => {
                     open.push(name.to_owned());
                     continue;
                 }
                 Some(DataLocation::Node(node)) => {
-                    require_node(&mut shown, node);
-                    places.push(format!("the data of persistentvolumeclaim {name:?} is on {node}"));
+                    require_node(&mut modified, node);
+                    locations_text.push(format!("the data of persistentvolumeclaim {name:?} is on {node}"));
                     continue;
                 }
                 Some(DataLocation::Deleting) => "is being deleted",
                 None => "not found",
             };
-            if lacks.is_empty() {
-                lacks = format!("persistentvolumeclaim {name:?} {against}");
+            if claim_problem.is_empty() {
+                claim_problem = format!("persistentvolumeclaim {name:?} {problem}");
             }
         }
-        if lacks.is_empty() {
-            lacks = later.unwrap_or_default();
+        if claim_problem.is_empty() {
+            claim_problem = in_use_problem.unwrap_or_default();
         }
-        if !lacks.is_empty() {
-            shown.spec_mut().scheduling_gates.push(PodSchedulingGate { name: lacks.clone() });
+        if !claim_problem.is_empty() {
+            modified.spec_mut().scheduling_gates.push(PodSchedulingGate { name: claim_problem.clone() });
         }
-        let waiting = Waiting { pod: Arc::clone(pod), lacks: lacks.clone(), location: places.join(", ") };
+        let waiting =
+            Waiting { pod: Arc::clone(pod), claim_problem: claim_problem.clone(), location: locations_text.join(", ") };
         let before = self.pods.insert(pod.uid().to_owned(), waiting);
         // A pod with closed gates of its own waits because of those, so the missing claim is not reported yet.
         let is_gated = |pod: &Pod| !pod.spec().scheduling_gates.is_empty();
-        let is_told = before.is_some_and(|before| before.lacks == lacks && !is_gated(&before.pod));
-        let is_news = !lacks.is_empty() && !is_gated(pod) && !is_told;
-        PlannerPod { pod: Cow::Owned(shown), lacks: is_news.then_some(lacks), undecided: open }
+        let was_reported = before.is_some_and(|before| before.claim_problem == claim_problem && !is_gated(&before.pod));
+        let needs_report = !claim_problem.is_empty() && !is_gated(pod) && !was_reported;
+        PlannerPod { pod: Cow::Owned(modified), claim_problem: needs_report.then_some(claim_problem), undecided: open }
     }
 
     /// Says how claims keep a pod waiting; empty when they do not. The planner's own reasons name a gate or an affinity
     /// that the user never wrote, so users need this text.
     pub fn waiting_reason(&self, uid: &str) -> &str {
         let Some(waiting) = self.pods.get(uid) else { return "" };
-        if waiting.lacks.is_empty() { &waiting.location } else { &waiting.lacks }
+        if waiting.claim_problem.is_empty() { &waiting.location } else { &waiting.claim_problem }
     }
 
-    /// Pins a pod of a `fit` question to the node that has the data of its claims. It ignores missing claims, because
-    /// the user may create them together with the pod.
+    /// For `minictl fit`, which tries pods before they exist: pins a pod to the node that has the data of its claims.
+    /// Ignores missing claims, because the user may create them together with the pod.
     pub fn pin_to_data(&self, pod: &mut Pod) {
         for key in keys(pod) {
             if let Some(DataLocation::Node(node)) = self.locations.get(&key) {
@@ -193,7 +196,10 @@ impl Claims {
 
     /// The claim that a waiting pod still lacks, with the reason.
     pub fn missing_claim(&self, uid: &str) -> Option<&str> {
-        self.pods.get(uid).map(|waiting| waiting.lacks.as_str()).filter(|lacks| !lacks.is_empty())
+        self.pods
+            .get(uid)
+            .map(|waiting| waiting.claim_problem.as_str())
+            .filter(|claim_problem| !claim_problem.is_empty())
     }
 
     /// Drops a pod that has a node now, or that is gone.
@@ -209,7 +215,7 @@ fn keys(pod: &Pod) -> Vec<String> {
 
 /// Adds the node's name to every term of the pod's node affinity, because the terms are alternatives.
 fn require_node(pod: &mut Pod, node: &str) {
-    let here = NodeSelectorRequirement {
+    let on_node = NodeSelectorRequirement {
         key: scheduling::FIELD_NODE_NAME.to_owned(),
         operator: "In".to_owned(),
         values: vec![node.to_owned()],
@@ -220,7 +226,7 @@ fn require_node(pod: &mut Pod, node: &str) {
     if terms.is_empty() {
         terms.push(Default::default());
     }
-    terms.iter_mut().for_each(|term| term.match_fields.push(here.clone()));
+    terms.iter_mut().for_each(|term| term.match_fields.push(on_node.clone()));
 }
 
 #[cfg(test)]
@@ -247,34 +253,34 @@ mod tests {
         Arc::new(claim)
     }
 
-    fn allows(shown: &PlannerPod<'_>, node: &str) -> bool {
-        scheduling::node_matches(shown.pod.spec(), &BTreeMap::new(), node)
+    fn allows(modified: &PlannerPod<'_>, node: &str) -> bool {
+        scheduling::node_matches(modified.pod.spec(), &BTreeMap::new(), node)
     }
 
     #[test]
     fn a_pod_waits_for_its_claims_and_follows_their_data() {
         let (mut claims, pod) = (Claims::default(), pod(&["a", "b"]));
-        let shown = claims.for_planner(&pod);
-        assert_eq!(shown.lacks.as_deref(), Some("persistentvolumeclaim \"a\" not found"));
-        assert_eq!(shown.pod.spec().scheduling_gates.len(), 1);
-        assert!(claims.for_planner(&pod).lacks.is_none(), "it is told once");
+        let modified = claims.for_planner(&pod);
+        assert_eq!(modified.claim_problem.as_deref(), Some("persistentvolumeclaim \"a\" not found"));
+        assert_eq!(modified.pod.spec().scheduling_gates.len(), 1);
+        assert!(claims.for_planner(&pod).claim_problem.is_none(), "it is told once");
         assert_eq!(claims.missing_claim("u"), Some("persistentvolumeclaim \"a\" not found"));
 
         assert_eq!(claims.apply(Delta::Added(claim("other", None))).len(), 0);
         assert_eq!(claims.apply(Delta::Added(claim("a", None))).len(), 1);
-        assert_eq!(claims.for_planner(&pod).lacks.as_deref(), Some("persistentvolumeclaim \"b\" not found"));
+        assert_eq!(claims.for_planner(&pod).claim_problem.as_deref(), Some("persistentvolumeclaim \"b\" not found"));
         claims.apply(Delta::Added(claim("b", None)));
-        let shown = claims.for_planner(&pod);
-        assert!(shown.lacks.is_none() && shown.pod.spec().scheduling_gates.is_empty());
-        assert!(allows(&shown, "x") && allows(&shown, "y"));
-        assert_eq!(shown.undecided, ["a", "b"]);
+        let modified = claims.for_planner(&pod);
+        assert!(modified.claim_problem.is_none() && modified.pod.spec().scheduling_gates.is_empty());
+        assert!(allows(&modified, "x") && allows(&modified, "y"));
+        assert_eq!(modified.undecided, ["a", "b"]);
         assert_eq!(claims.missing_claim("u"), None);
 
         let change = || Delta::Modified { old: claim("b", None), new: claim("b", Some("x")) };
         assert_eq!(claims.apply(change()).len(), 1);
         assert_eq!(claims.apply(change()).len(), 0, "nothing new");
-        let shown = claims.for_planner(&pod);
-        assert!(allows(&shown, "x") && !allows(&shown, "y"));
+        let modified = claims.for_planner(&pod);
+        assert!(allows(&modified, "x") && !allows(&modified, "y"));
         assert_eq!(claims.waiting_reason("u"), "the data of persistentvolumeclaim \"b\" is on x");
         let mut guest = Pod::clone(&pod);
         claims.pin_to_data(&mut guest);
@@ -283,7 +289,10 @@ mod tests {
         let mut ending = PersistentVolumeClaim::clone(&claim("b", Some("x")));
         ending.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0));
         claims.apply(Delta::Modified { old: claim("b", Some("x")), new: Arc::new(ending) });
-        assert_eq!(claims.for_planner(&pod).lacks.as_deref(), Some("persistentvolumeclaim \"b\" is being deleted"));
+        assert_eq!(
+            claims.for_planner(&pod).claim_problem.as_deref(),
+            Some("persistentvolumeclaim \"b\" is being deleted")
+        );
         assert_eq!(claims.waiting_reason("u"), "persistentvolumeclaim \"b\" is being deleted");
 
         let mut bound = Pod::clone(&pod);
@@ -301,15 +310,15 @@ mod tests {
         one.spec.get_or_insert_default().access_modes = vec![claims::ONE_POD.to_owned()];
         let (mut claims, next) = (Claims::default(), pod(&["a"]));
         claims.apply(Delta::Added(Arc::new(one)));
-        assert!(claims.for_planner(&next).lacks.is_none(), "it is free");
+        assert!(claims.for_planner(&next).claim_problem.is_none(), "it is free");
         let mut user = Pod::clone(&next);
         (user.meta_mut().uid, user.meta_mut().name) = ("first".to_owned(), "db-0".to_owned());
         user.spec_mut().node_name = "x".to_owned();
         assert_eq!(claims.record_user(&user, false).len(), 1, "the next one is looked at anew");
         assert!(claims.record_user(&user, false).is_empty(), "nothing new");
-        let lacks = claims.for_planner(&next).lacks.expect("told");
-        assert!(lacks.contains("\"a\" is used by pod \"db-0\""), "{lacks}");
-        assert_eq!(claims.waiting_reason("u"), lacks);
+        let claim_problem = claims.for_planner(&next).claim_problem.expect("told");
+        assert!(claim_problem.contains("\"a\" is used by pod \"db-0\""), "{claim_problem}");
+        assert_eq!(claims.waiting_reason("u"), claim_problem);
         user.status_mut().phase = "Succeeded".to_owned();
         assert_eq!(claims.record_user(&user, false).len(), 1);
         assert!(claims.for_planner(&next).pod.spec().scheduling_gates.is_empty());
@@ -322,8 +331,8 @@ mod tests {
         let mut gated = Pod::clone(&open);
         gated.spec_mut().scheduling_gates.push(PodSchedulingGate { name: "example.com/wait".to_owned() });
         let gated = Arc::new(gated);
-        assert!(claims.for_planner(&gated).lacks.is_none());
-        assert!(claims.for_planner(&open).lacks.is_some());
-        assert!(claims.for_planner(&open).lacks.is_none(), "once");
+        assert!(claims.for_planner(&gated).claim_problem.is_none());
+        assert!(claims.for_planner(&open).claim_problem.is_some());
+        assert!(claims.for_planner(&open).claim_problem.is_none(), "once");
     }
 }

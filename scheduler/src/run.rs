@@ -1,5 +1,7 @@
-//! The scheduler's loop: it lists and watches the cluster, passes the events to the planner, and carries out the
-//! planner's steps. One task owns the planner. Requests to the API server run in other tasks.
+//! The scheduler's loop. It lists and watches the cluster, and passes the events to the [`Planner`], which makes all
+//! decisions. In each *turn*, the loop asks the planner for its next steps and sends them to the API server: bindings
+//! of pods to nodes, evictions, and *reports* of why a pod waits. One task owns the planner. Requests run in other
+//! tasks. A *claim* here is a PersistentVolumeClaim.
 //!
 //! ```text
 //!  Deltas of pods, nodes, namespaces and claims ───▶ one loop ──BindBatch──▶ up to IN_FLIGHT tasks
@@ -38,8 +40,8 @@ use crate::plan::{
 const IN_FLIGHT: usize = 3;
 /// Maximum number of events that the loop handles before it plans again, so that one turn takes milliseconds.
 const MAX_EVENTS: usize = 4096;
-/// Maximum number of questions that the scheduler works on at a time. It does a slice of one question between two
-/// turns.
+/// Maximum number of users' questions (`minictl why` and `fit`) in progress. Between two turns, the loop works on one
+/// of them for a few milliseconds.
 const MAX_ANSWERING: usize = 8;
 /// The scheduler counts and logs a turn that takes longer than this, because everything else waits for it.
 const STALL: Duration = Duration::from_secs(1);
@@ -56,13 +58,13 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct LoopHealth {
     start: Instant,
-    turned_ms: AtomicI64,
+    last_turn_ms: AtomicI64,
     synced: std::sync::atomic::AtomicBool,
 }
 
 impl Default for LoopHealth {
     fn default() -> LoopHealth {
-        LoopHealth { start: Instant::now(), turned_ms: AtomicI64::new(0), synced: false.into() }
+        LoopHealth { start: Instant::now(), last_turn_ms: AtomicI64::new(0), synced: false.into() }
     }
 }
 
@@ -72,7 +74,7 @@ impl LoopHealth {
     }
 
     fn record_turn(&self) {
-        self.turned_ms.store(self.now_ms(), Ordering::Relaxed);
+        self.last_turn_ms.store(self.now_ms(), Ordering::Relaxed);
     }
 
     /// Succeeds when the scheduler is healthy.
@@ -83,8 +85,12 @@ impl LoopHealth {
         if !self.synced.load(Ordering::Relaxed) {
             return Err("pods, nodes and namespaces have not been listed yet".to_owned());
         }
-        let still = self.now_ms() - self.turned_ms.load(Ordering::Relaxed);
-        if still > STUCK_MS { Err(format!("the loop has not turned for {} s", still / 1000)) } else { Ok(()) }
+        let since_turn_ms = self.now_ms() - self.last_turn_ms.load(Ordering::Relaxed);
+        if since_turn_ms > STUCK_MS {
+            Err(format!("the loop has not turned for {} s", since_turn_ms / 1000))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -134,7 +140,7 @@ impl Metrics {
 enum RequestResult {
     Bound(Vec<Binding>, Result<BindBatchResponse, ClientError>, Duration),
     Reported(Vec<Report>, Result<(), ClientError>),
-    /// Uids of pods for which the API server did not end all victims.
+    /// `failed` has the uids of the preempting pods for which the API server did not evict all pods in their way.
     Evicted {
         failed: Vec<Arc<str>>,
     },
@@ -170,7 +176,7 @@ pub async fn run(
     let (_namespaces, mut namespaces) = Reflector::<Namespace>::new(&client, Query::all()).start_with_deltas();
     let (_claims, mut claims) = Reflector::<PersistentVolumeClaim>::new(&client, Query::all()).start_with_deltas();
     let mut questions = answer::listen(&client, &settings.name, &shutdown);
-    let mut all = Loop {
+    let mut scheduler = Loop {
         client,
         name: settings.name.clone(),
         planner: Planner::new(settings),
@@ -185,76 +191,78 @@ pub async fn run(
     // Decisions on half a cluster would be wrong, so the loop reads all lists first. Nodes and claims come before the
     // pods that use them.
     let lists = async {
-        all.first_list(&mut namespaces, Loop::handle_namespace).await;
-        all.first_list(&mut budgets, |_, _| {}).await;
-        all.handle_budgets(&known_budgets.list());
-        all.first_list(&mut nodes, Loop::handle_node).await;
-        all.first_list(&mut claims, Loop::handle_claim).await;
-        all.first_list(&mut pods, Loop::handle_pod).await;
+        scheduler.first_list(&mut namespaces, Loop::handle_namespace).await;
+        scheduler.first_list(&mut budgets, |_, _| {}).await;
+        scheduler.handle_budgets(&known_budgets.list());
+        scheduler.first_list(&mut nodes, Loop::handle_node).await;
+        scheduler.first_list(&mut claims, Loop::handle_claim).await;
+        scheduler.first_list(&mut pods, Loop::handle_pod).await;
     };
     tokio::select! {
         () = lists => {}
         () = shutdown.asked() => return,
     }
     tracing::info!(
-        nodes = all.planner.core().node_count(),
-        pods = all.planner.core().pod_count(),
+        nodes = scheduler.planner.core().node_count(),
+        pods = scheduler.planner.core().pod_count(),
         "the cluster is known"
     );
-    all.loop_health.synced.store(true, Ordering::Relaxed);
-    let mut awake = Instant::now();
+    scheduler.loop_health.synced.store(true, Ordering::Relaxed);
+    let mut woke_at = Instant::now();
     let mut answering: VecDeque<Answering> = VecDeque::new();
     loop {
-        all.turn();
-        all.record_stall(awake);
-        let due = all.time_to_next_turn();
-        let answers = !answering.is_empty();
+        scheduler.turn();
+        scheduler.record_stall(woke_at);
+        let due = scheduler.time_to_next_turn();
+        let has_questions = !answering.is_empty();
         // Every arm is cancel safe: receiving from a channel, joining from a set and sleeping lose nothing.
         tokio::select! {
-            Some(delta) = pods.next() => all.handle_pod(delta),
-            Some(delta) = nodes.next() => all.handle_node(delta),
-            Some(delta) = namespaces.next() => all.handle_namespace(delta),
-            Some(delta) = claims.next() => all.handle_claim(delta),
+            Some(delta) = pods.next() => scheduler.handle_pod(delta),
+            Some(delta) = nodes.next() => scheduler.handle_node(delta),
+            Some(delta) = namespaces.next() => scheduler.handle_namespace(delta),
+            Some(delta) = claims.next() => scheduler.handle_claim(delta),
             Some(_) = budgets.next() => {
                 // The planner takes the whole list of budgets, whichever of them has changed.
                 while budgets.try_next().is_some() {}
-                all.handle_budgets(&known_budgets.list());
+                scheduler.handle_budgets(&known_budgets.list());
             }
-            Some(done) = all.requests.join_next(), if !all.requests.is_empty() => {
-                if let Ok(done) = done { all.handle_result(done); }
+            Some(done) = scheduler.requests.join_next(), if !scheduler.requests.is_empty() => {
+                if let Ok(done) = done { scheduler.handle_result(done); }
             }
-            Some(Ok(reports)) = all.failed_reports.join_next(), if !all.failed_reports.is_empty() => all.repeat_reports(reports),
+            Some(Ok(reports)) = scheduler.failed_reports.join_next(), if !scheduler.failed_reports.is_empty() => {
+                scheduler.repeat_reports(reports);
+            }
             Some(question) = questions.recv(), if answering.len() < MAX_ANSWERING => {
-                answering.push_back(Answering::begin(&all.planner, &all.claims, question));
+                answering.push_back(Answering::begin(&scheduler.planner, &scheduler.claims, question));
             }
-            () = tokio::time::sleep(due), if !answers => {}
-            () = std::future::ready(()), if answers => {}
+            () = tokio::time::sleep(due), if !has_questions => {}
+            () = std::future::ready(()), if has_questions => {}
             () = shutdown.asked() => break,
         }
-        awake = Instant::now();
-        // Each turn does one slice of one question, and the questions take turns. So many questions delay each other,
-        // but not the pods.
-        if let Some(one) = answering.pop_front() {
-            answering.extend(one.step(&mut all.planner, &all.name));
+        woke_at = Instant::now();
+        // The loop works briefly on one question, which then goes to the back of the queue. So many questions delay
+        // each other, but not the pods.
+        if let Some(current) = answering.pop_front() {
+            answering.extend(current.step(&mut scheduler.planner, &scheduler.name));
         }
         for _ in 0..MAX_EVENTS {
             if let Some(delta) = nodes.try_next() {
-                all.handle_node(delta);
+                scheduler.handle_node(delta);
             } else if let Some(delta) = pods.try_next() {
-                all.handle_pod(delta);
+                scheduler.handle_pod(delta);
             } else {
                 break;
             }
         }
-        while let Some(Ok(done)) = all.requests.try_join_next() {
-            all.handle_result(done);
+        while let Some(Ok(done)) = scheduler.requests.try_join_next() {
+            scheduler.handle_result(done);
         }
     }
     let drained =
-        tokio::time::timeout(SHUTDOWN_TIMEOUT, async { while all.requests.join_next().await.is_some() {} }).await;
+        tokio::time::timeout(SHUTDOWN_TIMEOUT, async { while scheduler.requests.join_next().await.is_some() {} }).await;
     if drained.is_err() {
         tracing::warn!(
-            requests = all.requests.len(),
+            requests = scheduler.requests.len(),
             "ended with requests under way; what they did shows in the watch"
         );
     }
@@ -262,10 +270,10 @@ pub async fn run(
 
 impl Loop {
     /// Handles the events of a first list, until the list is complete.
-    async fn first_list<K>(&mut self, deltas: &mut Deltas<K>, see: fn(&mut Loop, Delta<K>)) {
+    async fn first_list<K>(&mut self, deltas: &mut Deltas<K>, handle: fn(&mut Loop, Delta<K>)) {
         while let Some(delta) = deltas.next().await {
             let synced = matches!(delta, Delta::Synced { .. });
-            see(self, delta);
+            handle(self, delta);
             if synced {
                 return;
             }
@@ -314,9 +322,9 @@ impl Loop {
 
     /// Handles a pod that is new to the scheduler, or whose claims may have changed.
     fn observe_pod(&mut self, pod: &Arc<Pod>) {
-        let PlannerPod { pod: shown, lacks, undecided: open } = self.claims.for_planner(pod);
-        self.pass_to_planner(&shown, PodInfo::new(&shown).map(|info| PodInfo { open_claims: open, ..info }));
-        if let Some(message) = lacks {
+        let PlannerPod { pod: modified, claim_problem, undecided: open } = self.claims.for_planner(pod);
+        self.pass_to_planner(&modified, PodInfo::new(&modified).map(|info| PodInfo { open_claims: open, ..info }));
+        if let Some(message) = claim_problem {
             self.report_later(pod, "Unschedulable", message);
         }
     }
@@ -398,9 +406,9 @@ impl Loop {
     /// Plans, and sends the planned steps to the API server.
     fn turn(&mut self) {
         let started = Instant::now();
-        let room = IN_FLIGHT.saturating_sub(self.requests.len()) * BATCH;
-        if room > 0 {
-            let mut steps = self.planner.plan(self.loop_health.now_ms(), room);
+        let max_decisions = IN_FLIGHT.saturating_sub(self.requests.len()) * BATCH;
+        if max_decisions > 0 {
+            let mut steps = self.planner.plan(self.loop_health.now_ms(), max_decisions);
             if !self.next_reports.is_empty() {
                 steps.push(Step::Report(std::mem::take(&mut self.next_reports)));
             }
@@ -428,8 +436,8 @@ impl Loop {
     }
 
     /// Counts and logs a turn that took too long, from the loop's waking up to its next wait.
-    fn record_stall(&self, awake: Instant) {
-        let busy = awake.elapsed();
+    fn record_stall(&self, woke_at: Instant) {
+        let busy = woke_at.elapsed();
         if busy > STALL {
             self.metrics.stall.observe(busy);
             tracing::warn!(busy_ms = busy.as_millis(), "the loop has stood still");
@@ -488,9 +496,13 @@ impl Loop {
 
     fn report(&mut self, reports: Vec<Report>) {
         let with_claims = |report: &Report| {
-            let word = self.claims.waiting_reason(&report.uid);
-            // `word` is empty for a pod without claims, and every message contains the empty string.
-            if report.message.contains(word) { report.message.clone() } else { format!("{}; {word}", report.message) }
+            let claim_reason = self.claims.waiting_reason(&report.uid);
+            // `claim_reason` is empty for a pod without claims, and every message contains the empty string.
+            if report.message.contains(claim_reason) {
+                report.message.clone()
+            } else {
+                format!("{}; {claim_reason}", report.message)
+            }
         };
         let items = reports.iter().map(|report| report_unschedulable_request::Item {
             namespace: report.namespace.clone(),
@@ -532,7 +544,7 @@ impl Loop {
                 self.metrics.failed.increment();
                 tracing::warn!(pods = bindings.len(), %error, "a batch of bindings failed");
                 let now_ms = self.loop_health.now_ms();
-                // The store cannot take the whole gang in one transaction. A retry would fail too.
+                // The store cannot take this all-or-none group of pods in one transaction. A retry would fail too.
                 if matches!(error, ClientError::Invalid { .. } | ClientError::TooLarge { .. }) {
                     let uids: Vec<Arc<str>> = bindings.into_iter().map(|binding| binding.uid).collect();
                     self.planner.gang_too_large(&uids, &error.to_string(), now_ms);

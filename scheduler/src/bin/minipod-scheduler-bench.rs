@@ -95,7 +95,7 @@ impl Clock {
 }
 
 /// Resident memory of this process, bytes.
-fn resident() -> u64 {
+fn resident_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm").ok();
     let pages = pages.and_then(|text| text.split(' ').nth(1).and_then(|field| field.parse::<u64>().ok()));
     pages.unwrap_or(0) * 4096
@@ -109,12 +109,12 @@ impl Bench {
             "gangs" => self.gangs()?,
             "unschedulable" => self.unschedulable()?,
             // Pods of mixed sizes. A node has room for about forty, so the cluster gets four fifths full.
-            "basic" => self.fill(self.nodes.saturating_mul(32), |at| sized(&format!("p{at}"), at))?,
-            "identical" => self.fill(self.nodes.saturating_mul(32), |at| sized(&format!("p{at}"), 0))?,
+            "basic" => self.fill(self.nodes.saturating_mul(32), |index| sized_pod(&format!("p{index}"), index))?,
+            "identical" => self.fill(self.nodes.saturating_mul(32), |index| sized_pod(&format!("p{index}"), 0))?,
             "node_affinity" => self.fill(self.nodes.saturating_mul(10), node_affinity)?,
             "spread" => self.fill(self.nodes.saturating_mul(10), spread)?,
-            "affinity" => self.fill(self.nodes.saturating_mul(10), |at| near(at, false))?,
-            _ => self.fill(self.nodes.saturating_mul(5), |at| near(at, true))?,
+            "affinity" => self.fill(self.nodes.saturating_mul(10), |index| pod_with_rule(index, false))?,
+            _ => self.fill(self.nodes.saturating_mul(5), |index| pod_with_rule(index, true))?,
         };
         println!("{name}_{}_pods_s {rate:.0}", self.nodes);
         Ok(())
@@ -122,19 +122,19 @@ impl Bench {
 
     fn cluster(&self) -> Result<Core, NeedsError> {
         let mut core = Core::new(self.profile);
-        for at in 0..self.nodes {
-            core.apply(Event::Node(node(at)?));
+        for index in 0..self.nodes {
+            core.apply(Event::Node(node(index)?));
         }
         Ok(core)
     }
 
     /// Places pods one after the other, and returns the number of pods per second. The core knows all pods before the
     /// measurement, as it does from the watch.
-    fn fill(&self, pods: u32, make: impl Fn(u32) -> Pod) -> Result<f64, NeedsError> {
+    fn fill(&self, pods: u32, new_pod: impl Fn(u32) -> Pod) -> Result<f64, NeedsError> {
         let mut core = self.cluster()?;
         let mut ids = Vec::new();
-        for at in 0..pods.min(PODS) {
-            ids.extend(core.upsert_pod(PodInfo::new(&make(at))?));
+        for index in 0..pods.min(PODS) {
+            ids.extend(core.upsert_pod(PodInfo::new(&new_pod(index))?));
         }
         let started = Clock::start();
         let mut placed = 0_u32;
@@ -155,14 +155,14 @@ impl Bench {
     /// The cluster is full of pods of priority 0. Each new pod ends one of them and takes its place.
     fn preemption(&self) -> Result<f64, NeedsError> {
         let mut core = self.cluster()?;
-        for at in 0..self.nodes.saturating_mul(8).min(8 * PODS) {
-            let mut pod = pod(&format!("low{at}"), "4", "4Gi");
-            pod.spec_mut().node_name = format!("n{}", at % self.nodes);
+        for index in 0..self.nodes.saturating_mul(8).min(8 * PODS) {
+            let mut pod = pod(&format!("low{index}"), "4", "4Gi");
+            pod.spec_mut().node_name = format!("n{}", index % self.nodes);
             core.apply(Event::Pod(PodInfo::new(&pod)?));
         }
         let mut ids = Vec::new();
-        for at in 0..10_000 {
-            let mut pod = pod(&format!("high{at}"), "4", "4Gi");
+        for index in 0..10_000 {
+            let mut pod = pod(&format!("high{index}"), "4", "4Gi");
             pod.spec_mut().priority = Some(10);
             ids.extend(core.upsert_pod(PodInfo::new(&pod)?));
         }
@@ -189,8 +189,8 @@ impl Bench {
     fn gangs(&self) -> Result<f64, NeedsError> {
         let mut core = self.cluster()?;
         let mut ids = Vec::new();
-        for at in 0..self.nodes.saturating_mul(8).min(PODS) {
-            ids.extend(core.upsert_pod(PodInfo::new(&sized(&format!("p{at}"), at / 8))?));
+        for index in 0..self.nodes.saturating_mul(8).min(PODS) {
+            ids.extend(core.upsert_pod(PodInfo::new(&sized_pod(&format!("p{index}"), index / 8))?));
         }
         let started = Clock::start();
         let mut placed = 0_usize;
@@ -218,12 +218,16 @@ impl Bench {
     fn unschedulable(&self) -> Result<f64, NeedsError> {
         let mut core = self.cluster()?;
         let mut waiting = Vec::new();
-        for at in 0..100 {
-            waiting.extend(core.upsert_pod(PodInfo::new(&pod(&format!("big{at}"), &format!("{}", 100 + at), "1Gi"))?));
+        for index in 0..100 {
+            waiting.extend(core.upsert_pod(PodInfo::new(&pod(
+                &format!("big{index}"),
+                &format!("{}", 100 + index),
+                "1Gi",
+            ))?));
         }
         let mut ids = Vec::new();
-        for at in 0..100_000 {
-            ids.extend(core.upsert_pod(PodInfo::new(&sized(&format!("p{at}"), at))?));
+        for index in 0..100_000 {
+            ids.extend(core.upsert_pod(PodInfo::new(&sized_pod(&format!("p{index}"), index))?));
         }
         let started = Clock::start();
         let mut placed = 0_u32;
@@ -248,27 +252,31 @@ impl Bench {
 
     /// Prints the core's memory for each node and each pod.
     fn memory(&self) -> Result<(), NeedsError> {
-        let empty = resident();
+        let empty = resident_bytes();
         let mut core = self.cluster()?;
-        let with_nodes = resident();
+        let with_nodes = resident_bytes();
         println!("memory_{}_bytes_per_node {}", self.nodes, with_nodes.saturating_sub(empty) / u64::from(self.nodes));
         let pods = self.nodes.saturating_mul(10).clamp(100_000, 2_000_000);
-        for at in 0..pods {
-            let mut pod = sized(&format!("p{at}"), at);
-            pod.spec_mut().node_name = format!("n{}", at % self.nodes);
+        for index in 0..pods {
+            let mut pod = sized_pod(&format!("p{index}"), index);
+            pod.spec_mut().node_name = format!("n{}", index % self.nodes);
             core.apply(Event::Pod(PodInfo::new(&pod)?));
         }
-        println!("memory_{}_bytes_per_pod {}", self.nodes, resident().saturating_sub(with_nodes) / u64::from(pods));
+        println!(
+            "memory_{}_bytes_per_pod {}",
+            self.nodes,
+            resident_bytes().saturating_sub(with_nodes) / u64::from(pods)
+        );
         Ok(())
     }
 }
 
-fn node(at: u32) -> Result<NodeInfo, NeedsError> {
+fn node(index: u32) -> Result<NodeInfo, NeedsError> {
     let mut node = Node::default();
-    let name = format!("n{at}");
+    let name = format!("n{index}");
     let labels = &mut node.meta_mut().labels;
     labels.insert("kubernetes.io/hostname".into(), name.clone());
-    labels.insert("topology.kubernetes.io/zone".into(), format!("zone-{}", at % ZONES));
+    labels.insert("topology.kubernetes.io/zone".into(), format!("zone-{}", index % ZONES));
     node.meta_mut().name = name;
     let amounts = [("cpu", "32"), ("memory", "128Gi"), ("pods", "256")];
     node.status_mut().allocatable = amounts.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
@@ -286,25 +294,25 @@ fn pod(name: &str, cpu: &str, memory: &str) -> Pod {
 }
 
 /// Sixteen sizes, 800 milli and 3 GiB on average.
-fn sized(name: &str, at: u32) -> Pod {
-    let (cpu, memory) = (at % 4, at / 4 % 4);
+fn sized_pod(name: &str, index: u32) -> Pod {
+    let (cpu, memory) = (index % 4, index / 4 % 4);
     pod(name, ["200m", "500m", "1", "1500m"][cpu as usize], ["1Gi", "2Gi", "3Gi", "6Gi"][memory as usize])
 }
 
-fn app(at: u32) -> String {
-    format!("app-{}", at % 10)
+fn app(index: u32) -> String {
+    format!("app-{}", index % 10)
 }
 
-fn selector(at: u32) -> Option<LabelSelector> {
-    Some(LabelSelector { match_labels: [("app".to_owned(), app(at))].into(), ..Default::default() })
+fn selector(index: u32) -> Option<LabelSelector> {
+    Some(LabelSelector { match_labels: [("app".to_owned(), app(index))].into(), ..Default::default() })
 }
 
-fn node_affinity(at: u32) -> Pod {
-    let mut pod = pod(&format!("p{at}"), "1", "2Gi");
+fn node_affinity(index: u32) -> Pod {
+    let mut pod = pod(&format!("p{index}"), "1", "2Gi");
     let zone = NodeSelectorRequirement {
         key: "topology.kubernetes.io/zone".into(),
         operator: "In".into(),
-        values: vec![format!("zone-{}", at % ZONES), format!("zone-{}", (at + 1) % ZONES)],
+        values: vec![format!("zone-{}", index % ZONES), format!("zone-{}", (index + 1) % ZONES)],
     };
     let term = NodeSelectorTerm { match_expressions: vec![zone], ..Default::default() };
     let required = Some(NodeSelector { node_selector_terms: vec![term] });
@@ -313,25 +321,25 @@ fn node_affinity(at: u32) -> Pod {
     pod
 }
 
-fn spread(at: u32) -> Pod {
-    let mut pod = pod(&format!("p{at}"), "1", "2Gi");
-    pod.meta_mut().labels.insert("app".into(), app(at));
+fn spread(index: u32) -> Pod {
+    let mut pod = pod(&format!("p{index}"), "1", "2Gi");
+    pod.meta_mut().labels.insert("app".into(), app(index));
     pod.spec_mut().topology_spread_constraints = vec![TopologySpreadConstraint {
         max_skew: 1,
         topology_key: "topology.kubernetes.io/zone".into(),
         when_unsatisfiable: "DoNotSchedule".into(),
-        label_selector: selector(at),
+        label_selector: selector(index),
         ..Default::default()
     }];
     pod
 }
 
 /// A pod with a rule about the pods of its own app: it must be in their zone, or with `anti` on a node without them.
-fn near(at: u32, anti: bool) -> Pod {
-    let mut pod = pod(&format!("p{at}"), "1", "2Gi");
-    pod.meta_mut().labels.insert("app".into(), app(at));
+fn pod_with_rule(index: u32, anti: bool) -> Pod {
+    let mut pod = pod(&format!("p{index}"), "1", "2Gi");
+    pod.meta_mut().labels.insert("app".into(), app(index));
     let topology_key = if anti { "kubernetes.io/hostname" } else { "topology.kubernetes.io/zone" }.to_owned();
-    let term = PodAffinityTerm { label_selector: selector(at), topology_key, ..Default::default() };
+    let term = PodAffinityTerm { label_selector: selector(index), topology_key, ..Default::default() };
     let mut affinity = Affinity::default();
     if anti {
         let required = vec![term];

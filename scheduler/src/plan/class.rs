@@ -1,8 +1,8 @@
-//! Classes: all pods with equal needs form a class. The core prepares the searches for a class once, and all its pods
-//! share them.
+//! Classes: all pods with equal [`Needs`] form a class, for example the replicas of one application. The scheduler
+//! prepares the search for a node once for each class, and all its pods share that work.
 //!
 //! Rules between pods work with *counters* (see `topology`). A counter holds the number of matching pods in each
-//! topology domain.
+//! topology *domain*, for example the pods with `app=web` in each zone.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -32,23 +32,23 @@ pub struct Check {
     pub rule: Rule,
 }
 
-/// The state of the cluster in which a class fitted on no node. The next search only tries the nodes that have improved
-/// since then.
+/// Marks the moment at which a class fitted on no node. The next search only tries the nodes that may have improved
+/// since then, for example because a pod has left them.
 #[derive(Debug, Clone, Copy)]
 pub struct NoFit {
-    /// Position in the log of improved nodes.
+    /// The end of `Core::log`, the log of improved nodes, at that moment.
     pub at: u64,
-    /// Sum of the versions of the counters in the class's checks.
+    /// Sum of the versions of the counters in the class's checks. If it has changed, all nodes must be tried again.
     pub versions: u64,
 }
 
-/// The partition (see `order`) that searches for the class use.
+/// A class's choice of a partition: a grouping of the nodes, for example by zone, that speeds up searches (see
+/// `order`).
 #[derive(Debug, Clone, Default)]
 pub struct Route {
     /// Index of the partition.
     pub partition: usize,
-    /// Value of the core's `routes` when the core chose the partition. If that value has grown since, the core chooses
-    /// again.
+    /// `Core::partitions_version` at the time of the choice. If the two differ, the choice is outdated.
     pub version: u64,
 }
 
@@ -58,11 +58,11 @@ pub struct Class {
     pub needs: Arc<Needs>,
     /// Requested amounts, each with the index of its resource.
     pub requests: Vec<(usize, i64)>,
-    /// Index of the class's placement in `statics`.
+    /// Index into [`Statics::all`]: the nodes that the class's node selector, node affinity and tolerations allow.
     pub statics: usize,
     /// Counters that count these pods.
     pub counted_by: Vec<usize>,
-    /// Counters of the affinity and anti-affinity terms that these pods have themselves, with the terms' weights.
+    /// Counters of "pods that have this affinity or anti-affinity term", each with the weight that one pod adds.
     pub own_terms: Vec<(usize, i64)>,
     /// Conditions that the domains of a node must meet.
     pub checks: Vec<Check>,
@@ -123,8 +123,8 @@ impl Classes {
             pods: 0,
         };
         let mut finder = CounterFinder { nodes, topology, fresh: Vec::new() };
-        finder.terms(&mut class);
-        finder.spreads(&mut class);
+        finder.add_affinity_terms(&mut class);
+        finder.add_spreads(&mut class);
         let fresh = finder.fresh;
         for index in 0..topology.counters.len() {
             let (counter, namespaces) = (&topology.counters[index], &topology.namespaces);
@@ -182,7 +182,7 @@ impl CounterFinder<'_> {
         index
     }
 
-    fn terms(&mut self, class: &mut Class) {
+    fn add_affinity_terms(&mut self, class: &mut Class) {
         let needs = Arc::clone(&class.needs);
         let all: Vec<Who> = needs.affinity.iter().map(|term| term.who.clone()).collect();
         class.matches_own_affinity = all.iter().all(|who| needs.matches(who, &self.topology.namespaces));
@@ -206,7 +206,7 @@ impl CounterFinder<'_> {
         }
     }
 
-    fn spreads(&mut self, class: &mut Class) {
+    fn add_spreads(&mut self, class: &mut Class) {
         let needs = Arc::clone(&class.needs);
         for spread in &needs.spread {
             let inclusion = spread.inclusion(&needs.spread, &needs.placement);

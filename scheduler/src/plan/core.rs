@@ -1,8 +1,12 @@
-//! The core: the cluster as the scheduler knows it. It takes over events and keeps its indexes up to date.
+//! The [`Core`]: the cluster as the scheduler knows it. It applies events and keeps its indexes up to date.
 //!
 //! A pod *counts on* a node when the core subtracts the pod's requests from the node's free amounts. There are three
 //! reasons: the pod is bound to the node, the scheduler has just chosen the node (the pod is *assumed* there), or
 //! preemption is making room for the pod there (the pod has a *promise*).
+//!
+//! - A *class* is all pods with equal needs, such as the replicas of one application.
+//! - A *counter* has the number of certain pods in each topology *domain*, for example in each zone.
+//! - A *partition* groups the nodes by size and by some domains, so that a search checks a rule once for each group.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -17,14 +21,12 @@ use super::statics::Statics;
 use super::topology::{Counted, NO_DOMAIN, Topology};
 use super::{NodeId, PodId, Profile};
 
-/// Maximum number of entries in the log of improved nodes. That covers the events between two trials of a waiting
-/// class.
+/// Maximum number of entries in the [`ChangeLog`]: enough for the changes between two attempts to place a waiting pod.
 const LOG_LENGTH: usize = 8192;
-/// Maximum number of partitions (see `order`). Every placement has to update the order of nodes in each of them. For
-/// further classes, searches check the rules between pods node by node.
+/// Maximum number of partitions, because each placed pod costs an update of all of them. A class that would need one
+/// more partition checks its rules node by node instead.
 const MAX_PARTITIONS: usize = 6;
-/// The core rebuilds its indexes when more classes than this have no pods, and these are more than four fifths of all
-/// classes.
+/// Up to this many classes without pods are kept. Beyond that, a rebuild drops them once they are 80% of all classes.
 const MAX_IDLE_CLASSES: usize = 4096;
 
 /// A change in the cluster.
@@ -108,15 +110,15 @@ pub struct Core {
     uids: HashMap<Arc<str>, PodId>,
     /// Pods that are bound to a node which the core does not know, by the node's name.
     orphans: HashMap<Arc<str>, Vec<PodId>>,
-    /// The partitions, which divide the nodes into groups. The first one divides them by shape alone.
+    /// The first partition groups the nodes by size alone, and is never dropped.
     pub(super) partitions: Vec<Partition>,
-    /// A number from 1 that grows when every class must choose its partition again.
-    pub(super) routes: u64,
+    /// Grows when partitions are dropped, so that every class chooses its partition again. Starts at 1.
+    pub(super) partitions_version: u64,
     /// The nodes that may have improved lately.
     pub(super) log: ChangeLog,
     /// Nodes that are kept free for a pod or gang that has waited long.
     pub(super) hold: Option<Hold>,
-    /// Number of failed nodes after which a search changes its method; see `decide`.
+    /// After this many nodes that do not fit, a search stops trying nodes one by one and uses bitmaps (see `decide`).
     pub(super) walk_limit: usize,
     profile: Profile,
     generation: u64,
@@ -145,7 +147,7 @@ impl Core {
             uids: HashMap::new(),
             orphans: HashMap::new(),
             partitions,
-            routes: 1,
+            partitions_version: 1,
             log: ChangeLog::default(),
             hold: None,
             walk_limit: super::decide::WALK_LIMIT,
@@ -158,7 +160,7 @@ impl Core {
         }
     }
 
-    /// Sets the number of failed nodes after which a search changes its method (see `decide`). That changes how long a
+    /// Sets after how many nodes that do not fit a search changes to bitmaps (see `decide`). That changes how long a
     /// decision takes, never its result.
     pub fn set_walk_limit(&mut self, limit: usize) {
         self.walk_limit = limit;
@@ -306,7 +308,7 @@ impl Core {
 
     fn update_partitions(&mut self, node: NodeId) {
         for partition in &mut self.partitions {
-            partition.file(node, &self.nodes, &self.topology);
+            partition.insert(node, &self.nodes, &self.topology);
         }
     }
 
@@ -322,7 +324,7 @@ impl Core {
         let fine = |key: &usize| self.topology.keys[*key].fine;
         if self.partitions.iter().any(|partition| partition.keys.iter().any(fine)) {
             self.partitions.truncate(1);
-            self.routes += 1;
+            self.partitions_version += 1;
         }
     }
 
@@ -393,7 +395,8 @@ impl Core {
         let same =
             entry.class == class && (entry.info.terminating, entry.info.lasting) == (info.terminating, info.lasting);
         if same {
-            // Preemption spares pods that have run longer, so a new start time changes a trial's result.
+            // Preemption spares pods that have run longer, so a new start time invalidates its cached result for the
+            // node.
             if let Some(node) = entry.node.filter(|_| entry.info.started_ms != info.started_ms) {
                 self.nodes.version[node as usize] += 1;
             }
@@ -527,19 +530,19 @@ impl Core {
         if entry.info.lasting && !entry.info.terminating {
             self.nodes.charge_lasting(node, &class.requests, sign);
         }
-        let same = self.priorities.entry(class.needs.priority).or_insert(0);
+        let pods_with_priority = self.priorities.entry(class.needs.priority).or_insert(0);
         if sign > 0 {
-            *same += 1;
+            *pods_with_priority += 1;
         } else {
-            *same = same.saturating_sub(1);
-            if *same == 0 {
+            *pods_with_priority = pods_with_priority.saturating_sub(1);
+            if *pods_with_priority == 0 {
                 self.priorities.remove(&class.needs.priority);
             }
         }
         if !class.needs.ports.is_empty() {
             self.nodes.take_ports(node, &class.needs.ports, sign > 0);
         }
-        count(&mut self.topology, class, node, entry.info.terminating, sign);
+        update_counters(&mut self.topology, class, node, entry.info.terminating, sign);
         self.rerank(node);
     }
 
@@ -547,7 +550,7 @@ impl Core {
         for pod in &self.nodes.pods[node as usize] {
             if let Some(entry) = self.pods[*pod as usize].as_ref() {
                 let class = &self.classes.all[entry.class as usize];
-                count(&mut self.topology, class, node, entry.info.terminating, sign);
+                update_counters(&mut self.topology, class, node, entry.info.terminating, sign);
             }
         }
     }
@@ -623,7 +626,7 @@ impl Core {
             fresh.hold = Some(hold);
         }
         fresh.walk_limit = self.walk_limit;
-        fresh.routes = self.routes + 1;
+        fresh.partitions_version = self.partitions_version + 1;
         fresh.generation = self.generation + 1;
         fresh.budgets = std::mem::take(&mut self.budgets);
         for (pod, node, assumed, promised) in places {
@@ -637,9 +640,9 @@ impl Core {
 
     /// Chooses the partition for the class's searches again if its last choice is outdated.
     pub(super) fn refresh_route(&mut self, class: u32) {
-        let routes = self.routes;
+        let partitions_version = self.partitions_version;
         let class = &mut self.classes.all[class as usize];
-        if class.route.version == routes {
+        if class.route.version == partitions_version {
             return;
         }
         let counters = class.checks.iter().map(|check| check.counter);
@@ -660,7 +663,7 @@ impl Core {
             }
         };
         class.route.partition = partition;
-        class.route.version = routes;
+        class.route.version = partitions_version;
     }
 
     /// Sum of the versions of all counters in the class's checks. If it has not changed, the checks have the same
@@ -670,12 +673,13 @@ impl Core {
     }
 
     /// Counters of the class's required affinity.
-    pub(super) fn near_rules(class: &Class) -> impl Iterator<Item = usize> + '_ {
+    pub(super) fn affinity_counters(class: &Class) -> impl Iterator<Item = usize> + '_ {
         class.checks.iter().filter(|check| matches!(check.rule, Rule::Affinity)).map(|check| check.counter)
     }
 }
 
-fn count(topology: &mut Topology, class: &Class, node: NodeId, terminating: bool, sign: i64) {
+/// Adds a pod of the class on this node to all its counters (`sign` 1), or removes it (-1).
+fn update_counters(topology: &mut Topology, class: &Class, node: NodeId, terminating: bool, sign: i64) {
     for counter in &class.counted_by {
         if terminating && matches!(topology.counters[*counter].counted, Counted::Spread(..)) {
             continue;

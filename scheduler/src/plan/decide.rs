@@ -1,7 +1,8 @@
-//! Finds the best node for a class of pods.
+//! Finds the best node for a *class*: pods with equal needs. Rules between pods, such as anti-affinity, depend on the
+//! number of matching pods in a node's topology *domain*, for example in its zone.
 //!
 //! A *tier* has all nodes with the same score for their labels and taints (see `statics`). A search goes through the
-//! tiers, the best first. Within a tier, the nodes are in *groups* of one size and the same topology domains (see
+//! tiers, the best first. The class's *partition* divides the nodes into *groups* of one size and the same domains (see
 //! `order`). There are two methods to search a tier:
 //!
 //! - `walk` checks the rules about domains once for each group. Then it goes through the group's nodes, from the best
@@ -21,8 +22,8 @@ use super::statics::StaticScore;
 use super::topology::NO_DOMAIN;
 use super::{NodeId, PodId};
 
-/// Number of failed nodes in a group after which a search changes from `walk` to `score_all`. Checking this many nodes
-/// costs about as much as `score_all` does with a few thousand nodes.
+/// After this many nodes of a group that do not fit, a search changes from `walk` to `score_all`. Checking them costs
+/// about as much as `score_all` does with a few thousand nodes.
 pub(super) const WALK_LIMIT: usize = 48;
 /// Penalty of a node that has no label with the topology key of a soft spread constraint.
 const NO_LABEL_PENALTY: i64 = 1 << 40;
@@ -43,8 +44,8 @@ pub struct Score {
     pub first: Reverse<NodeId>,
 }
 
-/// The part of a score that all nodes of a group share: `pull` and `crowding`.
-type GroupScore = (i64, Reverse<i64>);
+/// The part of a score that depends only on a node's domains: [`Score::pull`] and [`Score::crowding`].
+type DomainScore = (i64, Reverse<i64>);
 
 /// A check of the class with its limits for this search: the number of matching pods in the node's domain must be
 /// within `bounds`.
@@ -55,13 +56,13 @@ struct DomainCheck<'a> {
     bounds: Bounds,
 }
 
-fn at(counts: &[i64], domain: u32) -> i64 {
+fn count_in(counts: &[i64], domain: u32) -> i64 {
     counts.get(domain as usize).copied().unwrap_or(0)
 }
 
 impl DomainCheck<'_> {
     fn passes(&self, domain: u32) -> bool {
-        self.bounds.admit((domain != NO_DOMAIN).then(|| at(self.counts, domain)))
+        self.bounds.admit((domain != NO_DOMAIN).then(|| count_in(self.counts, domain)))
     }
 
     fn passes_node(&self, node: NodeId) -> bool {
@@ -79,17 +80,23 @@ struct Preference<'a> {
 }
 
 impl Preference<'_> {
-    fn add(&self, domain: u32, coarse: &mut GroupScore) {
+    fn add(&self, domain: u32, domain_score: &mut DomainScore) {
         match (self.soft_spread, domain) {
             (false, NO_DOMAIN) => {}
-            (false, _) => coarse.0 = coarse.0.saturating_add(self.weight.saturating_mul(at(self.counts, domain))),
-            (true, NO_DOMAIN) => coarse.1.0 += NO_LABEL_PENALTY,
-            (true, _) => coarse.1.0 = coarse.1.0.saturating_add(self.weight.saturating_mul(at(self.counts, domain))),
+            (false, _) => {
+                domain_score.0 =
+                    domain_score.0.saturating_add(self.weight.saturating_mul(count_in(self.counts, domain)))
+            }
+            (true, NO_DOMAIN) => domain_score.1.0 += NO_LABEL_PENALTY,
+            (true, _) => {
+                domain_score.1.0 =
+                    domain_score.1.0.saturating_add(self.weight.saturating_mul(count_in(self.counts, domain)))
+            }
         }
     }
 
-    fn add_node(&self, node: NodeId, coarse: &mut GroupScore) {
-        self.add(self.domains.get(node as usize).copied().unwrap_or(NO_DOMAIN), coarse);
+    fn add_node(&self, node: NodeId, domain_score: &mut DomainScore) {
+        self.add(self.domains.get(node as usize).copied().unwrap_or(NO_DOMAIN), domain_score);
     }
 }
 
@@ -106,18 +113,18 @@ pub(super) struct Search<'a> {
     partition: &'a Partition,
     checks: Vec<DomainCheck<'a>>,
     preferences: Vec<Preference<'a>>,
-    /// Nodes that are held for other pods.
+    /// Nodes that this search must skip: a *hold* keeps them free for pods that have waited long.
     held_nodes: Option<&'a Bits>,
 }
 
 /// The best candidate so far; the order of the fields as in [`Score`].
-type Best = (GroupScore, i64, Reverse<NodeId>);
+type Best = (DomainScore, i64, Reverse<NodeId>);
 
 impl<'a> Search<'a> {
     pub(super) fn new(core: &'a Core, class: &'a Class, held_nodes: Option<&'a Bits>) -> Search<'a> {
         let topology = &core.topology;
-        let nobody_near = Core::near_rules(class).all(|counter| topology.counters[counter].total == 0);
-        let first_of_its_kind = class.matches_own_affinity && nobody_near;
+        let no_pod_matches = Core::affinity_counters(class).all(|counter| topology.counters[counter].total == 0);
+        let first_of_its_kind = class.matches_own_affinity && no_pod_matches;
         let checks = class.checks.iter().map(|check| {
             let counter = &topology.counters[check.counter];
             let bounds = match &check.rule {
@@ -128,10 +135,10 @@ impl<'a> Search<'a> {
             let key = &topology.keys[counter.key];
             DomainCheck { key: counter.key, domains: &key.of_node, counts: &counter.counts, bounds }
         });
-        let pulls = class.preferred_affinity.iter().map(|(counter, weight)| (*counter, *weight, false));
+        let affinities = class.preferred_affinity.iter().map(|(counter, weight)| (*counter, *weight, false));
         let soft =
             class.soft_spreads.iter().map(|counter| (*counter, soft_weight(topology.counters[*counter].domains), true));
-        let preferences = pulls.chain(soft).filter_map(|(counter, weight, soft_spread)| {
+        let preferences = affinities.chain(soft).filter_map(|(counter, weight, soft_spread)| {
             let counter = &topology.counters[counter];
             let key = &topology.keys[counter.key];
             // A preference without matching pods changes no score. A soft spread constraint does: nodes without its
@@ -157,25 +164,26 @@ impl<'a> Search<'a> {
     }
 
     /// The part of the score that all nodes with these domains share; `None` if they fail a check.
-    fn judge_group(&self, domains: &[u32]) -> Option<GroupScore> {
+    fn score_group(&self, domains: &[u32]) -> Option<DomainScore> {
         let keys = &self.partition.keys;
-        let domain = |key: usize| keys.iter().position(|other| *other == key).and_then(|at| domains.get(at)).copied();
+        let domain =
+            |key: usize| keys.iter().position(|other| *other == key).and_then(|index| domains.get(index)).copied();
         let all_pass = self.checks.iter().all(|check| domain(check.key).is_none_or(|domain| check.passes(domain)));
         if !all_pass {
             return None;
         }
-        let mut coarse = (0, Reverse(0));
+        let mut domain_score = (0, Reverse(0));
         for preference in &self.preferences {
             if let Some(domain) = domain(preference.key) {
-                preference.add(domain, &mut coarse);
+                preference.add(domain, &mut domain_score);
             }
         }
-        Some(coarse)
+        Some(domain_score)
     }
 
     /// Checks everything that can differ between the nodes of a group: holds, free resources, ports, and the rules
     /// about topology keys that the partition does not use.
-    fn passes_rest(&self, node: NodeId) -> bool {
+    fn passes_node_checks(&self, node: NodeId) -> bool {
         let nodes = &self.core.nodes;
         self.held_nodes.is_none_or(|held_nodes| !held_nodes.contains(node))
             && nodes.fits(node, &self.class.requests)
@@ -193,20 +201,21 @@ impl<'a> Search<'a> {
         let mut best: Option<Best> = None;
         for group in &self.partition.groups {
             let Some((top, _)) = group.nodes.last() else { continue };
-            let Some(coarse) = self.judge_group(&group.domains) else { continue };
+            let Some(domain_score) = self.score_group(&group.domains) else { continue };
             let change = nodes.rank_change(group.shape, class.needs.weight);
-            if best.is_some_and(|(other, rank, _)| (coarse, top.saturating_add(change)) < (other, rank)) {
+            if best.is_some_and(|(other, rank, _)| (domain_score, top.saturating_add(change)) < (other, rank)) {
                 continue;
             }
             let bound = nodes.rank_bound(group.shape, &class.requests);
             let mut failed = 0;
             for (rank, complement) in group.nodes.range(..=(bound, u32::MAX)).rev() {
+                // The group stores `!id`, so that the lowest id comes first among equal ranks.
                 let node = !complement;
-                let candidate = (coarse, rank.saturating_add(change), Reverse(node));
+                let candidate = (domain_score, rank.saturating_add(change), Reverse(node));
                 if best.is_some_and(|best| candidate < best) {
                     break;
                 }
-                if tier.contains(node) && self.passes_rest(node) {
+                if tier.contains(node) && self.passes_node_checks(node) {
                     best = Some(candidate);
                     break;
                 }
@@ -222,29 +231,29 @@ impl<'a> Search<'a> {
     /// Finds the best node of a tier by scoring every node that has enough free resources.
     fn score_all(&self, tier: &Bits) -> Option<NodeId> {
         let (nodes, class) = (&self.core.nodes, self.class);
-        let verdicts: Vec<Option<(GroupScore, i64)>> = self
+        let group_scores: Vec<Option<(DomainScore, i64)>> = self
             .partition
             .groups
             .iter()
-            .map(|group| Some((self.judge_group(&group.domains)?, nodes.rank_change(group.shape, class.needs.weight))))
+            .map(|group| Some((self.score_group(&group.domains)?, nodes.rank_change(group.shape, class.needs.weight))))
             .collect();
         let levels = class.requests.iter().filter_map(|(resource, amount)| {
             nodes.columns.get(*resource).and_then(|column| column.levels.at_least(*amount))
         });
         let rows: Vec<&Bits> = levels.collect();
-        let fine_preferences: Vec<&Preference> =
+        let node_preferences: Vec<&Preference> =
             self.preferences.iter().filter(|preference| !self.partition.keys.contains(&preference.key)).collect();
         let mut best: Option<Best> = None;
         for (index, word) in tier.words().iter().enumerate() {
             let open = rows.iter().fold(*word, |word, row| word & row.word(index));
             for node in (Members { word: open, base: index as u32 * 64 }) {
-                let group = self.partition.group(node).and_then(|group| verdicts.get(group as usize)).copied();
-                let Some((mut coarse, change)) = group.flatten() else { continue };
-                for preference in &fine_preferences {
-                    preference.add_node(node, &mut coarse);
+                let group = self.partition.group(node).and_then(|group| group_scores.get(group as usize)).copied();
+                let Some((mut domain_score, change)) = group.flatten() else { continue };
+                for preference in &node_preferences {
+                    preference.add_node(node, &mut domain_score);
                 }
-                let candidate = (coarse, nodes.rank[node as usize].saturating_add(change), Reverse(node));
-                if best.is_none_or(|best| candidate > best) && self.passes_rest(node) {
+                let candidate = (domain_score, nodes.rank[node as usize].saturating_add(change), Reverse(node));
+                if best.is_none_or(|best| candidate > best) && self.passes_node_checks(node) {
                     best = Some(candidate);
                 }
             }
@@ -256,27 +265,27 @@ impl<'a> Search<'a> {
     pub(super) fn score(&self, node: NodeId) -> Option<Score> {
         let fixed = self.core.statics.all[self.class.statics].score(node)?;
         let all_pass = self.checks.iter().all(|check| check.passes_node(node));
-        if !all_pass || !self.passes_rest(node) {
+        if !all_pass || !self.passes_node_checks(node) {
             return None;
         }
-        let mut coarse = (0, Reverse(0));
+        let mut domain_score = (0, Reverse(0));
         for preference in &self.preferences {
-            preference.add_node(node, &mut coarse);
+            preference.add_node(node, &mut domain_score);
         }
         let nodes = &self.core.nodes;
         let change = nodes.rank_change(nodes.shape[node as usize], self.class.needs.weight);
         Some(Score {
             fixed,
-            pull: coarse.0,
-            crowding: coarse.1,
+            pull: domain_score.0,
+            crowding: domain_score.1,
             rank: nodes.rank[node as usize].saturating_add(change),
             first: Reverse(node),
         })
     }
 
     /// The best of a few nodes.
-    fn best_of(&self, few: impl Iterator<Item = NodeId>) -> Option<NodeId> {
-        few.filter_map(|node| self.score(node)).max().map(|score| score.first.0)
+    fn best_of(&self, nodes_to_try: impl Iterator<Item = NodeId>) -> Option<NodeId> {
+        nodes_to_try.filter_map(|node| self.score(node)).max().map(|score| score.first.0)
     }
 }
 
@@ -289,7 +298,8 @@ impl Core {
         self.refresh_route(class_id);
         let class = self.class(class_id);
         let held_nodes = self.nodes_held_from(pod);
-        // During a hold the result can differ between pods of one class, so the core remembers no result.
+        // Held nodes may be open to one pod of a class and closed to another. So during a hold, "fits nowhere" is
+        // neither read from the class nor saved in it.
         let no_fit = class.no_fit.filter(|_| self.hold.is_none());
         let search = Search::new(self, class, held_nodes);
         let versions = self.versions(class);
@@ -326,7 +336,7 @@ impl Core {
     pub(super) fn nodes_held_from(&self, pod: PodId) -> Option<&Bits> {
         let hold = self.hold.as_ref()?;
         let entry = self.entry(pod)?;
-        let may = hold.is_for(&entry.info) || entry.info.needs.priority > hold.priority;
-        (!may).then_some(&hold.nodes)
+        let may_use = hold.is_for(&entry.info) || entry.info.needs.priority > hold.priority;
+        (!may_use).then_some(&hold.nodes)
     }
 }

@@ -1,4 +1,7 @@
 //! Explains why a pod fits nowhere: the first reason against each node, with the exact shortfall.
+//!
+//! A *topology key* is a node label that a rule between pods names, such as `zone`. A node's *domain* is all nodes with
+//! the same value of that label. A pod's [`Class`] has its needs, shared with all equal pods.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +23,7 @@ const MAX_NAMED_NODES: usize = 8;
 pub enum Reason {
     /// The node is not ready, is marked unschedulable, or does not match the pod by its labels and taints.
     Static(StaticReason),
-    /// The scheduler holds the node for a pod or gang that has waited long.
+    /// The scheduler keeps the node free for a pod or pod group that has waited long.
     Held,
     /// Another pod uses this host port, as `port/protocol`.
     Port(String),
@@ -153,16 +156,16 @@ impl fmt::Display for Explanation {
         }
         write!(f, "{}/{} nodes are available", self.available(), self.nodes.len())?;
         let mut separator = ": ";
-        let against = self.nodes.iter().filter_map(|node| Some((&node.node, node.reason.as_ref()?)));
+        let reasons = self.nodes.iter().filter_map(|node| Some((&node.node, node.reason.as_ref()?)));
         if self.nodes.len() <= MAX_NAMED_NODES {
-            for (node, reason) in against {
+            for (node, reason) in reasons {
                 write!(f, "{separator}{node}: {reason}")?;
                 separator = "; ";
             }
             return Ok(());
         }
         let mut kinds: BTreeMap<String, (usize, Option<Shortfall>)> = BTreeMap::new();
-        for (_, reason) in against {
+        for (_, reason) in reasons {
             let entry = kinds.entry(reason.kind()).or_default();
             entry.0 += 1;
             if let Reason::Insufficient(all) = reason
@@ -175,7 +178,9 @@ impl fmt::Display for Explanation {
             }
         }
         let mut kinds: Vec<_> = kinds.into_iter().collect();
-        kinds.sort_by(|(left, (more, _)), (right, (less, _))| less.cmp(more).then_with(|| left.cmp(right)));
+        kinds.sort_by(|(left, (left_count, _)), (right, (right_count, _))| {
+            right_count.cmp(left_count).then_with(|| left.cmp(right))
+        });
         for (kind, (count, least)) in kinds {
             write!(f, "{separator}{count}: {kind}")?;
             if let Some(least) = least {
@@ -243,7 +248,7 @@ impl Core {
     /// Finds the first reason against a node among the rules between pods.
     pub(super) fn domain_reason(&self, class: &Class, node: NodeId) -> Option<Reason> {
         let topology = &self.topology;
-        let nobody_near = Core::near_rules(class).all(|counter| topology.counters[counter].total == 0);
+        let no_pod_matches = Core::affinity_counters(class).all(|counter| topology.counters[counter].total == 0);
         // Spread constraints come before affinity, as in Kubernetes.
         let spread_first = |rule: &Rule| u8::from(!matches!(rule, Rule::Spread(_)));
         let mut checks: Vec<_> = class.checks.iter().collect();
@@ -261,7 +266,7 @@ impl Core {
                 }
                 Rule::AntiAffinity => None,
                 _ if domain == NO_DOMAIN => Some(Reason::NoLabel(name())),
-                Rule::Affinity if count > 0 || (class.matches_own_affinity && nobody_near) => None,
+                Rule::Affinity if count > 0 || (class.matches_own_affinity && no_pod_matches) => None,
                 Rule::Affinity => Some(Reason::Affinity { key: name(), domain: value() }),
                 Rule::Spread(spread) => {
                     let limit = Bounds::skew(spread, counter.domains, counter.least()).most;

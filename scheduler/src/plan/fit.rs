@@ -1,4 +1,5 @@
-//! Answers `minictl fit`: places copies of pods that do not exist, one after the other, and removes them again.
+//! Answers `minictl fit`, which asks where pods would run if they were created. The scheduler adds temporary pods to
+//! its own state, places them one after the other, and removes them again. A *copy* is one set of all given pods.
 
 use super::PodId;
 use super::core::Core;
@@ -28,7 +29,7 @@ pub struct Unplaced {
     pub why: Explanation,
     /// For each node, a change that would make the pod fit there.
     pub remedies: Vec<Remedy>,
-    /// Number of nodes on which the scheduler looked for pods to end.
+    /// Number of nodes on which the search for remedies checked whether evicting pods would help.
     pub tried: usize,
 }
 
@@ -36,45 +37,45 @@ impl Core {
     /// Places `count` copies of these pods, one after the other, and ends at the first pod that fits on no node.
     /// Afterwards the cluster is as it was before.
     pub fn fit(&mut self, pods: &[PodInfo], count: usize) -> Fit {
-        let (mut fit, mut guests) = (Fit::default(), Vec::new());
+        let (mut fit, mut temporary_uids) = (Fit::default(), Vec::new());
         'copies: for copy in 0..count {
             // A pod whose affinity finds no partner yet may fit once later pods of the same copy have their places.
-            let mut later: Vec<(usize, PodId)> = Vec::new();
+            let mut deferred: Vec<(usize, PodId)> = Vec::new();
             for (position, info) in pods.iter().enumerate() {
                 // The uids of real pods have no slash, so this one is unique.
                 let uid = format!("fit/{copy}/{position}");
-                let mut guest = info.clone();
-                guest.uid = uid.as_str().into();
-                (guest.node, guest.terminal, guest.terminating) = (None, false, false);
-                let Some(pod) = self.upsert_pod(guest) else { continue };
-                guests.push(uid);
-                if self.place_guest(pod, (copy, position), &mut fit) {
+                let mut temporary_pod = info.clone();
+                temporary_pod.uid = uid.as_str().into();
+                (temporary_pod.node, temporary_pod.terminal, temporary_pod.terminating) = (None, false, false);
+                let Some(pod) = self.upsert_pod(temporary_pod) else { continue };
+                temporary_uids.push(uid);
+                if self.place_temporary_pod(pod, (copy, position), &mut fit) {
                     continue;
                 }
                 if !self.has_pod_rules(pod) {
                     fit.unplaced = Some(self.unplaced(pod, copy, position));
                     break 'copies;
                 }
-                later.push((position, pod));
+                deferred.push((position, pod));
             }
-            while let Some((position, pod)) = later.first().copied() {
-                let before = later.len();
-                later.retain(|(position, pod)| !self.place_guest(*pod, (copy, *position), &mut fit));
-                if later.len() == before {
+            while let Some((position, pod)) = deferred.first().copied() {
+                let before = deferred.len();
+                deferred.retain(|(position, pod)| !self.place_temporary_pod(*pod, (copy, *position), &mut fit));
+                if deferred.len() == before {
                     fit.unplaced = Some(self.unplaced(pod, copy, position));
                     break 'copies;
                 }
             }
         }
-        fit.group = short_group(pods, &fit);
-        for uid in &guests {
+        fit.group = incomplete_group(pods, &fit);
+        for uid in &temporary_uids {
             self.remove_pod(uid);
         }
         fit
     }
 
     /// Puts a pod on its best node. Returns `false` if it fits on none.
-    fn place_guest(&mut self, pod: PodId, (copy, position): (usize, usize), fit: &mut Fit) -> bool {
+    fn place_temporary_pod(&mut self, pod: PodId, (copy, position): (usize, usize), fit: &mut Fit) -> bool {
         let Some(node) = self.decide(pod) else { return false };
         self.assume(pod, node);
         fit.placements.push((copy, position, self.node_name(node).to_owned()));
@@ -89,16 +90,17 @@ impl Core {
 }
 
 /// The first group of which fewer pods fit than its minimum count, in words.
-fn short_group(pods: &[PodInfo], fit: &Fit) -> Option<String> {
+fn incomplete_group(pods: &[PodInfo], fit: &Fit) -> Option<String> {
     let groups = pods.iter().filter_map(|info| Some((info.namespace(), info.group.as_ref()?)));
-    let mut wanted: std::collections::BTreeMap<(&str, &str), usize> = std::collections::BTreeMap::new();
+    let mut min_counts: std::collections::BTreeMap<(&str, &str), usize> = std::collections::BTreeMap::new();
     for (namespace, group) in groups {
-        let count = wanted.entry((namespace, &group.name)).or_default();
+        let count = min_counts.entry((namespace, &group.name)).or_default();
         *count = (*count).max(group.min_count as usize);
     }
-    let of = |at: usize| pods.get(at).and_then(|info| Some((info.namespace(), info.group.as_ref()?.name.as_str())));
-    wanted.into_iter().find_map(|(key, min_count)| {
-        let placed = fit.placements.iter().filter(|(_, position, _)| of(*position) == Some(key)).count();
+    let group_of =
+        |index: usize| pods.get(index).and_then(|info| Some((info.namespace(), info.group.as_ref()?.name.as_str())));
+    min_counts.into_iter().find_map(|(key, min_count)| {
+        let placed = fit.placements.iter().filter(|(_, position, _)| group_of(*position) == Some(key)).count();
         (placed < min_count).then(|| format!("{}: {placed} of at least {min_count} find a place", key.1))
     })
 }

@@ -1,10 +1,12 @@
-//! Nodes kept free for one pod or gang that has waited long, so that a stream of small pods does not starve it.
+//! A *hold* keeps nodes free for one pod or *gang* (pods that must start together) that has waited long. Without it, a
+//! stream of small pods could take each bit of room as it becomes free. The waiting pods are the hold's *owners*.
 //!
-//! A hold ends no pod. It only keeps new pods of the same or a lower priority away from the held nodes. If a held node
-//! does not get emptier, the scheduler holds another one instead. This suits jobs that end by themselves within
-//! minutes: the nodes become free one after the other, and stay free. The scheduler holds no node whose room belongs to
-//! pods that run for ever: a pod that needs such room needs a priority that preempts. There is one holder at a time, so
-//! two holders never wait for each other's nodes.
+//! A hold ends no pod. It only keeps new pods of the same or a lower priority away from the held nodes. This suits jobs
+//! that end by themselves within minutes: the nodes become free one after the other, and stay free. If a held node does
+//! not get emptier, the scheduler holds a different node. A hold cannot free the room of pods that run for ever; only
+//! preemption can.
+//!
+//! There is one hold at a time, so the owners of two holds never wait for each other's nodes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,13 +28,13 @@ pub struct Hold {
     /// The highest priority of the owners. Pods of a higher priority may use the nodes too.
     pub priority: i32,
     /// The amounts that the owners will need on each node.
-    planned: HashMap<NodeId, Planned>,
+    planned: HashMap<NodeId, Amounts>,
     /// Nodes that were held for these owners before and did not become free.
     excluded: Bits,
 }
 
 /// Amounts by index of the resource.
-type Planned = Vec<(usize, i64)>;
+type Amounts = Vec<(usize, i64)>;
 
 impl Hold {
     /// Whether the nodes are held for this pod.
@@ -44,10 +46,10 @@ impl Hold {
         }
     }
 
-    /// Updates the indexes of the resources after a rebuild.
-    pub(super) fn renumber(&mut self, mut now: impl FnMut(usize) -> usize) {
+    /// Translates the resource indexes after [`Core`] has rebuilt its tables.
+    pub(super) fn renumber(&mut self, mut new_index: impl FnMut(usize) -> usize) {
         for (resource, _) in self.planned.values_mut().flatten() {
-            *resource = now(*resource);
+            *resource = new_index(*resource);
         }
     }
 }
@@ -61,12 +63,12 @@ impl Core {
 
     /// As [`Core::hold_for`], without the `excluded` nodes.
     fn hold_except(&mut self, pods: &[PodId], excluded: Bits) -> bool {
-        let mut planned: HashMap<NodeId, Planned> = HashMap::new();
+        let mut planned: HashMap<NodeId, Amounts> = HashMap::new();
         // A node on which preemption is making room stays reserved for the preempting pod.
-        let mut closed = excluded.clone();
+        let mut unavailable = excluded.clone();
         for (_, pod) in &self.promises {
             if let Some(node) = self.node_of(*pod) {
-                closed.set(node, true);
+                unavailable.set(node, true);
             }
         }
         let mut hold = Hold {
@@ -77,9 +79,9 @@ impl Core {
             planned: HashMap::new(),
             excluded,
         };
-        // The affinity of a gang's pod may ask for another member of the gang. So only the rules of a single pod count
-        // here.
-        let alone = pods.len() == 1;
+        // A gang member's affinity may need another member, which has no node yet. So the rules between pods are only
+        // checked for a single pod.
+        let checks_pod_rules = pods.len() == 1;
         for pod in pods {
             let Some(entry) = self.entry(*pod) else { continue };
             let class = self.class(entry.class);
@@ -87,7 +89,7 @@ impl Core {
             let group = entry.info.group.as_ref();
             hold.group = group.map(|group| (entry.info.namespace().to_owned(), group.name.clone()));
             hold.priority = hold.priority.max(class.needs.priority);
-            let roomiest = self.roomiest(class, alone, &planned, &closed);
+            let roomiest = self.roomiest(class, checks_pod_rules, &planned, &unavailable);
             let Some(node) = roomiest else { return false };
             hold.nodes.set(node, true);
             let used = planned.entry(node).or_default();
@@ -103,10 +105,11 @@ impl Core {
         true
     }
 
-    /// How much of the planned amounts is free on the held nodes: 1,000 for each node and resource that has all of it.
+    /// A number that grows as the held nodes get emptier. Each resource on each node adds the free part of the amount
+    /// that the owners need there, from 0 to 1,000.
     pub fn hold_progress(&self) -> i64 {
         let Some(hold) = &self.hold else { return 0 };
-        hold.planned.iter().map(|(node, planned)| self.readiness(*node, planned)).sum()
+        hold.planned.iter().map(|(node, planned)| self.free_permille(*node, planned)).sum()
     }
 
     /// Whether all planned amounts are free.
@@ -115,11 +118,11 @@ impl Core {
         hold.planned.iter().all(|(node, planned)| self.is_free_for(*node, planned))
     }
 
-    fn is_free_for(&self, node: NodeId, planned: &Planned) -> bool {
-        self.readiness(node, planned) >= 1000 * planned.len() as i64
+    fn is_free_for(&self, node: NodeId, planned: &Amounts) -> bool {
+        self.free_permille(node, planned) >= 1000 * planned.len() as i64
     }
 
-    fn readiness(&self, node: NodeId, planned: &Planned) -> i64 {
+    fn free_permille(&self, node: NodeId, planned: &Amounts) -> i64 {
         let shares = planned.iter().map(|(resource, amount)| {
             let free = self.nodes.columns[*resource].free[node as usize].clamp(0, *amount);
             i64::try_from(i128::from(free) * 1000 / i128::from((*amount).max(1))).unwrap_or(1000)
@@ -143,17 +146,17 @@ impl Core {
         }
     }
 
-    /// Finds the node with the largest free share now, among the nodes that would have room for the requests if all
-    /// pods that end by themselves were gone. The `planned` amounts count as used. With `alone` the node must also pass
-    /// the pod's rules about other pods.
+    /// Chooses the node to hold for one pod of the class. A node qualifies if the pod would fit once only the pods that
+    /// run for ever are left. Of these, the node with the most room now wins. The amounts `planned` for other owners
+    /// count as used.
     fn roomiest(
         &self,
         class: &Class,
-        alone: bool,
-        planned: &HashMap<NodeId, Planned>,
+        checks_pod_rules: bool,
+        planned: &HashMap<NodeId, Amounts>,
         excluded: &Bits,
     ) -> Option<NodeId> {
-        let taken = |node: NodeId, resource: usize| {
+        let planned_amount = |node: NodeId, resource: usize| {
             let used = planned.get(&node).and_then(|used| used.iter().find(|(other, _)| *other == resource));
             used.map_or(0, |(_, amount)| *amount)
         };
@@ -163,14 +166,14 @@ impl Core {
             requests.iter().all(|(resource, amount)| {
                 let column = &self.nodes.columns[*resource];
                 let size = column.allocatable[*node as usize] - column.lasting[*node as usize];
-                size - taken(*node, *resource) >= *amount
+                size - planned_amount(*node, *resource) >= *amount
             })
         });
-        let fitting = fitting.filter(|node| !alone || self.domain_reason(class, *node).is_none());
+        let fitting = fitting.filter(|node| !checks_pod_rules || self.domain_reason(class, *node).is_none());
         fitting.max_by_key(|node| {
             // The scarcest resource decides, in thousandths of the request.
             let shares = requests.iter().map(|(resource, amount)| {
-                let free = self.nodes.columns[*resource].free[*node as usize] - taken(*node, *resource);
+                let free = self.nodes.columns[*resource].free[*node as usize] - planned_amount(*node, *resource);
                 i128::from(free) * 1000 / i128::from((*amount).max(1))
             });
             // Among equal nodes, the one with the most changes wins, because its pods are likely to end soon.

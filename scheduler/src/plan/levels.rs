@@ -9,7 +9,7 @@ use super::bits::Bits;
 
 /// Levels for each power of two.
 const STEPS: u32 = 4;
-// `reached` has one byte for each node. That is enough for any range of rows.
+// `reached` stores a number of rows in a byte. An `i64` amount needs at most 62 powers of two.
 const _: () = assert!(62 * STEPS <= 255);
 
 /// The bitmaps of one resource.

@@ -13,7 +13,7 @@
 //! | `statics` | bitmaps: which nodes a pod's node selector, node affinity and tolerations allow |
 //! | `topology` | the number of pods in each topology domain, for (anti-)affinity and spread constraints |
 //! | `order` | nodes sorted by rank, in groups of similar nodes |
-//! | `core` | takes over events and keeps the indexes up to date |
+//! | `core` | applies events and keeps the indexes up to date |
 //! | `class` | pods with equal needs, and the results that they share |
 //! | `decide` | the best node for a class |
 //! | `explain` | the first reason against each node |

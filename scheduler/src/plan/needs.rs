@@ -178,6 +178,7 @@ impl NodeInfo {
             taints: node.spec().taints.clone(),
             unschedulable: node.spec().unschedulable,
             ready: ready && node.meta().deletion_timestamp.is_none(),
+            // One below the limit, so that a request that was cut to the limit fits no node.
             allocatable: amounts(&all, AMOUNT_LIMIT - 1),
         })
     }
@@ -194,7 +195,7 @@ impl PodInfo {
     /// # Errors
     /// When a quantity, a selector or the group's annotation is wrong.
     pub fn new(pod: &Pod) -> Result<PodInfo, NeedsError> {
-        PodInfo::with(pod, Arc::new(Needs::new(pod)?))
+        PodInfo::with_needs(pod, Arc::new(Needs::new(pod)?))
     }
 
     /// Reads the next state of a known pod. Most changes (a binding, or a report of the pod's node) leave the needs as
@@ -204,10 +205,10 @@ impl PodInfo {
     /// As [`PodInfo::new`].
     pub fn changed(old: &Pod, new: &Pod, known: &Arc<Needs>) -> Result<PodInfo, NeedsError> {
         let needs = if same_needs(old, new) { Arc::clone(known) } else { Arc::new(Needs::new(new)?) };
-        PodInfo::with(new, needs)
+        PodInfo::with_needs(new, needs)
     }
 
-    fn with(pod: &Pod, needs: Arc<Needs>) -> Result<PodInfo, NeedsError> {
+    fn with_needs(pod: &Pod, needs: Arc<Needs>) -> Result<PodInfo, NeedsError> {
         let (meta, spec, status) = (pod.meta(), pod.spec(), pod.status());
         let millis = |time: Option<v1::Time>| time.map(|time| time.seconds * 1000 + i64::from(time.nanos) / 1_000_000);
         let created_ms = millis(meta.creation_timestamp).unwrap_or(0);
@@ -245,15 +246,15 @@ impl PodInfo {
 /// Whether two states of a pod have the same needs. Needs come from the labels, from the spec (a change of it raises
 /// the generation), and from the status of a resize.
 fn same_needs(old: &Pod, new: &Pod) -> bool {
-    let untouched = |pod: &Pod| {
+    let has_no_resize_status = |pod: &Pod| {
         let status = pod.status();
         let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
         minipod_proto::resize::pending(pod).is_none() && containers.all(|one| one.allocated_resources.is_empty())
     };
     old.meta().generation == new.meta().generation
         && old.meta().labels == new.meta().labels
-        && untouched(old)
-        && untouched(new)
+        && has_no_resize_status(old)
+        && has_no_resize_status(new)
 }
 
 fn group(pod: &Pod) -> Result<Option<Group>, NeedsError> {
@@ -279,12 +280,15 @@ impl Needs {
         let requested = minipod_proto::resize::scheduled_requests(pod)
             .map_err(|source| NeedsError::Resources { object: format!("pod {}", pod.key()), source })?;
         let rules = Rules::of(pod)?;
-        let or = |amount: i64, assumed: i64| if amount == 0 { assumed } else { amount.min(AMOUNT_LIMIT) };
+        let or_assumed = |amount: i64, assumed: i64| if amount == 0 { assumed } else { amount.min(AMOUNT_LIMIT) };
         let mut needs = Needs {
             namespace: pod.namespace().to_owned(),
             labels: pod.meta().labels.clone(),
             requests: amounts(&requested, AMOUNT_LIMIT),
-            weight: [or(requested.cpu_milli, ASSUMED_CPU_MILLI), or(requested.memory_bytes, ASSUMED_MEMORY)],
+            weight: [
+                or_assumed(requested.cpu_milli, ASSUMED_CPU_MILLI),
+                or_assumed(requested.memory_bytes, ASSUMED_MEMORY),
+            ],
             ports: host_ports(spec),
             placement: Placement::of(spec),
             affinity: rules.affinity,
@@ -294,11 +298,11 @@ impl Needs {
             priority: spec.priority.unwrap_or(0),
             preempts: spec.preemption_policy != "Never",
         };
-        needs.take_preferences(pod)?;
+        needs.read_preferences(pod)?;
         Ok(needs)
     }
 
-    fn take_preferences(&mut self, pod: &Pod) -> Result<(), NeedsError> {
+    fn read_preferences(&mut self, pod: &Pod) -> Result<(), NeedsError> {
         let Some(affinity) = &pod.spec().affinity else { return Ok(()) };
         let near = affinity.pod_affinity.as_ref();
         let away = affinity.pod_anti_affinity.as_ref();

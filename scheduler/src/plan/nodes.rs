@@ -19,7 +19,7 @@ pub const CPU_INDEX: usize = 0;
 /// Index of memory.
 pub const MEMORY_INDEX: usize = 1;
 
-/// The rank of a node's whole CPU or memory. Ranks are integers, and the sum of two such shares fits 63 bits.
+/// The fixed-point value of a share of 100%. Ranks are integers, and the sum of two such shares fits 63 bits.
 const ONE: i64 = 1 << 60;
 /// The rank of each resource is limited to this, so that sums cannot overflow.
 const RANK_LIMIT: i128 = 1 << 60;
@@ -64,8 +64,8 @@ impl Shape {
 
 /// Rounds up to the next number with seven significant bits.
 fn round_up(size: i64) -> i64 {
-    let spare = (63 - size.leading_zeros()).saturating_sub(6);
-    let mask = (1i64 << spare) - 1;
+    let low_bits = (63 - size.leading_zeros()).saturating_sub(6);
+    let mask = (1i64 << low_bits) - 1;
     size.saturating_add(mask) & !mask
 }
 
@@ -81,21 +81,22 @@ pub struct Nodes {
     /// The amounts of each resource, by the resource's index.
     pub columns: Vec<Column>,
     resource_ids: HashMap<String, usize>,
-    /// Free CPU and memory of each node for scoring. Here, pods without a request count with an assumed one.
+    /// Free CPU and memory of each node, as ranks use them. A pod without a request counts with a small default here,
+    /// so this can be less than [`Column::free`].
     score_free: [Vec<i64>; 2],
     /// Index into `shapes`, by node.
     pub shape: Vec<u32>,
     /// All shapes that nodes have had.
     pub shapes: Vec<Shape>,
-    /// For each shape: the largest difference between a node's real free amounts (at least 0) and `score_free`, as a
-    /// rank. It only grows. [`Nodes::rank_bound`] needs it.
+    /// For each shape: how far `score_free` has ever been below the real free amounts on a node, as a rank.
+    /// [`Nodes::rank_bound`] adds this margin, so that it never excludes a node that has room.
     pub slack: Vec<i64>,
     shape_ids: HashMap<Shape, u32>,
     /// The rank of each node.
     pub rank: Vec<i64>,
     /// For each node: a number that grows with every change of the node and of its pods, from 1.
     pub version: Vec<u64>,
-    /// The pods that count on each node.
+    /// The pods that take room on each node, including those whose binding is only planned.
     pub pods: Vec<Vec<PodId>>,
     /// Nodes where a pod has this port, by protocol and number.
     port_users: HashMap<(String, i32), Bits>,
@@ -193,7 +194,7 @@ impl Nodes {
         self.free_ids.push(id);
     }
 
-    /// Frees the id of a placeholder (see `Core::rebuild`).
+    /// Frees an id that `Core::rebuild` took only to keep the ids of the other nodes unchanged.
     pub fn free_id(&mut self, id: NodeId) {
         self.ids.retain(|_, other| *other != id);
         self.free_ids.push(id);
@@ -236,20 +237,21 @@ impl Nodes {
         column.levels.update(id, *free);
     }
 
-    /// Subtracts the requests of a pod from a node's free amounts (`sign` 1), or gives them back (-1).
+    /// Subtracts the requests of a pod from a node's free amounts (`sign` 1), or gives them back (-1). `weight` is the
+    /// pod's CPU and memory for scoring: its requests, or defaults if it has none.
     pub fn charge(&mut self, id: NodeId, requests: &[(usize, i64)], weight: [i64; 2], sign: i64) {
-        let mut asked = [0; 2];
+        let mut requested = [0; 2];
         for (resource, amount) in requests {
             self.add_free(id, *resource, -sign * amount);
-            if let Some(asked) = asked.get_mut(*resource) {
-                *asked = *amount;
+            if let Some(requested) = requested.get_mut(*resource) {
+                *requested = *amount;
             }
         }
         for (free, amount) in self.score_free.iter_mut().zip(weight) {
             free[id as usize] -= sign * amount;
         }
-        let over = |resource: usize| self.columns[resource].free[id as usize] < 0;
-        if asked != weight || over(CPU_INDEX) || over(MEMORY_INDEX) {
+        let is_overcommitted = |resource: usize| self.columns[resource].free[id as usize] < 0;
+        if requested != weight || is_overcommitted(CPU_INDEX) || is_overcommitted(MEMORY_INDEX) {
             self.refresh_slack(id);
         }
         self.refresh_rank(id);
@@ -282,7 +284,7 @@ impl Nodes {
         };
     }
 
-    /// The change of a node's rank that a pod of this weight causes.
+    /// The change of a node's rank when it gets a pod. `weight` is the pod's CPU and memory for scoring.
     pub fn rank_change(&self, shape: u32, weight: [i64; 2]) -> i64 {
         let share = self.shapes[shape as usize].rank(weight);
         match self.profile {
@@ -291,14 +293,15 @@ impl Nodes {
         }
     }
 
-    /// Nodes of this shape with a higher rank than the returned one have no room for the requests.
+    /// The highest rank at which a node of this shape may still have room for the requests. With `pack` the fullest
+    /// nodes rank highest, and a search uses the bound to skip them.
     pub fn rank_bound(&self, shape: u32, requests: &[(usize, i64)]) -> i64 {
         match self.profile {
             Profile::Spread => i64::MAX,
             Profile::Pack => {
-                let of =
+                let request_of =
                     |wanted| requests.iter().find(|(resource, _)| *resource == wanted).map_or(0, |(_, amount)| *amount);
-                let least = self.shapes[shape as usize].rank([of(CPU_INDEX), of(MEMORY_INDEX)]);
+                let least = self.shapes[shape as usize].rank([request_of(CPU_INDEX), request_of(MEMORY_INDEX)]);
                 self.slack[shape as usize].saturating_sub(least)
             }
         }
@@ -311,25 +314,25 @@ impl Nodes {
 
     /// Marks the host ports of a pod as used on a node, or as free again.
     pub fn take_ports(&mut self, id: NodeId, ports: &[HostPort], take: bool) {
-        let taken = &mut self.ports[id as usize];
+        let used_ports = &mut self.ports[id as usize];
         for port in ports {
             if take {
-                taken.push(port.clone());
-            } else if let Some(at) = taken.iter().position(|other| other == port) {
-                taken.swap_remove(at);
+                used_ports.push(port.clone());
+            } else if let Some(at) = used_ports.iter().position(|other| other == port) {
+                used_ports.swap_remove(at);
             }
-            let users = taken.iter().any(|other| other.port == port.port && other.protocol == port.protocol);
-            self.port_users.entry((port.protocol.clone(), port.port)).or_default().set(id, users);
+            let is_used = used_ports.iter().any(|other| other.port == port.port && other.protocol == port.protocol);
+            self.port_users.entry((port.protocol.clone(), port.port)).or_default().set(id, is_used);
         }
     }
 
     /// The first of these ports that another pod has on the node.
     pub fn port_conflict<'a>(&self, id: NodeId, ports: &'a [HostPort]) -> Option<&'a HostPort> {
-        let taken = &self.ports[id as usize];
-        if taken.is_empty() {
+        let used_ports = &self.ports[id as usize];
+        if used_ports.is_empty() {
             return None;
         }
-        ports.iter().find(|port| taken.iter().any(|other| other.conflicts(port)))
+        ports.iter().find(|port| used_ports.iter().any(|other| other.conflicts(port)))
     }
 
     /// Name of the node of that id; empty for a vacant one.

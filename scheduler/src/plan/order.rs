@@ -1,9 +1,12 @@
-//! Sorts the nodes by rank, in groups of nodes that are alike for a class of pods.
+//! Sorts the nodes by *rank*, their score for free CPU and memory, so that a search can stop at the first node that
+//! fits.
 //!
-//! A *partition* divides all nodes into groups. The nodes of a *group* have the same shape (see `nodes`) and the same
-//! domains of the partition's topology keys. So each rule about these keys has one result for the whole group. A pod
-//! also changes the ranks of a group's nodes alike. So the best node of a group is the first one in this order that
-//! passes the remaining checks.
+//! A *partition* divides all nodes into groups. The nodes of a *group* have the same *shape* (rounded size), and the
+//! same values (*domains*) of the partition's node labels (*topology keys*). For example, a partition by zone has the
+//! group "4 CPUs and 16 GiB, in zone a".
+//!
+//! A rule about zones then has one result for the whole group. A new pod would also change the rank of each node in the
+//! group by the same amount, so one order serves all pods.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -29,34 +32,34 @@ pub struct Partition {
     /// The groups, by index.
     pub groups: Vec<Group>,
     ids: HashMap<(u32, Box<[u32]>), u32>,
-    /// Group and rank under which each node is sorted in.
-    filed: Vec<Option<(u32, i64)>>,
+    /// By node id: the node's group, and the rank under which the group has it.
+    positions: Vec<Option<(u32, i64)>>,
 }
 
 impl Partition {
     /// Groups all nodes by these keys.
     pub fn new(keys: Vec<usize>, nodes: &Nodes, topology: &Topology) -> Partition {
-        let mut partition = Partition { keys, groups: Vec::new(), ids: HashMap::new(), filed: Vec::new() };
+        let mut partition = Partition { keys, groups: Vec::new(), ids: HashMap::new(), positions: Vec::new() };
         for node in nodes.alive.iter() {
-            partition.file(node, nodes, topology);
+            partition.insert(node, nodes, topology);
         }
         partition
     }
 
     /// Group of a node.
     pub fn group(&self, node: NodeId) -> Option<u32> {
-        self.filed.get(node as usize).copied().flatten().map(|(group, _)| group)
+        self.positions.get(node as usize).copied().flatten().map(|(group, _)| group)
     }
 
     /// Removes a node.
     pub fn remove(&mut self, node: NodeId) {
-        if let Some(Some((group, rank))) = self.filed.get_mut(node as usize).map(Option::take) {
+        if let Some(Some((group, rank))) = self.positions.get_mut(node as usize).map(Option::take) {
             self.groups[group as usize].nodes.remove(&(rank, !node));
         }
     }
 
     /// Adds a node, or moves it to the group that it belongs to now.
-    pub fn file(&mut self, node: NodeId, nodes: &Nodes, topology: &Topology) {
+    pub fn insert(&mut self, node: NodeId, nodes: &Nodes, topology: &Topology) {
         self.remove(node);
         let shape = nodes.shape[node as usize];
         let domains: Box<[u32]> = self.keys.iter().map(|key| topology.keys[*key].domain(node)).collect();
@@ -67,15 +70,15 @@ impl Partition {
         }
         let rank = nodes.rank[node as usize];
         self.groups[group as usize].nodes.insert((rank, !node));
-        if self.filed.len() <= node as usize {
-            self.filed.resize(node as usize + 1, None);
+        if self.positions.len() <= node as usize {
+            self.positions.resize(node as usize + 1, None);
         }
-        self.filed[node as usize] = Some((group, rank));
+        self.positions[node as usize] = Some((group, rank));
     }
 
     /// Moves a node to its new rank.
     pub fn rerank(&mut self, node: NodeId, rank: i64) {
-        if let Some(Some((group, old))) = self.filed.get_mut(node as usize)
+        if let Some(Some((group, old))) = self.positions.get_mut(node as usize)
             && *old != rank
         {
             let order = &mut self.groups[*group as usize].nodes;

@@ -4,8 +4,11 @@
 //! pod then fits, the trial puts back as many of them as possible: first those whose end would violate a disruption
 //! budget, then those of higher priority. The others are the *victims*. The node whose victims cost least wins.
 //!
-//! A pod that only has a promise on the node gives way to a higher priority, but is never a victim, because it does not
-//! run there. A trial calculates on copies and changes nothing in the core.
+//! A pod may have a *promise* on the node: room reserved by an earlier preemption. It loses that room to a higher
+//! priority, but is never a victim, because it does not run yet. A trial works on copies and does not change [`Core`].
+//!
+//! A [`Class`] stands for all pods with equal needs. Its *checks* are its rules about other pods. Each check limits the
+//! number of certain pods in the node's topology *domain*, for example in its zone.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -80,6 +83,7 @@ struct Cost {
 /// The needs of a pod that matter for preemption. They are equal for pods that differ in their labels alone.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct PreemptionNeeds {
+    /// Index of the set of nodes that the pod's selectors and tolerations allow.
     statics: usize,
     requests: Vec<(usize, i64)>,
     ports: Vec<HostPort>,
@@ -103,7 +107,7 @@ impl PreemptionNeeds {
 /// Results of earlier trials, so that a waiting pod does not repeat them.
 #[derive(Default)]
 pub(super) struct Trials {
-    /// The needs to which `costs` belongs.
+    /// The needs of the last pod that was tried. `costs` is only valid for equal needs.
     needs: Option<PreemptionNeeds>,
     /// By node: the node's version at the trial, and the cost if preemption helped. A node is tried again only after a
     /// change.
@@ -136,8 +140,8 @@ impl<'a> Trial<'a> {
     fn move_pod(&mut self, pod: &PodEntry, sign: i64) {
         let other = self.core.class(pod.class);
         for (free, (resource, _)) in self.free.iter_mut().zip(&self.class.requests) {
-            let held = other.requests.iter().find(|(held, _)| held == resource).map_or(0, |(_, amount)| *amount);
-            *free += sign * held;
+            let request = other.requests.iter().find(|(index, _)| index == resource).map_or(0, |(_, amount)| *amount);
+            *free += sign * request;
         }
         if !self.class.needs.ports.is_empty() {
             for port in &other.needs.ports {
@@ -150,12 +154,12 @@ impl<'a> Trial<'a> {
         }
         for (change, check) in self.counts.iter_mut().zip(&self.class.checks) {
             let counter = &self.core.topology.counters[check.counter];
-            let passing = pod.info.terminating && matches!(counter.counted, Counted::Spread(..));
-            let counted = i64::from(other.counted_by.contains(&check.counter) && !passing);
-            let held: i64 =
-                other.own_terms.iter().filter(|(held, _)| *held == check.counter).map(|(_, weight)| weight).sum();
+            let is_ignored = pod.info.terminating && matches!(counter.counted, Counted::Spread(..));
+            let counted = i64::from(other.counted_by.contains(&check.counter) && !is_ignored);
+            let term_weights: i64 =
+                other.own_terms.iter().filter(|(index, _)| *index == check.counter).map(|(_, weight)| weight).sum();
             if self.core.topology.domain(check.counter, self.node) != NO_DOMAIN {
-                *change -= sign * (counted + held);
+                *change -= sign * (counted + term_weights);
             }
         }
     }
@@ -169,9 +173,11 @@ impl<'a> Trial<'a> {
 
     fn passes_checks(&self) -> bool {
         let topology = &self.core.topology;
-        let near = self.class.checks.iter().zip(&self.counts).filter(|(check, _)| matches!(check.rule, Rule::Affinity));
-        let nobody = near.into_iter().all(|(check, change)| topology.counters[check.counter].total + change == 0);
-        let first_of_its_kind = self.class.matches_own_affinity && nobody;
+        let affinities =
+            self.class.checks.iter().zip(&self.counts).filter(|(check, _)| matches!(check.rule, Rule::Affinity));
+        let no_pod_matches =
+            affinities.into_iter().all(|(check, change)| topology.counters[check.counter].total + change == 0);
+        let first_of_its_kind = self.class.matches_own_affinity && no_pod_matches;
         self.class.checks.iter().zip(&self.counts).all(|(check, change)| {
             let counter = &topology.counters[check.counter];
             let domain = topology.keys[counter.key].domain(self.node);
@@ -213,21 +219,21 @@ impl Core {
         if !self.may_preempt(pod) {
             return None;
         }
-        let mut known = std::mem::take(&mut self.trials);
+        let mut cache = std::mem::take(&mut self.trials);
         let class = self.class(class_id);
         let (needs, now) =
             (PreemptionNeeds::new(class_id, class), NoFit { at: self.log.end(), versions: self.versions(class) });
-        if known.fit_nowhere.get(&needs).is_some_and(|no_fit| self.still_fits_nowhere(class, no_fit)) {
-            known.fit_nowhere.insert(needs, now);
-            self.trials = known;
+        if cache.fit_nowhere.get(&needs).is_some_and(|no_fit| self.still_fits_nowhere(class, no_fit)) {
+            cache.fit_nowhere.insert(needs, now);
+            self.trials = cache;
             return None;
         }
         // With rules about other pods, a node's cost also depends on other nodes, so the costs must be calculated
         // again.
-        if needs.class_with_rules.is_some() || known.needs.as_ref() != Some(&needs) {
-            known.costs.clear();
+        if needs.class_with_rules.is_some() || cache.needs.as_ref() != Some(&needs) {
+            cache.costs.clear();
         }
-        known.costs.resize_with(self.nodes.capacity(), || (0, None));
+        cache.costs.resize_with(self.nodes.capacity(), || (0, None));
         let held_nodes = self.nodes_held_from(pod);
         let mut best: Option<&Cost> = None;
         for node in self.statics.all[class.statics].tiers.iter().flat_map(|(_, bits)| bits.iter()) {
@@ -235,16 +241,17 @@ impl Core {
                 continue;
             }
             let version = self.nodes.version[node as usize];
-            let (at, cost) = &mut known.costs[node as usize];
-            if *at != version {
-                *at = version;
+            let (trial_version, cost) = &mut cache.costs[node as usize];
+            if *trial_version != version {
+                *trial_version = version;
                 *cost = self.victims_on(class, i64::from(class.needs.priority), node).map(|(cost, _)| cost);
             }
         }
-        let open = known.costs.iter().filter(|(at, _)| *at > 0).filter_map(|(_, cost)| cost.as_ref());
-        for cost in open {
-            let closed = held_nodes.is_some_and(|held_nodes| held_nodes.contains(cost.node));
-            if !closed
+        let candidates =
+            cache.costs.iter().filter(|(trial_version, _)| *trial_version > 0).filter_map(|(_, cost)| cost.as_ref());
+        for cost in candidates {
+            let is_held = held_nodes.is_some_and(|held_nodes| held_nodes.contains(cost.node));
+            if !is_held
                 && best.is_none_or(|best| cost < best)
                 && self.statics.all[class.statics].score(cost.node).is_some()
             {
@@ -255,18 +262,18 @@ impl Core {
         let found = node.and_then(|node| self.victims_on(class, i64::from(class.needs.priority), node));
         let mut allowed = self.statics.all[class.statics].tiers.iter().flat_map(|(_, bits)| bits.iter());
         if found.is_none() && !allowed.any(|node| self.fits_without_lower(class, node)) {
-            if known.fit_nowhere.len() >= MAX_FIT_NOWHERE {
-                known.fit_nowhere.clear();
+            if cache.fit_nowhere.len() >= MAX_FIT_NOWHERE {
+                cache.fit_nowhere.clear();
             }
-            known.fit_nowhere.insert(needs.clone(), now);
+            cache.fit_nowhere.insert(needs.clone(), now);
         }
-        known.needs = Some(needs);
-        self.trials = known;
+        cache.needs = Some(needs);
+        self.trials = cache;
         found.map(|(_, preemption)| preemption)
     }
 
-    /// Whether a pod that fitted on no node still fits on none. A new pod cannot change that: it takes room, or has a
-    /// lower priority. So only the nodes count that have changed or that a pod has left.
+    /// Whether a pod that preemption could not help still cannot be helped. Only nodes that have changed or lost a pod
+    /// need a new trial: an added pod never makes more room.
     fn still_fits_nowhere(&self, class: &Class, no_fit: &NoFit) -> bool {
         // With more changes than nodes, a new look at all nodes costs no more.
         let is_worth_it = self.log.end() - no_fit.at <= self.node_count() as u64;
@@ -327,26 +334,27 @@ impl Core {
         // Higher priorities first, then pods that have run longer.
         lower.sort_by_key(|(pod, entry)| (Reverse(entry.info.needs.priority), entry.info.started_ms, *pod));
         let violating = self.over_budget(&lower);
-        let rest = (0..lower.len()).filter(|at| !violating.contains(at));
+        let rest = (0..lower.len()).filter(|index| !violating.contains(index));
         let (mut victims, mut violations) = (Vec::new(), 0);
-        for at in violating.iter().copied().chain(rest) {
-            let Some((_, entry)) = lower.get(at) else { continue };
+        for index in violating.iter().copied().chain(rest) {
+            let Some((_, entry)) = lower.get(index) else { continue };
             trial.move_pod(entry, -1);
             if !trial.fits() {
                 trial.move_pod(entry, 1);
-                victims.push(at);
-                violations += usize::from(violating.contains(&at));
+                victims.push(index);
+                violations += usize::from(violating.contains(&index));
             }
         }
         victims.sort_unstable();
-        let chosen: Vec<&(PodId, &PodEntry)> = victims.iter().filter_map(|at| lower.get(*at)).collect();
+        let chosen: Vec<&(PodId, &PodEntry)> = victims.iter().filter_map(|index| lower.get(*index)).collect();
         let highest = i64::from(chosen.first()?.1.info.needs.priority);
         let of_highest = chosen.iter().filter(|(_, entry)| i64::from(entry.info.needs.priority) == highest);
-        let lifted = chosen.iter().map(|(_, entry)| i64::from(entry.info.needs.priority) + i64::from(i32::MAX) + 1);
+        let shifted_priorities =
+            chosen.iter().map(|(_, entry)| i64::from(entry.info.needs.priority) + i64::from(i32::MAX) + 1);
         let cost = Cost {
             violations,
             highest_priority: highest,
-            priorities: lifted.sum(),
+            priorities: shifted_priorities.sum(),
             victims: chosen.len(),
             started: Reverse(of_highest.map(|(_, entry)| entry.info.started_ms).min()?),
             node,
@@ -358,22 +366,22 @@ impl Core {
     /// Positions of the pods that would violate a budget if they ended in this order.
     fn over_budget(&self, pods: &[(PodId, &PodEntry)]) -> Vec<usize> {
         // By the budget's position: the number of its pods that would end.
-        let (mut lost, mut violating) = (HashMap::<usize, i64>::new(), Vec::new());
-        // A pod that is ending already counts in its budgets' status.
-        for (at, (_, entry)) in pods.iter().enumerate().filter(|(_, (_, entry))| !entry.info.terminating) {
+        let (mut disruptions, mut violating) = (HashMap::<usize, i64>::new(), Vec::new());
+        // Terminating pods are skipped, because `Budget::allowed` already accounts for them.
+        for (index, (_, entry)) in pods.iter().enumerate().filter(|(_, (_, entry))| !entry.info.terminating) {
             let needs = &entry.info.needs;
             let mut violates = false;
             let first = self.budgets.partition_point(|budget| budget.namespace < needs.namespace);
-            let same = self.budgets.iter().enumerate().skip(first);
-            for (position, budget) in same.take_while(|(_, budget)| budget.namespace == needs.namespace) {
+            let from_namespace = self.budgets.iter().enumerate().skip(first);
+            for (position, budget) in from_namespace.take_while(|(_, budget)| budget.namespace == needs.namespace) {
                 if budget.selector.matches(&needs.labels) {
-                    let lost = lost.entry(position).or_insert(0);
-                    *lost += 1;
-                    violates |= *lost > budget.allowed;
+                    let disruptions = disruptions.entry(position).or_insert(0);
+                    *disruptions += 1;
+                    violates |= *disruptions > budget.allowed;
                 }
             }
             if violates {
-                violating.push(at);
+                violating.push(index);
             }
         }
         violating

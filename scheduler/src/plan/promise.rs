@@ -1,6 +1,7 @@
 //! Promises: when preemption ends pods on a node, the scheduler promises their room to the preempting pod. The API
-//! shows the promise as the pod's `status.nominatedNodeName`. From then on the pod counts on the node, so that no other
-//! pod takes the room. A pod of higher priority ignores the promise.
+//! shows the promise as the pod's `status.nominatedNodeName`. From then on the pod *counts on* the node: its requests
+//! are subtracted from the node's free amounts, so that no other pod takes the room. A pod of higher priority ignores
+//! the promise.
 
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ impl Core {
         suspended
     }
 
-    /// Takes a pod off its node for a calculation. [`Core::undo_removal`] undoes that.
+    /// Takes a pod off its node, only to see what would fit without it. [`Core::undo_removal`] puts it back.
     pub(super) fn remove_for_trial(&mut self, pod: PodId) -> Option<RemovedPod> {
         let entry = self.entry(pod)?;
         let removed = RemovedPod { pod, node: entry.node?, assumed: entry.assumed };

@@ -1,5 +1,8 @@
-//! Remedies for `minictl why`: for each node, a change that would make the pod fit there. That can be the end of other
-//! pods, free resources, or another label, toleration or affinity term.
+//! Remedies for `minictl why`, which asks why a pod has no node. An [`Explanation`] has the reason against each node.
+//! This module adds a change that would make the pod fit there: the end of other pods, free resources, or another
+//! label, toleration or affinity term.
+//!
+//! Finding the pods to end takes a *trial*, a simulated preemption on one node. Trials are slow, so they are limited.
 
 use minipod_proto::resources::{Shortfall, amount_text};
 use minipod_proto::scheduling;
@@ -12,11 +15,10 @@ use super::needs::{NodeInfo, Placement, Term, Who};
 use super::statics::StaticReason;
 use super::{NodeId, PodId};
 
-/// Maximum number of nodes on which one question looks for pods to end. The nodes that lack the least come first. A
-/// trial takes about a microsecond for each pod on the node and each rule.
+/// Maximum number of trials for one pod. A trial takes about a microsecond for each pod on the node and each rule.
 const MAX_TRIED_NODES: usize = 2000;
-/// Maximum number of pods on all these nodes together, which takes tens of milliseconds. The first node with pods is
-/// tried however many it has.
+/// Maximum number of pods in all trials together, which takes tens of milliseconds. The first node with pods is tried
+/// even if it alone exceeds the limit.
 const MAX_TRIED_PODS: usize = 20_000;
 
 /// A node on which the scheduler looks for pods to end. Nodes that lack little are sorted first.
@@ -66,8 +68,8 @@ impl Core {
         };
         let class = self.class(entry.class);
         let text = self.advice(class, node, reason);
-        let is_worth_it = reason.helps_to_evict() && !self.is_too_small(class, node);
-        let trial = is_worth_it.then(|| Trial { lack: lack(reason), index, node });
+        let eviction_may_help = reason.helps_to_evict() && !self.is_too_small(class, node);
+        let trial = eviction_may_help.then(|| Trial { lack: lack(reason), index, node });
         (Remedy { text, ..Remedy::default() }, trial)
     }
 
@@ -94,6 +96,7 @@ impl Core {
     pub(super) fn find_victims(&self, pod: PodId, trial: &Trial, remedy: &mut Remedy) {
         let Some(entry) = self.entry(pod).filter(|_| self.nodes.alive.contains(trial.node)) else { return };
         let class = self.class(entry.class);
+        // A priority above all real ones: the user may end any pod, not only those that preemption may end.
         let Some(preemption) = self.victims_below(class, i64::from(i32::MAX) + 1, trial.node) else { return };
         let lower = |pod: &PodId| self.pod(*pod).is_some_and(|info| info.needs.priority < class.needs.priority);
         remedy.by_preemption = class.needs.preempts && preemption.victims.iter().all(lower);
@@ -119,24 +122,30 @@ impl Core {
 
     fn advice(&self, class: &Class, node: NodeId, reason: &Reason) -> String {
         match reason {
-            Reason::Static(fixed) => match self.nodes.info.get(node as usize).and_then(Option::as_ref) {
-                Some(info) => fixed_advice(fixed, &class.needs.placement, info),
+            Reason::Static(static_reason) => match self.nodes.info.get(node as usize).and_then(Option::as_ref) {
+                Some(info) => static_advice(static_reason, &class.needs.placement, info),
                 None => String::new(),
             },
-            Reason::Held => format!("it waits until the nodes are free again that are held for {}", self.holder()),
+            Reason::Held => {
+                format!("it waits until the nodes are free again that are held for {}", self.holder_names())
+            }
             Reason::Port(port) => format!("free host port {port}"),
             Reason::Insufficient(all) => self.free_advice(all, node),
             Reason::NoLabel(key) => format!("give the node a label {key}"),
             Reason::Spread { key, .. } => format!("pods in emptier domains of {key} first, or end some of them here"),
             Reason::Affinity { key, domain } => {
                 let term = class.needs.affinity.iter().find(|term| term.topology_key == *key);
-                format!("a pod with {} in {key}={domain}", term.map_or_else(String::new, |term| who_text(&term.who)))
+                format!(
+                    "a pod with {} in {key}={domain}",
+                    term.map_or_else(String::new, |term| selector_text(&term.who))
+                )
             }
-            Reason::AntiAffinity { key, domain } => near_advice(&class.needs.anti_affinity, key, domain),
+            Reason::AntiAffinity { key, domain } => anti_affinity_advice(&class.needs.anti_affinity, key, domain),
         }
     }
 
-    fn holder(&self) -> String {
+    /// Names the long-waiting pods for which the scheduler keeps nodes free.
+    fn holder_names(&self) -> String {
         let keys = self.holders().iter().filter_map(|uid| self.pod_id(uid).and_then(|pod| self.pod(pod)));
         let mut keys = keys.map(super::needs::PodInfo::key);
         let first = keys.next().unwrap_or_else(|| "a pod that has waited longer".to_owned());
@@ -174,14 +183,16 @@ fn lack(reason: &Reason) -> i64 {
     all.iter().map(share).max().unwrap_or(0)
 }
 
-fn near_advice(own: &[Term], key: &str, domain: &str) -> String {
+fn anti_affinity_advice(own: &[Term], key: &str, domain: &str) -> String {
     match own.iter().find(|term| term.topology_key == key) {
-        Some(term) => format!("no pod with {} in {key}={domain}: the pod's own anti-affinity", who_text(&term.who)),
+        Some(term) => {
+            format!("no pod with {} in {key}={domain}: the pod's own anti-affinity", selector_text(&term.who))
+        }
         None => format!("the anti-affinity of a pod in {key}={domain} keeps this one away"),
     }
 }
 
-fn who_text(who: &Who) -> String {
+fn selector_text(who: &Who) -> String {
     match &who.labels {
         None => "no labels at all (the term has no selector)".to_owned(),
         Some(labels) if labels.is_everything() => "any labels".to_owned(),
@@ -189,7 +200,7 @@ fn who_text(who: &Who) -> String {
     }
 }
 
-fn fixed_advice(reason: &StaticReason, placement: &Placement, node: &NodeInfo) -> String {
+fn static_advice(reason: &StaticReason, placement: &Placement, node: &NodeInfo) -> String {
     match reason {
         StaticReason::NotReady => format!("see minictl describe node {}", node.name),
         StaticReason::Unschedulable => format!("minictl uncordon {}", node.name),
@@ -197,7 +208,7 @@ fn fixed_advice(reason: &StaticReason, placement: &Placement, node: &NodeInfo) -
             Some(what) => format!("{what}: the taint goes when the node has room again"),
             None => format!("a toleration of {taint}"),
         },
-        StaticReason::Selector => mismatch(placement, node),
+        StaticReason::Selector => describe_mismatch(placement, node),
     }
 }
 
@@ -214,7 +225,7 @@ fn missing_resource(taint: &str) -> Option<&'static str> {
 }
 
 /// Says which label or name the pod wants, and what the node has.
-fn mismatch(placement: &Placement, node: &NodeInfo) -> String {
+fn describe_mismatch(placement: &Placement, node: &NodeInfo) -> String {
     let spec = &placement.spec;
     let found = |key: &str| match node.labels.get(key) {
         Some(value) => format!("the node has {key}={value}"),

@@ -1,5 +1,6 @@
-//! The nodes that a pod may go to by the nodes' own properties: readiness, labels and taints. Pods with equal
-//! [`Placement`] share one set of bitmaps.
+//! The *static* checks, which do not depend on other pods: a node's readiness, labels and taints. They are checked
+//! against a pod's [`Placement`]: its node selector, node affinity and tolerations. Pods with equal placements share
+//! one set of bitmaps of the allowed nodes.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -64,23 +65,23 @@ pub fn judge(placement: &Placement, node: &NodeInfo) -> Result<StaticScore, Stat
 }
 
 /// The nodes that one placement allows, with their scores.
-pub struct Static {
+pub struct AllowedNodes {
     placement: Placement,
     /// The allowed nodes in sets of equal score, the best score first.
     pub tiers: Vec<(StaticScore, Bits)>,
 }
 
-impl Static {
-    fn place(&mut self, node: NodeId, info: Option<&NodeInfo>) {
+impl AllowedNodes {
+    fn update_node(&mut self, node: NodeId, info: Option<&NodeInfo>) {
         let verdict = info.and_then(|info| judge(&self.placement, info).ok());
         for (score, bits) in &mut self.tiers {
             bits.set(node, verdict == Some(*score));
         }
         let Some(score) = verdict else { return };
-        if let Err(at) = self.tiers.binary_search_by(|(other, _)| score.cmp(other)) {
+        if let Err(index) = self.tiers.binary_search_by(|(other, _)| score.cmp(other)) {
             let mut bits = Bits::default();
             bits.set(node, true);
-            self.tiers.insert(at, (score, bits));
+            self.tiers.insert(index, (score, bits));
         }
     }
 
@@ -95,7 +96,7 @@ impl Static {
 pub struct Statics {
     ids: HashMap<Placement, usize>,
     /// The allowed nodes of each placement, by the placement's index.
-    pub all: Vec<Static>,
+    pub all: Vec<AllowedNodes>,
 }
 
 impl Statics {
@@ -104,19 +105,19 @@ impl Statics {
         if let Some(index) = self.ids.get(placement) {
             return *index;
         }
-        let mut all = Static { placement: placement.clone(), tiers: Vec::new() };
+        let mut allowed = AllowedNodes { placement: placement.clone(), tiers: Vec::new() };
         for (node, info) in nodes.iter().enumerate().filter(|(_, info)| info.is_some()) {
-            all.place(node as NodeId, info.as_ref());
+            allowed.update_node(node as NodeId, info.as_ref());
         }
-        self.all.push(all);
+        self.all.push(allowed);
         self.ids.insert(placement.clone(), self.all.len() - 1);
         self.all.len() - 1
     }
 
     /// Adds, updates or removes (`None`) a node.
     pub fn place_node(&mut self, node: NodeId, info: Option<&NodeInfo>) {
-        for all in &mut self.all {
-            all.place(node, info);
+        for allowed in &mut self.all {
+            allowed.update_node(node, info);
         }
     }
 }

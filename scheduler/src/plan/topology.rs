@@ -1,8 +1,11 @@
 //! Counts pods in topology domains, for affinity, anti-affinity and spread constraints.
 //!
-//! A topology key is a node label, and a domain is a value of that label. A [`Counter`] belongs to one key. For each
-//! domain it counts either the pods that a term selects, or the pods that have a term which selects others. The second
-//! kind is needed because anti-affinity works in both directions.
+//! A *topology key* is a node label, such as `zone`. A *domain* is all nodes with the same value of that label. A
+//! [`Counter`] has a number of pods for each domain of one key.
+//!
+//! Anti-affinity works in both directions, so one *term* (a selector with a topology key) needs two counters. For "not
+//! in a zone with `app=db`", one counts the pods with `app=db`, and keeps the term's owners away from them. The second
+//! counts the pods that have the term, and keeps new `app=db` pods away.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -38,8 +41,8 @@ impl Key {
         self.of_node.get(node as usize).copied().unwrap_or(NO_DOMAIN)
     }
 
-    /// Updates the node's domain. Returns `true` if the key has just become fine.
-    fn place(&mut self, node: NodeId, info: Option<&NodeInfo>) -> bool {
+    /// Updates the node's domain. Returns `true` if this call has set `fine`.
+    fn update_node(&mut self, node: NodeId, info: Option<&NodeInfo>) -> bool {
         if self.of_node.len() <= node as usize {
             self.of_node.resize(node as usize + 1, NO_DOMAIN);
         }
@@ -55,9 +58,9 @@ impl Key {
             }
         };
         self.of_node[node as usize] = domain;
-        let was = self.fine;
+        let was_fine = self.fine;
         self.fine |= self.domains.len() > COARSE_LIMIT;
-        self.fine != was
+        self.fine != was_fine
     }
 
     /// The label's value in a domain, for explanations.
@@ -71,12 +74,13 @@ impl Key {
 pub enum Counted {
     /// Pods that all of these selectors match.
     Matching(Vec<Who>),
-    /// Pods of a spread constraint: those that are not ending, on the nodes of the inclusion with this index.
+    /// For a spread constraint: matching pods that are not being deleted. The number is an index into
+    /// `Topology::inclusions`, the sets of nodes whose pods count.
     Spread(Who, usize),
-    /// Pods with a required anti-affinity term that selects these pods.
+    /// Pods whose own spec has a required anti-affinity term with this selector.
     WithAntiAffinity(Who),
-    /// Pods with a preferred term that selects these pods. Each counts with the weight of its term. A required affinity
-    /// term has the weight 1.
+    /// Pods whose own spec has a preferred term, or a required affinity term, with this selector. Each counts with the
+    /// weight of its term; a required term has the weight 1.
     WithAffinity(Who),
 }
 
@@ -148,33 +152,33 @@ impl Counter {
         self.total += change;
         self.version += 1;
         if self.included.get(index).is_some_and(|nodes| *nodes > 0) {
-            self.move_domain(old, -1);
-            self.move_domain(old + change, 1);
+            self.update_histogram(old, -1);
+            self.update_histogram(old + change, 1);
         }
     }
 
     /// Counts an included node that comes into the domain or leaves it.
-    fn include(&mut self, domain: u32, comes: bool) {
+    fn include(&mut self, domain: u32, is_added: bool) {
         let index = domain as usize;
         if self.included.len() <= index {
             self.included.resize(index + 1, 0);
         }
         let before = self.included[index];
-        let after = if comes { before + 1 } else { before.saturating_sub(1) };
+        let after = if is_added { before + 1 } else { before.saturating_sub(1) };
         self.included[index] = after;
         self.version += 1;
         let count = self.count(domain);
         if before == 0 && after > 0 {
             self.domains += 1;
-            self.move_domain(count, 1);
+            self.update_histogram(count, 1);
         } else if before > 0 && after == 0 {
             self.domains -= 1;
-            self.move_domain(count, -1);
+            self.update_histogram(count, -1);
         }
     }
 
     /// Updates `domains_by_count` when a domain gets this count (`change` 1) or loses it (-1).
-    fn move_domain(&mut self, count: i64, change: i32) {
+    fn update_histogram(&mut self, count: i64, change: i32) {
         let domains = self.domains_by_count.entry(count).or_insert(0);
         *domains = domains.saturating_add_signed(change);
         if *domains == 0 {
@@ -214,7 +218,7 @@ impl Topology {
             fine: name == HOSTNAME,
         };
         for (node, info) in nodes.iter().enumerate() {
-            key.place(node as NodeId, info.as_ref());
+            key.update_node(node as NodeId, info.as_ref());
         }
         self.fine_keys += usize::from(key.fine);
         self.keys.push(key);
@@ -274,7 +278,7 @@ impl Topology {
     pub fn place_node(&mut self, node: NodeId, info: Option<&NodeInfo>) {
         self.include_node(node, false);
         for key in &mut self.keys {
-            self.fine_keys += usize::from(key.place(node, info));
+            self.fine_keys += usize::from(key.update_node(node, info));
         }
         for (inclusion, bits) in &mut self.inclusions {
             bits.set(node, info.is_some_and(|info| includes(inclusion, info)));
@@ -282,12 +286,12 @@ impl Topology {
         self.include_node(node, true);
     }
 
-    fn include_node(&mut self, node: NodeId, comes: bool) {
+    fn include_node(&mut self, node: NodeId, is_added: bool) {
         for index in 0..self.counters.len() {
             if matches!(self.counters[index].counted, Counted::Spread(..)) {
                 let domain = self.domain(index, node);
                 if domain != NO_DOMAIN {
-                    self.counters[index].include(domain, comes);
+                    self.counters[index].include(domain, is_added);
                 }
             }
         }

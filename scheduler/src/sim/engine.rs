@@ -1,4 +1,7 @@
 //! The simulator's event loop, and the trait that all strategies implement.
+//!
+//! The simulator compares scheduling strategies in virtual time. A *workload* has nodes, and jobs that arrive over
+//! time. Each job consists of equal *units* (pods).
 
 use super::job::{SECOND_US, Workload};
 use super::outcome::Outcome;

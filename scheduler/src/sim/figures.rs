@@ -1,4 +1,5 @@
-//! Draws the charts of each study from its results.
+//! Draws the charts of the scheduling simulator. Each public function shows the results of one experiment of
+//! [`super::study`].
 
 use super::chart::{self, Axis, Bars, COLOURS, Chart, FREE, Series};
 use super::outcome::Outcome;
@@ -49,7 +50,7 @@ pub fn comparison(prefix: &str, workload: &str, outcomes: &[Outcome]) -> Vec<Cha
     ]
 }
 
-/// A chart of the share of runs in which pairs got stuck.
+/// For the two-node experiment: the share of runs in which a pair of containers that need one node never finished.
 pub fn two_node(all: &[TwoNode]) -> Vec<Chart> {
     let mut pairs: Vec<usize> = all.iter().map(|one| one.pairs).collect();
     pairs.sort_unstable();
@@ -70,12 +71,12 @@ pub fn two_node(all: &[TwoNode]) -> Vec<Chart> {
     vec![("two-node-stuck".into(), chart::bars("Pairs that never run", &about, &panels.collect::<Vec<_>>()))]
 }
 
-/// The figure `of` each point, as a series for each strategy.
-fn series(points: &[Point], of: impl Fn(&Outcome) -> f64) -> Vec<Series> {
+/// One series for each strategy. `metric` picks the y value from each run's outcome.
+fn series(points: &[Point], metric: impl Fn(&Outcome) -> f64) -> Vec<Series> {
     let mut all: Vec<Series> = Vec::new();
     for point in points {
         let name = &point.outcome.strategy;
-        let value = (point.at, of(&point.outcome));
+        let value = (point.at, metric(&point.outcome));
         match all.iter_mut().find(|(known, _)| known == name) {
             Some((_, values)) => values.push(value),
             None => all.push((name.clone(), vec![value])),

@@ -1,4 +1,4 @@
-//! Workloads: jobs, and the nodes that they run on.
+//! The input of the scheduling simulator: a *workload* of jobs, and the nodes that they run on.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 

@@ -1,4 +1,7 @@
-//! The figures of a run, for tables, charts and JSON.
+//! The statistics of one run of the scheduling simulator, for tables, charts and JSON.
+//!
+//! A simulated *job* consists of equal *units* (pods). A unit *holds* room on a node while it waits for the rest of its
+//! job. A transaction has a *conflict* if the cluster refuses a unit because its node has changed since the decision.
 
 use serde::Serialize;
 
@@ -20,12 +23,12 @@ impl Wait {
     /// Computes the figures from the waiting time of each job, in seconds.
     pub fn of(mut waits: Vec<f64>) -> Wait {
         waits.sort_unstable_by(f64::total_cmp);
-        let at = |share: f64| {
+        let percentile = |share: f64| {
             let rank = (share * waits.len() as f64).ceil() as usize;
             waits.get(rank.saturating_sub(1)).copied().unwrap_or(0.0)
         };
         let mean_s = waits.iter().sum::<f64>() / waits.len().max(1) as f64;
-        Wait { mean_s, p50_s: at(0.5), p95_s: at(0.95) }
+        Wait { mean_s, p50_s: percentile(0.5), p95_s: percentile(0.95) }
     }
 }
 
@@ -85,15 +88,15 @@ pub struct Outcome {
     pub refused_units: u64,
     /// Number of times that a job gave back the room that it held.
     pub give_backs: u64,
-    /// Share of the time that a scheduler spent on decisions, as the mean of all schedulers. With hoarding it can be
-    /// above 1, because several jobs decide at the same time.
+    /// Share of the time that a scheduler spent on decisions, as the mean of all schedulers. It can be above 1 with the
+    /// `hoard` strategies, in which several jobs decide at the same time.
     pub busyness: f64,
     /// The same share for each scheduler. If one scheduler is for services alone, it is the first.
     pub busyness_by_scheduler: Vec<f64>,
     /// Share of the decision time that went into proposals of which nothing was accepted.
     pub decisions_lost: f64,
-    /// The use of the main resource over time. Each entry has the middle of a stretch in seconds, the share that ran,
-    /// and the share that was held.
+    /// The use of the main resource over time. Each entry has the middle of an interval in seconds, the share that
+    /// running units used, and the share that was held.
     pub series: Vec<(f64, [f64; 2])>,
 }
 
@@ -101,36 +104,37 @@ impl Outcome {
     /// Computes the figures at the end of a run.
     pub fn of(strategy: String, world: &World) -> Outcome {
         let (now_us, main) = (world.now_us(), world.main_resource());
-        let come: Vec<u32> = (0..world.job_count() as u32).filter(|job| world.job(*job).submit_us <= now_us).collect();
-        let waits = come.iter().map(|job| {
+        let arrived: Vec<u32> =
+            (0..world.job_count() as u32).filter(|job| world.job(*job).submit_us <= now_us).collect();
+        let waits = arrived.iter().map(|job| {
             let until = world.complete_us(*job).unwrap_or(now_us);
             (until - world.job(*job).submit_us) as f64 / 1e6
         });
-        let started = come.iter().filter(|job| world.is_complete(**job)).count();
-        let services = come.iter().filter(|job| world.job(**job).service && world.is_complete(**job)).count();
+        let started = arrived.iter().filter(|job| world.is_complete(**job)).count();
+        let services = arrived.iter().filter(|job| world.job(**job).service && world.is_complete(**job)).count();
         let account = world.account();
         let decisions = &world.decisions;
         let busy: Vec<f64> = decisions.busy_us.iter().map(|busy| *busy as f64 / now_us.max(1) as f64).collect();
-        let over = |part: u64, all: u64| part as f64 / all.max(1) as f64;
+        let ratio = |part: u64, all: u64| part as f64 / all.max(1) as f64;
         Outcome {
             strategy,
             time_s: now_us as f64 / 1e6,
-            jobs: come.len(),
+            jobs: arrived.len(),
             started,
-            finished: come.iter().filter(|job| world.is_finished(**job)).count(),
-            stuck_since_s: (world.is_still() && started < come.len()).then(|| world.last_progress_us() as f64 / 1e6),
+            finished: arrived.iter().filter(|job| world.is_finished(**job)).count(),
+            stuck_since_s: (world.is_still() && started < arrived.len()).then(|| world.last_progress_us() as f64 / 1e6),
             main_resource: NAMES[main],
             shares: Shares::of(&account, main),
             shares_by_resource: std::array::from_fn(|resource| Shares::of(&account, resource)),
             wait: Wait::of(waits.collect()),
-            conflict_fraction: over(decisions.conflicts.iter().sum(), started as u64),
-            conflict_fraction_service: over(decisions.conflicts[1], services as u64),
-            conflict_share: over(decisions.conflicts.iter().sum(), decisions.transactions),
+            conflict_fraction: ratio(decisions.conflicts.iter().sum(), started as u64),
+            conflict_fraction_service: ratio(decisions.conflicts[1], services as u64),
+            conflict_share: ratio(decisions.conflicts.iter().sum(), decisions.transactions),
             refused_units: decisions.refused_units,
             give_backs: decisions.give_backs,
             busyness: busy.iter().sum::<f64>() / busy.len().max(1) as f64,
             busyness_by_scheduler: busy,
-            decisions_lost: over(decisions.lost_us, decisions.busy_us.iter().sum()),
+            decisions_lost: ratio(decisions.lost_us, decisions.busy_us.iter().sum()),
             series: world.series().shares(world.capacity().0[main]),
         }
     }

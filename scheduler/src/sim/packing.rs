@@ -107,14 +107,16 @@ impl Filling {
     /// The used share of the resource that is used most.
     fn load(&self) -> f64 {
         let (all, free) = (self.capacity.iter().copied().sum::<Amounts>(), self.free.iter().copied().sum::<Amounts>());
-        (0..RESOURCES).map(|at| share(all.0[at] - free.0[at], all.0[at])).fold(0.0, f64::max)
+        (0..RESOURCES).map(|resource| share(all.0[resource] - free.0[resource], all.0[resource])).fold(0.0, f64::max)
     }
 
     /// The largest pod that still fits, as a share of its node. The pod has the same proportions of CPU, memory and GPU
     /// as the node.
     fn largest(&self) -> f64 {
         let of = |(free, all): (&Amounts, &Amounts)| {
-            let shares = (0..RESOURCES).filter(|at| all.0[*at] > 0).map(|at| share(free.0[at], all.0[at]));
+            let shares = (0..RESOURCES)
+                .filter(|resource| all.0[*resource] > 0)
+                .map(|resource| share(free.0[resource], all.0[resource]));
             shares.fold(1.0, f64::min)
         };
         self.free.iter().zip(&self.capacity).map(of).fold(0.0, f64::max)
@@ -124,7 +126,7 @@ impl Filling {
     fn stranded(&self, pod: Amounts) -> [f64; RESOURCES] {
         let all: Amounts = self.capacity.iter().copied().sum();
         let stranded: Amounts = self.free.iter().filter(|free| !pod.fits(free)).copied().sum();
-        std::array::from_fn(|at| share(stranded.0[at], all.0[at]))
+        std::array::from_fn(|resource| share(stranded.0[resource], all.0[resource]))
     }
 }
 
@@ -154,7 +156,9 @@ pub struct Packing {
 /// The smallest number of equal nodes that could have room for the pods, by the sums of their requests.
 pub fn lower_bound(pods: &[Amounts], node: Amounts) -> usize {
     let all: Amounts = pods.iter().copied().sum();
-    let need = |at: usize| if node.0[at] > 0 { (all.0[at] + node.0[at] - 1) / node.0[at] } else { 0 };
+    let need = |resource: usize| {
+        if node.0[resource] > 0 { (all.0[resource] + node.0[resource] - 1) / node.0[resource] } else { 0 }
+    };
     (0..RESOURCES).map(need).max().unwrap_or(0).max(1) as usize
 }
 
@@ -169,13 +173,15 @@ pub fn fill(filler: Filler, pods: &[Amounts], nodes: &[Amounts], seed: u64) -> P
     let mut filling = Filling::new(filler, nodes, seed);
     let (mut first, mut largest) = (None, [None; LOADS.len()]);
     let (capacity, mut offered) = (nodes.iter().copied().sum::<Amounts>(), Amounts::default());
-    let beyond =
-        |offered: &Amounts| (0..RESOURCES).any(|at| capacity.0[at] > 0 && share(offered.0[at], capacity.0[at]) > 1.5);
-    for at in 0.. {
-        if pods.is_empty() || beyond(&offered) || at > 100 * pods.len() {
+    let is_oversubscribed = |offered: &Amounts| {
+        (0..RESOURCES)
+            .any(|resource| capacity.0[resource] > 0 && share(offered.0[resource], capacity.0[resource]) > 1.5)
+    };
+    for offer in 0.. {
+        if pods.is_empty() || is_oversubscribed(&offered) || offer > 100 * pods.len() {
             break;
         }
-        let pod = order[at % order.len()];
+        let pod = order[offer % order.len()];
         offered += pod;
         let placed = filling.place(pod);
         let load = filling.load();
@@ -213,8 +219,8 @@ fn nodes_needed(filler: Filler, pods: &[Amounts], node: Amounts, seed: u64) -> f
 
 /// For each resource, the median of the pods' requests.
 fn median(pods: &[Amounts]) -> Amounts {
-    Amounts(std::array::from_fn(|at| {
-        let mut all: Vec<i64> = pods.iter().map(|pod| pod.0[at]).collect();
+    Amounts(std::array::from_fn(|resource| {
+        let mut all: Vec<i64> = pods.iter().map(|pod| pod.0[resource]).collect();
         all.sort_unstable();
         all.get(all.len() / 2).copied().unwrap_or(0)
     }))
@@ -224,18 +230,18 @@ fn median(pods: &[Amounts]) -> Amounts {
 pub fn mean(all: &[Packing]) -> Option<Packing> {
     let first = all.first()?;
     let count = all.len() as f64;
-    let over = |of: &dyn Fn(&Packing) -> f64| all.iter().map(of).sum::<f64>() / count;
-    let some = |of: &dyn Fn(&Packing) -> Option<f64>| {
+    let mean_of = |of: &dyn Fn(&Packing) -> f64| all.iter().map(of).sum::<f64>() / count;
+    let mean_if_all_known = |of: &dyn Fn(&Packing) -> Option<f64>| {
         let known: Vec<f64> = all.iter().filter_map(of).collect();
         (known.len() == all.len()).then(|| known.iter().sum::<f64>() / count)
     };
     Some(Packing {
         filler: first.filler,
-        nodes_over_bound: some(&|one| one.nodes_over_bound),
-        load_at_first_refusal: over(&|one| one.load_at_first_refusal),
-        stranded: std::array::from_fn(|at| over(&|one| one.stranded[at])),
-        load_full: over(&|one| one.load_full),
-        largest: std::array::from_fn(|at| some(&|one| one.largest[at])),
+        nodes_over_bound: mean_if_all_known(&|one| one.nodes_over_bound),
+        load_at_first_refusal: mean_of(&|one| one.load_at_first_refusal),
+        stranded: std::array::from_fn(|resource| mean_of(&|one| one.stranded[resource])),
+        load_full: mean_of(&|one| one.load_full),
+        largest: std::array::from_fn(|index| mean_if_all_known(&|one| one.largest[index])),
     })
 }
 

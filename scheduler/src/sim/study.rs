@@ -1,4 +1,5 @@
-//! The studies: each runs the simulations that answer one question.
+//! The experiments (*studies*) of the scheduling simulator. Each runs workloads with several scheduling strategies, to
+//! answer one question.
 
 use serde::Serialize;
 
@@ -34,13 +35,13 @@ impl Setup {
         self.strategies.iter().map(run).collect()
     }
 
-    fn with(&self, options: Options) -> Setup {
+    fn with_options(&self, options: Options) -> Setup {
         Setup { options, ..self.clone() }
     }
 }
 
-/// The two-node case (see `workload/two_node.rs`) with one strategy: figures over many runs, each with another order of
-/// events.
+/// One strategy's results in the two-node case, over many runs with different orders of events. In that case, a *pair*
+/// of containers must share a node, and only one of two nodes is large enough (see `workload/two_node.rs`).
 #[derive(Debug, Clone, Serialize)]
 pub struct TwoNode {
     /// Name of the strategy.
@@ -67,18 +68,18 @@ pub struct TwoNode {
 pub fn two_node(setup: &Setup, pairs: &[usize], runs: u64, limit_us: u64) -> Result<Vec<TwoNode>, String> {
     let mut all = Vec::new();
     for name in &setup.strategies {
-        let make = strategy::find(name)?;
+        let new_strategy = strategy::find(name)?;
         for pairs in pairs {
             let outcomes: Vec<Outcome> = (0..runs)
                 .map(|run| {
                     let seed = setup.seed.wrapping_add(run);
                     let workload = workload::two_node(*pairs, seed);
-                    let mut strategy = make(&workload, setup.options);
+                    let mut strategy = new_strategy(&workload, setup.options);
                     engine::run(&workload, strategy.as_mut(), Span::drain(limit_us), seed)
                 })
                 .collect();
-            let mean = |of: &dyn Fn(&Outcome) -> f64, some: &[&Outcome]| {
-                some.iter().map(|one| of(one)).sum::<f64>() / some.len() as f64
+            let mean = |of: &dyn Fn(&Outcome) -> f64, sample: &[&Outcome]| {
+                sample.iter().map(|one| of(one)).sum::<f64>() / sample.len() as f64
             };
             let every: Vec<&Outcome> = outcomes.iter().collect();
             let done: Vec<&Outcome> = outcomes.iter().filter(|one| one.finished == *pairs).collect();
@@ -113,7 +114,7 @@ pub fn by_decision_time(setup: &Setup, workload: &Workload, times_s: &[f64]) -> 
     let mut points = Vec::new();
     for at in times_s {
         let time = DecisionTime { service_us: (at * SECOND_US as f64) as u64, ..setup.options.time };
-        let run = setup.with(Options { time, ..setup.options });
+        let run = setup.with_options(Options { time, ..setup.options });
         let outcomes = run.compare(workload, Span::arrivals(workload))?;
         // All runs have the same number of schedulers, so the strategies' names leave it out.
         points.extend(
@@ -134,7 +135,7 @@ pub fn by_decision_time(setup: &Setup, workload: &Workload, times_s: &[f64]) -> 
 pub fn by_schedulers(setup: &Setup, workload: &Workload, counts: &[usize]) -> Result<Vec<Point>, String> {
     let mut points = Vec::new();
     for count in counts {
-        let run = setup.with(Options { schedulers: *count, ..setup.options });
+        let run = setup.with_options(Options { schedulers: *count, ..setup.options });
         let outcomes = run.compare(workload, Span::arrivals(workload))?;
         points.extend(setup.strategies.iter().zip(outcomes).map(|(name, outcome)| Point {
             at: *count as f64,
@@ -144,7 +145,7 @@ pub fn by_schedulers(setup: &Setup, workload: &Workload, counts: &[usize]) -> Re
     Ok(points)
 }
 
-/// Fills these nodes with every filler. The figures are means over `runs` random orders of the pods.
+/// Fills these nodes with each placement algorithm. The figures are means over `runs` random orders of the pods.
 pub fn packing(pods: &[Amounts], nodes: &[Amounts], runs: u64, seed: u64) -> Vec<Packing> {
     let mean = |filler: &Filler| {
         let all: Vec<Packing> =

@@ -1,4 +1,4 @@
-//! Formats results as tables for the terminal.
+//! Formats the results of the scheduling simulator as tables for the terminal.
 
 use super::outcome::Outcome;
 use super::packing::{LOADS, Packing, shares_text};
@@ -7,13 +7,13 @@ use super::study::{Point, TwoNode};
 /// Formats rows in columns that are as wide as their widest cell. The first column is aligned to the left, the others
 /// to the right.
 fn columns(head: &[&str], rows: &[Vec<String>]) -> String {
-    let width = |at: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(at)).map(|cell| cell.chars().count());
-        cells.chain([head[at].chars().count()]).max().unwrap_or(0)
+    let width = |column: usize| {
+        let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
+        cells.chain([head[column].chars().count()]).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..head.len()).map(width).collect();
     let line = |cells: &mut dyn Iterator<Item = &str>| {
-        let padded = cells.zip(&widths).enumerate().map(|(at, (cell, width))| match at {
+        let padded = cells.zip(&widths).enumerate().map(|(column, (cell, width))| match column {
             0 => format!("{cell:<width$}"),
             _ => format!("{cell:>width$}"),
         });
@@ -85,8 +85,8 @@ pub fn two_node(all: &[TwoNode]) -> String {
     columns(&head, &all.iter().map(row).collect::<Vec<_>>())
 }
 
-/// One line for each strategy and each value of the series. `what` is the name of the value.
-pub fn points(what: &str, points: &[Point]) -> String {
+/// One line for each strategy and each value of the series. `parameter` is the name of the value.
+pub fn points(parameter: &str, points: &[Point]) -> String {
     let row = |point: &Point| {
         let one = &point.outcome;
         vec![
@@ -104,7 +104,7 @@ pub fn points(what: &str, points: &[Point]) -> String {
     };
     let head = [
         "STRATEGY",
-        what,
+        parameter,
         "CONFLICTS/JOB",
         "PER-SERVICE",
         "BUSY-FIRST%",
@@ -117,7 +117,7 @@ pub fn points(what: &str, points: &[Point]) -> String {
     columns(&head, &points.iter().map(row).collect::<Vec<_>>())
 }
 
-/// One line for each filler.
+/// One line for each placement algorithm.
 pub fn packing(all: &[Packing]) -> String {
     let row = |one: &Packing| {
         let mut cells = vec![

@@ -1,8 +1,9 @@
 //! The simulated cluster in virtual time: its nodes, the jobs' claims on them, and the account of all capacity.
 //!
-//! A strategy *claims* room on a node for the parts of a unit. A unit is *whole* when all its parts have room. It
-//! starts when enough units of its job are whole. Until then its room is *held*, and idle. Room that a job gives back
-//! before the unit has started was *wasted*.
+//! A *job* consists of equal *units* (pods), and a unit of *parts* (containers), which must share a node. The
+//! scheduling *strategy* under test *claims* room on a node for the parts. A unit is *placed* when all its parts have
+//! room. It starts when enough units of its job are placed. Until then its room is *held*, and idle. Room that a job
+//! gives back before the unit has started was *wasted*.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -20,7 +21,7 @@ pub enum WorldEvent {
     Submitted(JobId),
     /// A unit of the job has run to its end, and its room is free.
     Ended(JobId, u32),
-    /// The time of a timer has come that the strategy has set. The number is the strategy's own.
+    /// A timer has expired. The strategy chose the number when it set the timer.
     Timer(u64),
 }
 
@@ -54,7 +55,7 @@ enum Unit {
 struct Progress {
     units: Vec<Unit>,
     /// Number of units that have room for all parts and have not started.
-    whole: u32,
+    placed: u32,
     started: u32,
     ended: u32,
     /// Time when the last unit started, microseconds.
@@ -105,7 +106,7 @@ impl Decisions {
     }
 }
 
-/// The use of the main resource over time, as means over equal stretches.
+/// The use of the most loaded resource over time, as means over *stretches*: intervals of equal length.
 #[derive(Debug, Clone)]
 pub struct Series {
     width_us: u64,
@@ -130,9 +131,13 @@ impl Series {
 
     /// For each stretch: its middle in seconds, and the shares of `capacity` that ran and that were held.
     pub fn shares(&self, capacity: i64) -> Vec<(f64, [f64; 2])> {
-        let whole = (capacity.max(1) as f64) * self.width_us as f64;
-        let middle = |at: usize| (at as f64 + 0.5) * self.width_us as f64 / 1e6;
-        self.sums.iter().enumerate().map(|(at, sums)| (middle(at), sums.map(|sum| sum as f64 / whole))).collect()
+        let capacity_time = (capacity.max(1) as f64) * self.width_us as f64;
+        let middle = |index: usize| (index as f64 + 0.5) * self.width_us as f64 / 1e6;
+        self.sums
+            .iter()
+            .enumerate()
+            .map(|(index, sums)| (middle(index), sums.map(|sum| sum as f64 / capacity_time)))
+            .collect()
     }
 }
 
@@ -145,7 +150,7 @@ pub struct World {
     version: Vec<u64>,
     now_us: u64,
     events: BinaryHeap<Reverse<(u64, u64, WorldEvent)>>,
-    events_made: u64,
+    event_sequence: u64,
     free_total: Amounts,
     held_total: Amounts,
     running_total: Amounts,
@@ -165,7 +170,7 @@ impl World {
     pub fn new(workload: &Workload, seed: u64, end_us: u64, stretches: usize) -> World {
         let progress = workload.jobs.iter().map(|job| Progress {
             units: vec![Unit::Open { node: 0, since: Vec::new() }; job.count as usize],
-            whole: 0,
+            placed: 0,
             started: 0,
             ended: 0,
             complete_us: None,
@@ -179,7 +184,7 @@ impl World {
             version: vec![0; workload.nodes.len()],
             now_us: 0,
             events: BinaryHeap::new(),
-            events_made: 0,
+            event_sequence: 0,
             free_total: workload.capacity(),
             held_total: Amounts::default(),
             running_total: Amounts::default(),
@@ -209,8 +214,8 @@ impl World {
     }
 
     fn push(&mut self, at_us: u64, event: WorldEvent) {
-        self.events_made += 1;
-        self.events.push(Reverse((at_us, self.events_made, event)));
+        self.event_sequence += 1;
+        self.events.push(Reverse((at_us, self.event_sequence, event)));
     }
 
     /// Moves the time on to the next event and returns the event. Without an event until `end_us`, it moves the time to
@@ -288,7 +293,7 @@ impl World {
     /// Number of units that have started, or have room for all their parts.
     pub fn placed_count(&self, job: JobId) -> u32 {
         let progress = &self.progress[job as usize];
-        progress.whole + progress.started
+        progress.placed + progress.started
     }
 
     /// Whether all units of the job have started.
@@ -333,26 +338,26 @@ impl World {
     /// # Errors
     /// When the node has too little free, or the unit cannot claim room there. Then nothing changes.
     pub fn claim(&mut self, job: JobId, unit: u32, node: u32, parts: usize) -> Result<(), Refused> {
-        let (all, now_us) = (&self.jobs[job as usize].parts, self.now_us);
+        let (all_parts, now_us) = (&self.jobs[job as usize].parts, self.now_us);
         let progress = &mut self.progress[job as usize];
         let Some(Unit::Open { node: place, since }) = progress.units.get_mut(unit as usize) else {
             return Err(Refused::NotOpen);
         };
-        let wanted = all.get(since.len()..since.len() + parts).filter(|wanted| !wanted.is_empty());
-        let wanted: Amounts = wanted.ok_or(Refused::NotOpen)?.iter().copied().sum();
+        let request = all_parts.get(since.len()..since.len() + parts).filter(|request| !request.is_empty());
+        let request: Amounts = request.ok_or(Refused::NotOpen)?.iter().copied().sum();
         if !since.is_empty() && *place != node {
             return Err(Refused::Elsewhere);
         }
         let free = self.free.get_mut(node as usize).ok_or(Refused::NoRoom)?;
-        if !wanted.fits(free) {
+        if !request.fits(free) {
             return Err(Refused::NoRoom);
         }
         *place = node;
         since.extend(std::iter::repeat_n(now_us, parts));
-        progress.whole += u32::from(since.len() == all.len());
-        *free -= wanted;
-        self.free_total -= wanted;
-        self.held_total += wanted;
+        progress.placed += u32::from(since.len() == all_parts.len());
+        *free -= request;
+        self.free_total -= request;
+        self.held_total += request;
         self.version[node as usize] += 1;
         Ok(())
     }
@@ -365,11 +370,12 @@ impl World {
         self.claim(job, unit, node, self.jobs[job as usize].parts.len())
     }
 
-    /// Starts all whole units of the job, if they and the units that have started reach the job's minimum count.
+    /// Starts all placed units of the job, if they and the units that have started reach the job's minimum count.
     /// Returns `true` if all units of the job have started.
     pub fn settle(&mut self, job: JobId) -> bool {
         let id = job as usize;
-        if self.progress[id].whole + self.progress[id].started >= self.jobs[id].min_count && self.progress[id].whole > 0
+        if self.progress[id].placed + self.progress[id].started >= self.jobs[id].min_count
+            && self.progress[id].placed > 0
         {
             for unit in 0..self.jobs[id].count {
                 self.start(job, unit);
@@ -380,23 +386,23 @@ impl World {
     }
 
     fn start(&mut self, job: JobId, unit: u32) {
-        let (all, now_us) = (&self.jobs[job as usize], self.now_us);
+        let (spec, now_us) = (&self.jobs[job as usize], self.now_us);
         let progress = &mut self.progress[job as usize];
         let slot = &mut progress.units[unit as usize];
         let Unit::Open { node, since } = slot else { return };
-        if since.len() < all.parts.len() {
+        if since.len() < spec.parts.len() {
             return;
         }
-        for (part, since) in all.parts.iter().zip(since.iter()) {
+        for (part, since) in spec.parts.iter().zip(since.iter()) {
             add(&mut self.account.held, *part, now_us - since);
         }
         *slot = Unit::Running { node: *node, since: now_us };
-        progress.whole -= 1;
+        progress.placed -= 1;
         progress.started += 1;
-        if progress.started == all.count {
+        if progress.started == spec.count {
             progress.complete_us = Some(now_us);
         }
-        let (amounts, end_us) = (all.unit(), now_us + all.duration_us);
+        let (amounts, end_us) = (spec.unit(), now_us + spec.duration_us);
         self.held_total -= amounts;
         self.running_total += amounts;
         self.push(end_us, WorldEvent::Ended(job, unit));
@@ -432,7 +438,7 @@ impl World {
                 continue;
             }
             any = true;
-            progress.whole -= u32::from(since.len() == parts.len());
+            progress.placed -= u32::from(since.len() == parts.len());
             let mut amounts = Amounts::default();
             for (part, since) in parts.iter().zip(since.drain(..)) {
                 amounts += *part;
@@ -471,24 +477,24 @@ impl World {
     /// # Errors
     /// When a node is overcommitted, or the sums differ. The text says which.
     pub fn check(&self) -> Result<(), String> {
-        let mut taken = vec![Amounts::default(); self.free.len()];
+        let mut used = vec![Amounts::default(); self.free.len()];
         for (job, progress) in self.jobs.iter().zip(&self.progress) {
             for unit in &progress.units {
                 match unit {
                     Unit::Open { node, since } => {
-                        taken[*node as usize] += job.parts[..since.len()].iter().copied().sum();
+                        used[*node as usize] += job.parts[..since.len()].iter().copied().sum();
                     }
-                    Unit::Running { node, .. } => taken[*node as usize] += job.unit(),
+                    Unit::Running { node, .. } => used[*node as usize] += job.unit(),
                     Unit::Done => {}
                 }
             }
         }
-        for (node, (free, taken)) in self.free.iter().zip(&taken).enumerate() {
+        for (node, (free, used)) in self.free.iter().zip(&used).enumerate() {
             if free.0.iter().any(|amount| *amount < 0) {
-                return Err(format!("node {node} is overcommitted: free is {:?}, taken {:?}", free.0, taken.0));
+                return Err(format!("node {node} is overcommitted: free is {:?}, taken {:?}", free.0, used.0));
             }
         }
-        let (all, free) = (taken.into_iter().sum::<Amounts>(), self.free.iter().copied().sum::<Amounts>());
+        let (all, free) = (used.into_iter().sum::<Amounts>(), self.free.iter().copied().sum::<Amounts>());
         if free != self.free_total || all != self.held_total + self.running_total || all + free != self.capacity {
             return Err(format!("sums differ: taken {:?}, free {:?}, capacity {:?}", all.0, free.0, self.capacity.0));
         }

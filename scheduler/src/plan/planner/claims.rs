@@ -1,5 +1,11 @@
-//! Claims on room that preemption makes. The pods that end are the *victims*. The preempting pod has a *claim* on the
-//! node until its victims have ended and its turn comes. (Volume claims are something else.)
+//! Tracks preemptions from the eviction to the binding. The pods that must end are the *victims*. Until they have ended
+//! and the preempting pod is placed, that pod has three things:
+//!
+//! - a *claim* in the planner, which lists the remaining victims (this is not a volume claim);
+//! - a *promise* in `Core`, the scheduler's model of the cluster, which reserves the room on the node;
+//! - a *nomination* in the API (`status.nominatedNodeName`), which tells other schedulers.
+//!
+//! A pod is *ready* when it is in the planner's queue. A *gang* is a group of pods that must start together.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +20,7 @@ use crate::plan::{NodeId, PodId};
 pub(super) const CLAIM_MS: i64 = 10 * 60_000;
 /// While a pod waits for its victims, the planner looks for room on other nodes at most this often, milliseconds.
 const SEARCH_MS: i64 = 1_000;
-/// Time between two preemption trials for one class, milliseconds.
+/// Time between two attempts at preemption for pods with equal needs, milliseconds.
 pub(super) const PREEMPT_MS: i64 = 1_000;
 
 /// A pod to end, so that another pod gets its room.
@@ -39,8 +45,8 @@ pub struct Nominee {
     pub uid: Arc<str>,
     /// Name of the node.
     pub node: String,
-    /// The value of status.nominatedNodeName that the planner knew. If two schedulers nominate the same pod, the API
-    /// server compares this value and accepts one of them.
+    /// The value of status.nominatedNodeName that the planner knew. The API server nominates the pod only if the field
+    /// still has this value, so only one of two schedulers succeeds.
     pub seen: String,
 }
 
@@ -56,7 +62,7 @@ pub struct Eviction {
     pub victims: Vec<Victim>,
 }
 
-/// The claim of one pod, which counts on the node while its victims end.
+/// The state of a preempting pod while its victims end.
 #[derive(Debug)]
 pub(super) struct Claim {
     /// Uids of the victims that have not ended. When there are none left, the pod waits for its turn.
@@ -84,8 +90,8 @@ pub(super) enum PreemptionResult {
 }
 
 impl Planner {
-    /// Finds the best node for a pod. The pod may take room that is promised to a pod of lower priority. Then the
-    /// planner decides on the other pod again.
+    /// Finds the best node for a pod. The pod may take room that is promised to a pod of lower priority, which then
+    /// returns to the queue.
     pub(super) fn find_place(&mut self, pod: PodId) -> Option<NodeId> {
         if let Some(node) = self.core.decide(pod) {
             return Some(node);
@@ -96,28 +102,28 @@ impl Planner {
             return None;
         }
         let node = self.core.decide(pod);
-        self.restore_promises(suspended, |at| Some(at) == node);
+        self.restore_promises(suspended, |promised_node| Some(promised_node) == node);
         node
     }
 
     /// Restores suspended promises, except on nodes that the pod of higher priority takes.
-    pub(super) fn restore_promises(&mut self, suspended: Vec<(PodId, NodeId)>, taken: impl Fn(NodeId) -> bool) {
-        for (other, at) in suspended {
-            if !taken(at) {
-                self.core.promise(other, at);
+    pub(super) fn restore_promises(&mut self, suspended: Vec<(PodId, NodeId)>, is_taken: impl Fn(NodeId) -> bool) {
+        for (other, promised_node) in suspended {
+            if !is_taken(promised_node) {
+                self.core.promise(other, promised_node);
                 continue;
             }
             let Some(info) = self.core.pod(other) else { continue };
-            // If the other pod belongs to another scheduler, that one will see the binding and decide again.
+            // A pod of another scheduler has no claim here. Its scheduler will see the binding and decide again.
             let (uid, position) = (Arc::clone(&info.uid), queue_position(info));
             if self.claims.remove(&uid).is_some() {
-                self.outdated.insert(uid, None);
+                self.stale_nominations.insert(uid, None);
                 self.ready.insert(position);
             }
         }
     }
 
-    /// Makes room for a pod if preemption helps. From then on the pod counts on its new node.
+    /// Makes room for a pod if preemption helps, and reserves that room for it.
     pub(super) fn try_preempt(&mut self, pod: PodId, now_ms: i64) -> PreemptionResult {
         if self.restore_claim(pod, now_ms) {
             return PreemptionResult::Waits;
@@ -172,8 +178,9 @@ impl Planner {
         victims.collect()
     }
 
-    /// Restores the claim of a pod whose victims are still ending. Another scheduler may have made it, or this one
-    /// before a restart. Until the victims have ended, the pod preempts no others, as in Kubernetes.
+    /// Restores a pod's claim from its nomination, if pods of lower priority are still ending on that node. The
+    /// nomination may come from another scheduler, or from before a restart. As in Kubernetes, the pod preempts no more
+    /// pods meanwhile. Returns whether there is a claim now.
     pub(super) fn restore_claim(&mut self, pod: PodId, now_ms: i64) -> bool {
         let Some(info) = self.core.pod(pod) else { return false };
         let node = info.nominated.as_ref().and_then(|name| self.core.node_id(name));
@@ -212,7 +219,7 @@ impl Planner {
             self.core.forget(pod);
         }
         // If the pod then fits nowhere, its nomination is outdated.
-        self.outdated.insert(uid, None);
+        self.stale_nominations.insert(uid, None);
     }
 
     /// Ends a pod's claim and makes the pod ready.
@@ -237,15 +244,15 @@ impl Planner {
         // A claim also ends when its node is gone or no longer admits the pod.
         let has_place = |pod| self.core.node_of(pod).is_some_and(|node| self.core.is_allowed(pod, node));
         let lost = |uid: &str| !self.core.pod_id(uid).is_some_and(has_place);
-        let late = self.claims.iter().filter(|(uid, claim)| claim.until_ms <= now_ms || lost(uid));
-        let mut late: Vec<Arc<str>> = late.map(|(uid, _)| Arc::clone(uid)).collect();
+        let expired = self.claims.iter().filter(|(uid, claim)| claim.until_ms <= now_ms || lost(uid));
+        let mut expired: Vec<Arc<str>> = expired.map(|(uid, _)| Arc::clone(uid)).collect();
         // The members of a gang get their places together, so all their claims end together.
-        let gangs: BTreeSet<GangKey> = late.iter().filter_map(|uid| self.gang_of(uid)).collect();
+        let gangs: BTreeSet<GangKey> = expired.iter().filter_map(|uid| self.gang_of(uid)).collect();
         if !gangs.is_empty() {
             let members = self.claims.keys().filter(|uid| self.gang_of(uid).is_some_and(|key| gangs.contains(&key)));
-            late.extend(members.cloned());
+            expired.extend(members.cloned());
         }
-        for uid in late {
+        for uid in expired {
             self.end_claim(&uid);
         }
     }
@@ -262,10 +269,10 @@ impl Planner {
             .collect();
         for uid in due {
             let Some(pod) = self.core.pod_id(&uid) else { continue };
-            // The pod gives its claim up only if the API server has stored its nomination. If another pod then takes
-            // the other room first, the planner restores the claim from the nomination.
-            let may_look = |info: &PodInfo| info.group.is_none() && info.nominated.is_some();
-            let Some(node) = self.core.node_of(pod).filter(|_| self.core.pod(pod).is_some_and(may_look)) else {
+            // Only a pod with a stored nomination may give its claim up. If the free room is gone by the pod's turn,
+            // `restore_claim` needs the nomination.
+            let may_move = |info: &PodInfo| info.group.is_none() && info.nominated.is_some();
+            let Some(node) = self.core.node_of(pod).filter(|_| self.core.pod(pod).is_some_and(may_move)) else {
                 continue;
             };
             self.core.forget(pod);

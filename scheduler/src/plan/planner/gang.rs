@@ -1,5 +1,10 @@
 //! Gangs: pod groups that start together. At least the group's *minimum count* of pods must have a node, or none of its
 //! pods starts. The API server binds them in one transaction.
+//!
+//! A *trial* places the members one by one in the scheduler's model of the cluster (`Core::assume`), and takes them
+//! back (`Core::forget`) if too few fit. The gang may then preempt other pods, its *victims*. While these end, each
+//! member has a *claim* in the planner and a *promise* of room on its node (see `claims`). A *new volume claim* is
+//! unrelated: a PersistentVolumeClaim that has no data on any node yet.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -27,7 +32,7 @@ pub(super) struct Gang {
     /// Time since which the gang has fitted nowhere.
     pub(super) waits_since_ms: Option<i64>,
     /// An event has come since the last trial.
-    retry: bool,
+    needs_retry: bool,
     /// Time of the next trial at the earliest.
     try_at_ms: i64,
     /// Time of the last trial.
@@ -37,7 +42,7 @@ pub(super) struct Gang {
     /// The last message about the gang, which its waiting members get.
     message: Arc<str>,
     explain_at_ms: i64,
-    /// The gang was too large for one transaction, so only its minimum count goes together.
+    /// The gang was too large for one transaction. So the first transaction binds only the minimum count.
     binds_minimum_only: bool,
 }
 
@@ -69,7 +74,7 @@ impl Gang {
 
     /// Time of the next trial; `None` if the gang needs none before the next event.
     pub(super) fn due_ms(&self) -> Option<i64> {
-        (self.waits_since_ms.is_some() && self.retry).then_some(self.try_at_ms)
+        (self.waits_since_ms.is_some() && self.needs_retry).then_some(self.try_at_ms)
     }
 }
 
@@ -83,7 +88,7 @@ impl Planner {
     pub(super) fn add_to_gang(&mut self, info: &PodInfo, placed: bool) {
         let (Some(key), Some(group)) = (key(info), &info.group) else { return };
         let gang = self.gangs.entry(key).or_default();
-        gang.retry = true;
+        gang.needs_retry = true;
         let position = queue_position(info);
         if placed {
             gang.placed.insert(Arc::clone(&position.2));
@@ -107,7 +112,7 @@ impl Planner {
         gang.filter(|gang| gang.waits_since_ms.is_some()).map_or_else(String::new, |gang| gang.message.to_string())
     }
 
-    /// Puts the gangs of these pods at the end of the queue for holds.
+    /// Restarts the waiting time of these pods' gangs, so that others get the next chance to have nodes kept free.
     pub(super) fn requeue_gangs(&mut self, uids: &[Arc<str>], now_ms: i64) {
         let keys: BTreeSet<GangKey> = uids.iter().filter_map(|uid| self.gang_of(uid)).collect();
         for key in keys {
@@ -129,7 +134,7 @@ impl Planner {
         }
     }
 
-    /// Makes waiting gangs ready after a change in the cluster.
+    /// Puts waiting gangs back into the queue after a change in the cluster.
     pub(super) fn wake_gangs(&mut self, changed: bool, now_ms: i64) {
         for gang in self.gangs.values_mut().filter(|gang| gang.waits_since_ms.is_some()) {
             let Some(first) = gang.pending.first() else {
@@ -137,8 +142,8 @@ impl Planner {
                 gang.waits_since_ms = None;
                 continue;
             };
-            gang.retry |= changed;
-            if gang.retry && gang.try_at_ms <= now_ms {
+            gang.needs_retry |= changed;
+            if gang.needs_retry && gang.try_at_ms <= now_ms {
                 self.ready.insert(first.clone());
             }
         }
@@ -148,19 +153,20 @@ impl Planner {
     /// is bound, further members are bound one by one: their bindings go to `singles`.
     pub(super) fn place_gang(&mut self, key: &GangKey, now_ms: i64, singles: &mut Vec<Binding>) -> Option<Step> {
         let gang = self.gangs.get_mut(key)?;
-        (gang.retry, gang.try_at_ms, gang.tried_ms) = (false, now_ms + RETRY_MS, now_ms);
+        (gang.needs_retry, gang.try_at_ms, gang.tried_ms) = (false, now_ms + RETRY_MS, now_ms);
         for position in &gang.pending {
             self.ready.remove(position);
         }
         let (missing, complete) = (gang.missing(), gang.is_complete());
         let confirmed = gang.placed.iter().filter(|uid| !self.in_flight.contains_key(*uid)).count();
-        // The API server may still refuse the pods that go together. Until they are confirmed, later members wait.
+        // The minimum is proposed, but the API server may still refuse it. So further members wait for the
+        // confirmation.
         if missing == 0 && confirmed < gang.min_count() {
             gang.waits_since_ms = gang.waits_since_ms.or(Some(now_ms));
             return None;
         }
         // An explanation judges all nodes, so the planner makes one only when it is time for a report.
-        let (tells, binds_minimum_only) = (gang.is_report_due(now_ms), gang.binds_minimum_only);
+        let (is_report_due, binds_minimum_only) = (gang.is_report_due(now_ms), gang.binds_minimum_only);
         let mut pending: Vec<QueuePosition> = gang.pending.iter().cloned().collect();
         // A gang waits until all its victims have ended. Members beyond the minimum wait only for their own victims.
         let waits = |uid: &str| self.claims.get(uid).is_some_and(|claim| !claim.victims.is_empty());
@@ -172,10 +178,11 @@ impl Planner {
             self.release_claim(uid);
         }
         let pods: Vec<PodId> = pending.iter().filter_map(|(_, _, uid)| self.core.pod_id(uid)).collect();
-        let (mut placed, refused) = if complete { self.try_gang(&pods, missing, tells) } else { (Vec::new(), None) };
+        let (mut placed, refused) =
+            if complete { self.try_gang(&pods, missing, is_report_due) } else { (Vec::new(), None) };
         if !complete || placed.len() < missing {
             // The explanation comes before the placed members are removed, because they also take room.
-            let why = refused.filter(|_| tells).map(|pod| {
+            let why = refused.filter(|_| is_report_due).map(|pod| {
                 match (self.node_of_shared_claim(pod, &pods), self.core.explain(pod)) {
                     (Some(node), why) => {
                         format!("all pods of a volume claim go to one node, here {}; {why}", self.core.node_name(node))
@@ -188,14 +195,14 @@ impl Planner {
             }
             if complete {
                 // Victims from before a restart of this scheduler may still be ending.
-                let again = pods.iter().filter(|pod| self.restore_claim(**pod, now_ms)).count();
-                if again == 0
+                let restored_claims = pods.iter().filter(|pod| self.restore_claim(**pod, now_ms)).count();
+                if restored_claims == 0
                     && let Some(step) = self.preempt_for_gang(key, &pods, missing, now_ms)
                 {
                     return Some(step);
                 }
             }
-            let message = tells.then(|| match why {
+            let message = is_report_due.then(|| match why {
                 Some(why) => {
                     format!("{} of the {missing} pods that group {} needs can be placed; {why}", placed.len(), key.1)
                 }
@@ -204,8 +211,8 @@ impl Planner {
             self.keep_waiting(key, message, now_ms);
             return None;
         }
-        let left = if binds_minimum_only && missing > 0 { placed.split_off(missing) } else { Vec::new() };
-        for (pod, _) in &left {
+        let postponed = if binds_minimum_only && missing > 0 { placed.split_off(missing) } else { Vec::new() };
+        for (pod, _) in &postponed {
             self.core.forget(*pod);
         }
         let mut bindings = Vec::new();
@@ -215,13 +222,13 @@ impl Planner {
         match refused {
             // The minimum is placed. From now on the other members go one by one.
             Some(pod) => {
-                let why = tells.then(|| self.core.explain(pod).to_string());
+                let why = is_report_due.then(|| self.core.explain(pod).to_string());
                 self.keep_waiting(key, why, now_ms);
             }
             None => {
                 if let Some(gang) = self.gangs.get_mut(key) {
                     // The other members follow when these are bound.
-                    gang.waits_since_ms = (!left.is_empty()).then_some(now_ms);
+                    gang.waits_since_ms = (!postponed.is_empty()).then_some(now_ms);
                 }
             }
         }
@@ -259,7 +266,7 @@ impl Planner {
         let Some(gang) = self.gangs.get_mut(key) else { return false };
         if gang.preempt_at_ms > now_ms {
             // The planner tries the gang again at that time, even if no event comes until then.
-            (gang.retry, gang.try_at_ms) = (true, gang.preempt_at_ms);
+            (gang.needs_retry, gang.try_at_ms) = (true, gang.preempt_at_ms);
             return false;
         }
         gang.preempt_at_ms = now_ms + PREEMPT_MS;
@@ -283,12 +290,18 @@ impl Planner {
         self.report_on_gang(&key, message, now_ms);
     }
 
-    /// Places as many of these pods as fit, in their order. Returns them with the first pod that fits nowhere. Promises
-    /// to pods of lower priority give way if that brings the gang to `missing` pods. Without `tells`, no report is due,
-    /// and the trial ends as soon as fewer than `missing` pods can fit.
-    fn try_gang(&mut self, pods: &[PodId], missing: usize, tells: bool) -> (Vec<(PodId, NodeId)>, Option<PodId>) {
-        let least = if tells { 0 } else { missing };
-        let (mut placed, refused) = self.assume_all(pods, pods, least);
+    /// Places as many of these pods as fit, in their order. Returns them, and the first pod that fits nowhere.
+    ///
+    /// The gang takes room that is promised to pods of lower priority only if it then reaches `missing` pods. A
+    /// hopeless trial ends early, unless a report is due: the report says how many pods fit.
+    fn try_gang(
+        &mut self,
+        pods: &[PodId],
+        missing: usize,
+        is_report_due: bool,
+    ) -> (Vec<(PodId, NodeId)>, Option<PodId>) {
+        let min_placed = if is_report_due { 0 } else { missing };
+        let (mut placed, refused) = self.assume_all(pods, pods, min_placed);
         let lowest = refused.and(pods.iter().filter_map(|pod| Some(self.core.pod(*pod)?.needs.priority)).min());
         let Some(lowest) = lowest.filter(|_| placed.len() < missing) else { return (placed, refused) };
         let suspended = self.core.suspend_promises(lowest);
@@ -296,11 +309,11 @@ impl Planner {
             return (placed, refused);
         }
         let rest: Vec<PodId> = pods.iter().copied().filter(|pod| self.core.node_of(*pod).is_none()).collect();
-        let (more, refused) = self.assume_all(&rest, pods, least.saturating_sub(placed.len()));
-        let taken: Vec<NodeId> = more.iter().map(|(_, node)| *node).collect();
+        let (more, refused) = self.assume_all(&rest, pods, min_placed.saturating_sub(placed.len()));
+        let used_nodes: Vec<NodeId> = more.iter().map(|(_, node)| *node).collect();
         placed.extend(more);
         let enough = placed.len() >= missing;
-        self.restore_promises(suspended, |node| enough && taken.contains(&node));
+        self.restore_promises(suspended, |node| enough && used_nodes.contains(&node));
         (placed, refused)
     }
 
@@ -322,13 +335,13 @@ impl Planner {
     fn place_member(&mut self, pod: PodId, members: &[PodId]) -> Option<NodeId> {
         match self.node_of_shared_claim(pod, members) {
             Some(node) => self.core.score(pod, node).map(|_| node),
-            None => self.place_for_all(pod, members).or_else(|| self.core.decide(pod)),
+            None => self.node_for_claim_users(pod, members).or_else(|| self.core.decide(pod)),
         }
     }
 
     /// Finds a node with room for all members that share a new volume claim with this pod, because the first of them
     /// decides for all. `None` if it shares none, or no node has the room.
-    fn place_for_all(&mut self, pod: PodId, members: &[PodId]) -> Option<NodeId> {
+    fn node_for_claim_users(&mut self, pod: PodId, members: &[PodId]) -> Option<NodeId> {
         let info = self.core.pod(pod).filter(|info| !info.open_claims.is_empty())?;
         let shares = |other: &&PodInfo| other.open_claims.iter().any(|claim| info.open_claims.contains(claim));
         let all: Vec<&PodInfo> = members.iter().filter_map(|other| self.core.pod(*other)).filter(shares).collect();
@@ -352,12 +365,17 @@ impl Planner {
         node
     }
 
-    /// Places these members of a gang. Returns those that fit, and the first that fits nowhere. A member that needs
-    /// another one near it is tried again after that one. The trial ends as soon as fewer than `least` can fit.
-    fn assume_all(&mut self, pods: &[PodId], members: &[PodId], least: usize) -> (Vec<(PodId, NodeId)>, Option<PodId>) {
-        let (mut placed, mut left, mut lost) = (Vec::new(), pods.to_vec(), 0);
+    /// Places `pods`, which are some or all of a gang's `members`. Returns those that fit, and the first that fits
+    /// nowhere. Stops as soon as fewer than `min_placed` can fit.
+    fn assume_all(
+        &mut self,
+        pods: &[PodId],
+        members: &[PodId],
+        min_placed: usize,
+    ) -> (Vec<(PodId, NodeId)>, Option<PodId>) {
+        let (mut placed, mut left, mut unplaceable) = (Vec::new(), pods.to_vec(), 0);
         loop {
-            let (before, mut again) = (placed.len(), Vec::new());
+            let (before, mut second_pass) = (placed.len(), Vec::new());
             for pod in left {
                 match self.place_member(pod, members) {
                     Some(node) => {
@@ -365,33 +383,33 @@ impl Planner {
                         placed.push((pod, node));
                     }
                     // Rules between pods may allow this member once more members have their places.
-                    None if self.core.has_pod_rules(pod) => again.push(pod),
-                    None => lost += 1,
+                    None if self.core.has_pod_rules(pod) => second_pass.push(pod),
+                    None => unplaceable += 1,
                 }
-                if pods.len() - lost < least {
+                if pods.len() - unplaceable < min_placed {
                     break;
                 }
             }
-            if again.is_empty() || placed.len() == before || pods.len() - lost < least {
+            if second_pass.is_empty() || placed.len() == before || pods.len() - unplaceable < min_placed {
                 break;
             }
-            left = again;
+            left = second_pass;
         }
         let refused = pods.iter().copied().find(|pod| self.core.node_of(*pod).is_none());
         (placed, refused)
     }
 
-    /// Preempts for a whole gang: either enough members get places, or no pod ends. The trial of each member leaves out
-    /// the victims of the earlier ones. Members that need no victims get promises too, so that all start together.
+    /// Preempts for a whole gang: either enough members get nodes, or no pod ends. Each member is tried as if the
+    /// victims of earlier members were gone. Members that need no victims get promises too, so that all start together.
     fn preempt_for_gang(&mut self, key: &GangKey, pods: &[PodId], missing: usize, now_ms: i64) -> Option<Step> {
         if !self.may_preempt_now(key, now_ms) {
             return None;
         }
         let (mut places, _) = self.assume_all(pods, pods, 0);
         let rest: Vec<PodId> = pods.iter().copied().filter(|pod| self.core.node_of(*pod).is_none()).collect();
-        let again: Vec<PodId> = rest.iter().copied().filter(|pod| self.core.has_pod_rules(*pod)).collect();
+        let second_pass: Vec<PodId> = rest.iter().copied().filter(|pod| self.core.has_pod_rules(*pod)).collect();
         let mut removed = Vec::new();
-        for pod in rest.into_iter().chain(again) {
+        for pod in rest.into_iter().chain(second_pass) {
             if places.len() >= missing {
                 break;
             }
@@ -434,7 +452,7 @@ impl Planner {
             gang.waits_since_ms = gang.waits_since_ms.or(Some(now_ms));
             gang.message = Arc::clone(&message);
         }
-        // All schedulers nominate in this order, so the one that gets the first pod gets all.
+        // All schedulers nominate in this order. In a race, the scheduler that wins the first pod then wins all.
         nominees.sort_by(|a, b| a.uid.cmp(&b.uid));
         Some(Step::Evict(Eviction { preemptor: format!("{}/{}", key.0, key.1), nominees, victims }))
     }

@@ -1,5 +1,6 @@
-//! Decides for whom the scheduler holds nodes. A *hold* keeps nodes free for one pod or gang, the *holder*, that has
-//! waited long (see `plan/hold.rs`).
+//! Decides when a hold starts, moves and ends. A *hold* keeps new pods off some nodes, so that these become free for a
+//! pod or *gang* (pods that must start together) that has waited long: the *holder*. There is one hold at a time.
+//! `plan/hold.rs` chooses its nodes.
 
 use std::sync::Arc;
 
@@ -13,9 +14,9 @@ const HOLD_CHECK_MS: i64 = 1_000;
 /// Maximum number of pods and gangs that one search considers. The first of them that a hold can help becomes the
 /// holder.
 const CANDIDATES: usize = 16;
-/// If a search finds no holder, it delays the next search by one millisecond for this many judged nodes. So searches
-/// take about a tenth of the scheduler's time, even with large gangs.
-const JUDGEMENTS_PER_MS: usize = 500;
+/// A search checks each candidate pod against each node. If it finds no holder, the next search is delayed by 1 ms per
+/// this many checks. So searches take about a tenth of the scheduler's time, even with large gangs.
+const NODE_CHECKS_PER_MS: usize = 500;
 
 impl Planner {
     /// Starts, moves or ends the hold.
@@ -26,11 +27,11 @@ impl Planner {
         self.hold_check_ms = now_ms + HOLD_CHECK_MS;
         let holders: Vec<Arc<str>> = self.core.holders().to_vec();
         if !holders.is_empty() {
-            let wait = holders.iter().any(|uid| {
+            let still_waiting = holders.iter().any(|uid| {
                 self.core.pod_id(uid).is_some_and(|pod| self.core.node_of(pod).is_none() && !self.is_gated(pod))
             });
-            let over = !wait || now_ms >= self.hold_until_ms || self.is_hold_useless(now_ms);
-            if !over {
+            let is_over = !still_waiting || now_ms >= self.hold_until_ms || self.check_hold_useless(now_ms);
+            if !is_over {
                 self.move_hold(now_ms);
                 return;
             }
@@ -45,8 +46,8 @@ impl Planner {
         let waiters = self.long_waiters(now_ms);
         // The next search begins behind these candidates, so that those without a chance do not block the others.
         let last = waiters.get(CANDIDATES - 1).and_then(|pods| pods.first());
-        self.hold_passed = last.and_then(|pod| self.core.pod(*pod)).map(queue_position);
-        let mut looks = 0;
+        self.hold_search_cursor = last.and_then(|pod| self.core.pod(*pod)).map(queue_position);
+        let mut node_checks = 0;
         for pods in waiters {
             // Preemption is already making room for these pods.
             if pods.iter().any(|pod| self.core.node_of(*pod).is_some()) {
@@ -54,21 +55,21 @@ impl Planner {
             }
             if self.core.hold_for(&pods) {
                 self.hold_until_ms = now_ms + HOLD_MS;
-                (self.hold_progress, self.hold_moved_ms) = (self.core.hold_progress(), now_ms);
+                (self.hold_progress, self.hold_progress_ms) = (self.core.hold_progress(), now_ms);
                 self.hold_free_ms = None;
-                self.hold_passed = None;
+                self.hold_search_cursor = None;
                 self.changed = true;
                 return;
             }
-            looks += pods.len() * self.core.node_count();
+            node_checks += pods.len() * self.core.node_count();
         }
-        self.hold_check_ms += (looks / JUDGEMENTS_PER_MS) as i64;
+        self.hold_check_ms += (node_checks / NODE_CHECKS_PER_MS) as i64;
     }
 
-    /// Whether the hold does not help: all planned amounts are free, and the planner has tried the holders since then,
-    /// but they still wait. So they do not wait for room. The hold only keeps other pods away, and the holders may need
-    /// one of these near them.
-    fn is_hold_useless(&mut self, now_ms: i64) -> bool {
+    /// Whether the holders still wait although their room is free and they have been tried since. Then they lack
+    /// something else, for example a pod that their affinity needs, and the hold may even keep that pod away. Also
+    /// records when the room became free.
+    fn check_hold_useless(&mut self, now_ms: i64) -> bool {
         if !self.core.is_hold_free() {
             self.hold_free_ms = None;
             return false;
@@ -78,24 +79,24 @@ impl Planner {
             (self.hold_free_ms, self.changed) = (Some(now_ms), true);
             return false;
         };
-        let has_turn = |uid: &Arc<str>| {
+        let awaits_trial = |uid: &Arc<str>| {
             let delayed = self.delayed.get(uid).is_some_and(|delayed| delayed.until_ms != i64::MAX);
             let info = self.core.pod_id(uid).and_then(|pod| self.core.pod(pod));
             let gang = info.and_then(gang::key).and_then(|key| self.gangs.get(&key));
             let is_ready = info.is_some_and(|info| self.ready.contains(&queue_position(info)));
             delayed || is_ready || gang.is_some_and(|gang| !gang.was_tried_since(since_ms))
         };
-        !self.core.holders().iter().any(has_turn)
+        !self.core.holders().iter().any(awaits_trial)
     }
 
     /// Holds other nodes if the held ones have not become emptier for `hold_after_ms`.
     fn move_hold(&mut self, now_ms: i64) {
         let progress = self.core.hold_progress();
         if progress > self.hold_progress {
-            (self.hold_progress, self.hold_moved_ms) = (progress, now_ms);
-        } else if now_ms - self.hold_moved_ms >= self.settings.hold_after_ms {
+            (self.hold_progress, self.hold_progress_ms) = (progress, now_ms);
+        } else if now_ms - self.hold_progress_ms >= self.settings.hold_after_ms {
             self.core.hold_elsewhere();
-            (self.hold_progress, self.hold_moved_ms) = (self.core.hold_progress(), now_ms);
+            (self.hold_progress, self.hold_progress_ms) = (self.core.hold_progress(), now_ms);
             self.changed = true;
         }
     }
@@ -103,14 +104,16 @@ impl Planner {
     /// The pods and gangs that have waited long enough for a hold, in the order of the queue. It begins behind the
     /// candidates of the last search.
     fn long_waiters(&self, now_ms: i64) -> Vec<Vec<PodId>> {
-        let long = |since: i64| since.saturating_add(self.settings.hold_after_ms) <= now_ms;
-        let gangs = self.gangs.values().filter(|gang| gang.is_complete() && gang.waits_since_ms.is_some_and(long));
+        let has_waited_long = |since: i64| since.saturating_add(self.settings.hold_after_ms) <= now_ms;
+        let gangs =
+            self.gangs.values().filter(|gang| gang.is_complete() && gang.waits_since_ms.is_some_and(has_waited_long));
         let gangs = gangs.filter_map(|gang| Some((gang.pending.first()?, gang.pending.iter().collect::<Vec<_>>())));
         let singles = self.waiting.values().filter_map(|waiting| {
             let first = waiting.queue.first()?;
-            long(*self.waits_since.get(&first.2)?).then(|| (first, vec![first]))
+            has_waited_long(*self.waits_since.get(&first.2)?).then(|| (first, vec![first]))
         });
-        let is_next = |position: &QueuePosition| self.hold_passed.as_ref().is_none_or(|passed| position > passed);
+        let is_next =
+            |position: &QueuePosition| self.hold_search_cursor.as_ref().is_none_or(|cursor| position > cursor);
         let mut all: Vec<_> = gangs.chain(singles).filter(|(position, _)| is_next(position)).collect();
         all.sort_by_key(|(position, _)| *position);
         let pods = all

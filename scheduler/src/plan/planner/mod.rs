@@ -9,8 +9,13 @@
 //! - *waiting*: the pod fits nowhere. When it may fit after a change in the cluster, it is ready again. Instead of
 //!   waiting, a pod may preempt others. Then it has a claim on their node (see `claims`).
 //!
-//! Pods wait by class. After a change in the cluster the planner tries one pod of each class. If that pod still fits
-//! nowhere, the others of its class do not either.
+//! Pods wait by *class*: all pods with equal needs. After a change in the cluster the planner tries one pod of each
+//! class. If that pod still fits nowhere, the others of its class do not either. An *explanation* is the text that
+//! tells users why a class fits on no node.
+//!
+//! The [`Core`] is the model of the cluster, and chooses the nodes. A *gang* is a group of pods that must start
+//! together. A *hold* keeps nodes free for a pod or gang that has waited long. A *nomination* is a preempting pod's
+//! `status.nominatedNodeName`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -45,13 +50,12 @@ const REPORTED_FAILURES: u32 = 8;
 const CONFIRM_MS: i64 = 30_000;
 /// Minimum time between two explanations for a waiting class, milliseconds.
 const EXPLAIN_MS: i64 = 5_000;
-/// With many waiting pods, the time between two explanations is at least this long for each pod, milliseconds. The
-/// figures in explanations change all the time, and each new text is a write to the store for each pod. So there are at
-/// most a hundred such writes a second.
+/// Minimum pause between explanations per waiting pod, milliseconds: 1,000 pods give 10 s. Each new text costs one
+/// write to the store per pod, and the figures in it change all the time. This limits the writes to 100 a second.
 const EXPLAIN_POD_MS: i64 = 10;
-/// An explanation judges every node. The time between two explanations is at least one millisecond for this many
-/// judgements, over all waiting classes. So explanations take about a tenth of the scheduler's time.
-const EXPLAIN_JUDGEMENTS_PER_MS: usize = 100;
+/// Explaining checks each waiting class against each node. The pause between explanations is at least 1 ms per this
+/// many checks, so that explanations take about a tenth of the scheduler's time.
+const EXPLAIN_CHECKS_PER_MS: usize = 100;
 
 /// Maximum number of nodes that one call of `plan` judges for explanations, which takes some milliseconds. In a larger
 /// cluster, each call explains one class.
@@ -139,7 +143,7 @@ struct Waiting {
     /// Time of the next explanation.
     explain_at_ms: i64,
     /// A pod of the class does not have the class's explanation yet.
-    joined: bool,
+    has_unreported_pods: bool,
     /// The last explanation; empty before the first one.
     message: Arc<str>,
     /// The planner tries no preemption before this time.
@@ -161,10 +165,9 @@ pub struct Planner {
     core: Core,
     ready: BTreeSet<QueuePosition>,
     waiting: BTreeMap<u32, Waiting>,
-    /// Proposed bindings that no event has confirmed, by the pod's uid, with the time at which the planner gives each
-    /// up.
+    /// Proposed bindings that no event has confirmed: the pod's uid, and the deadline for the confirmation.
     in_flight: HashMap<Arc<str>, i64>,
-    /// The earliest of these times, so that the planner need not search thousands of bindings with each turn.
+    /// No deadline in `in_flight` is earlier. This saves a scan of thousands of bindings in each call of `plan`.
     next_expiry_ms: i64,
     delayed: HashMap<Arc<str>, Delayed>,
     /// The last report on each pod.
@@ -178,19 +181,20 @@ pub struct Planner {
     claims: HashMap<Arc<str>, Claim>,
     /// Pods whose nomination may be outdated, by uid, with the nomination that the planner saw last. `None` if the
     /// planner itself has ended the pod's claim.
-    outdated: HashMap<Arc<str>, Option<Arc<str>>>,
+    stale_nominations: HashMap<Arc<str>, Option<Arc<str>>>,
     gangs: HashMap<GangKey, Gang>,
     /// Time of the next check of the hold.
     hold_check_ms: i64,
     /// Time at which the present hold ends at the latest.
     hold_until_ms: i64,
-    /// The best progress of the held nodes, and the time when they reached it.
+    /// The highest value of [`Core::hold_progress`] for the nodes that are held now.
     hold_progress: i64,
-    hold_moved_ms: i64,
-    /// Time since which all planned amounts on the held nodes are free.
+    /// Time at which `hold_progress` was last set.
+    hold_progress_ms: i64,
+    /// Time since which the held nodes have all the room that the waiting pods need.
     hold_free_ms: Option<i64>,
-    /// The last candidate of the last search for a holder, if the search found none. The next search begins behind it.
-    hold_passed: Option<QueuePosition>,
+    /// The next search for a pod that needs a hold begins behind this position; `None`: at the front.
+    hold_search_cursor: Option<QueuePosition>,
     /// An event has come since the last trial of the waiting classes.
     changed: bool,
     /// The core's generation to which the class numbers in `waiting` belong.
@@ -213,14 +217,14 @@ impl Planner {
             unsent_messages: BTreeMap::new(),
             waits_since: HashMap::new(),
             claims: HashMap::new(),
-            outdated: HashMap::new(),
+            stale_nominations: HashMap::new(),
             gangs: HashMap::new(),
             hold_check_ms: 0,
             hold_until_ms: 0,
             hold_progress: 0,
-            hold_moved_ms: 0,
+            hold_progress_ms: 0,
             hold_free_ms: None,
-            hold_passed: None,
+            hold_search_cursor: None,
             changed: false,
             generation: 0,
         }
@@ -273,8 +277,8 @@ impl Planner {
         let uid = Arc::clone(&info.uid);
         let mine = self.is_mine(&info) && info.node.is_none() && !info.terminal && !info.terminating;
         if !mine {
-            // The pod was deleted before its binding. The API server will refuse the binding, and finalizers may keep
-            // the pod for long. So it gives its room back now.
+            // If a proposed pod was deleted before its binding, it gives its room back now: the API server will refuse
+            // the binding, and finalizers may keep the pod for long.
             let proposed = self.in_flight.contains_key(&uid).then(|| self.core.pod_id(&uid)).flatten();
             if let Some(pod) = proposed.filter(|_| info.node.is_none()) {
                 self.core.forget(pod);
@@ -315,7 +319,7 @@ impl Planner {
         }
         let position = queue_position(&info);
         self.core.apply(Event::Pod(info));
-        // The watch also returns the condition that the planner has reported. That is no reason for another trial.
+        // The planner's own reports come back as events with unchanged needs. They are no reason to try the pod again.
         if same || gated {
             return;
         }
@@ -331,20 +335,20 @@ impl Planner {
         }
     }
 
-    /// Counts another scheduler's pod on the node for which it is nominated.
+    /// Reserves room for another scheduler's pod on the node for which it is nominated.
     fn apply_nomination(&mut self, uid: &str) {
         let Some(pod) = self.core.pod_id(uid) else { return };
         let Some(info) = self.core.pod(pod) else { return };
         let waits = info.node.is_none() && !info.terminating;
-        let wanted = info.nominated.as_ref().filter(|_| waits).and_then(|name| self.core.node_id(name));
-        let has = self.core.node_of(pod).filter(|_| self.core.is_promised(pod));
-        if has == wanted {
+        let nominated_node = info.nominated.as_ref().filter(|_| waits).and_then(|name| self.core.node_id(name));
+        let promised_node = self.core.node_of(pod).filter(|_| self.core.is_promised(pod));
+        if promised_node == nominated_node {
             return;
         }
-        if has.is_some() {
+        if promised_node.is_some() {
             self.core.forget(pod);
         }
-        if let Some(node) = wanted {
+        if let Some(node) = nominated_node {
             self.core.promise(pod, node);
         }
     }
@@ -359,7 +363,7 @@ impl Planner {
         self.unqueue(uid);
         self.in_flight.remove(uid);
         self.claims.remove(uid);
-        self.outdated.remove(uid);
+        self.stale_nominations.remove(uid);
         self.reported.remove(uid);
         self.unsent_messages.remove(uid);
         self.waits_since.remove(uid);
@@ -379,8 +383,9 @@ impl Planner {
         }
     }
 
-    /// Decides on up to `room` pods and gangs, and returns the steps to do now. The next call does not repeat them.
-    pub fn plan(&mut self, now_ms: i64, room: usize) -> Vec<Step> {
+    /// Decides on up to `max_decisions` pods and gangs, and returns the steps to do now. The next call does not
+    /// repeat them.
+    pub fn plan(&mut self, now_ms: i64, max_decisions: usize) -> Vec<Step> {
         self.expire(now_ms);
         self.expire_claims(now_ms);
         self.search_other_nodes(now_ms);
@@ -389,7 +394,7 @@ impl Planner {
         let (mut bindings, mut steps) = (Vec::new(), Vec::new());
         // Pods that fit nowhere count too, because each decision takes time, and the caller must read new events in
         // between.
-        for _ in 0..room {
+        for _ in 0..max_decisions {
             let Some((_, _, uid)) = self.ready.pop_first() else { break };
             let Some(pod) = self.core.pod_id(&uid) else { continue };
             if let Some(gang) = self.core.pod(pod).and_then(gang::key) {
@@ -425,15 +430,15 @@ impl Planner {
             return Some(now_ms);
         }
         let delays = self.delayed.values().map(|delayed| delayed.until_ms);
-        let doubts = (!self.in_flight.is_empty()).then_some(self.next_expiry_ms);
+        let deadlines = (!self.in_flight.is_empty()).then_some(self.next_expiry_ms);
         let reports = self.waiting.values().map(|waiting| waiting.explain_at_ms);
         let claims = self.claims.values().map(|claim| claim.until_ms);
         let gangs = self.gangs.values().filter_map(Gang::due_ms);
-        delays.chain(doubts).chain(reports).chain(claims).chain(gangs).min()
+        delays.chain(deadlines).chain(reports).chain(claims).chain(gangs).min()
     }
 
-    /// Whether a pod has a closed gate. Its own gates never close again, but the gate for a volume claim closes when
-    /// the claim goes.
+    /// Whether a scheduling gate blocks the pod. The gates in its spec never close again. But the scheduler adds a gate
+    /// for a missing volume claim, so a queued pod can become gated.
     fn is_gated(&self, pod: PodId) -> bool {
         self.core.pod(pod).is_some_and(|info| !info.gates.is_empty())
     }
@@ -474,11 +479,11 @@ impl Planner {
         let waiting = self.waiting.entry(class).or_insert_with(|| Waiting {
             queue: BTreeSet::new(),
             explain_at_ms: now_ms,
-            joined: false,
+            has_unreported_pods: false,
             message: "".into(),
             preempt_at_ms: 0,
         });
-        waiting.joined |= self.reported.get(&position.2) != Some(&waiting.message);
+        waiting.has_unreported_pods |= self.reported.get(&position.2) != Some(&waiting.message);
         // A pod that joins the class does not delay the class's next preemption.
         if waiting.preempt_at_ms <= now_ms {
             waiting.preempt_at_ms = now_ms + PREEMPT_MS;
@@ -518,7 +523,7 @@ impl Planner {
         }
     }
 
-    /// Takes over the result of a proposed binding.
+    /// Applies the result of a proposed binding.
     pub fn resolve(&mut self, uid: &str, outcome: Outcome, now_ms: i64) {
         if !self.in_flight.contains_key(uid) {
             return;
@@ -556,7 +561,7 @@ impl Planner {
         }
     }
 
-    /// Takes an assumption back, and tries the pod again after a delay that grows with each failure.
+    /// Frees the room that was reserved for the pod, and tries it again after a delay that grows with each failure.
     fn retry_later(&mut self, uid: &str, now_ms: i64) {
         self.in_flight.remove(uid);
         let Some(pod) = self.core.pod_id(uid) else { return };
@@ -576,9 +581,9 @@ impl Planner {
 
     fn expire(&mut self, now_ms: i64) {
         if self.next_expiry_ms <= now_ms {
-            let doubtful = self.in_flight.iter().filter(|(_, until)| **until <= now_ms);
-            let doubtful: Vec<Arc<str>> = doubtful.map(|(uid, _)| Arc::clone(uid)).collect();
-            for uid in doubtful {
+            let unconfirmed = self.in_flight.iter().filter(|(_, until)| **until <= now_ms);
+            let unconfirmed: Vec<Arc<str>> = unconfirmed.map(|(uid, _)| Arc::clone(uid)).collect();
+            for uid in unconfirmed {
                 self.retry_later(&uid, now_ms);
             }
             self.next_expiry_ms = self.in_flight.values().copied().min().unwrap_or(i64::MAX);
@@ -613,7 +618,7 @@ impl Planner {
     }
 
     fn make_report(&mut self, uid: &Arc<str>, message: &Arc<str>) -> Option<Report> {
-        let outdated = self.outdated_nomination(uid);
+        let outdated = self.check_stale_nomination(uid);
         let info = self.core.pod_id(uid).and_then(|pod| self.core.pod(pod))?;
         self.reported.insert(Arc::clone(uid), Arc::clone(message));
         Some(Report {
@@ -626,19 +631,20 @@ impl Planner {
         })
     }
 
-    /// The nomination of a pod without a claim. If this planner never made a claim, another scheduler may have
-    /// nominated the pod and not ended the victims yet. So the planner removes such a nomination only when it finds it
-    /// a second time.
-    fn outdated_nomination(&mut self, uid: &Arc<str>) -> String {
+    /// The nomination that the next report should remove from the pod; empty if none.
+    ///
+    /// If this planner has ended the pod's claim, the nomination goes at once. Otherwise another scheduler may have
+    /// just made it and not evicted the victims yet. So the first call only records it, and the second returns it.
+    fn check_stale_nomination(&mut self, uid: &Arc<str>) -> String {
         let info = self.core.pod_id(uid).and_then(|pod| self.core.pod(pod));
         let Some(nominated) = info.and_then(|info| info.nominated.clone()) else {
-            self.outdated.remove(uid);
+            self.stale_nominations.remove(uid);
             return String::new();
         };
         if self.claims.contains_key(uid) {
             return String::new();
         }
-        match self.outdated.insert(Arc::clone(uid), Some(Arc::clone(&nominated))) {
+        match self.stale_nominations.insert(Arc::clone(uid), Some(Arc::clone(&nominated))) {
             Some(None) => nominated.to_string(),
             Some(Some(before)) if before == nominated => nominated.to_string(),
             _ => String::new(),
@@ -647,9 +653,9 @@ impl Planner {
 
     /// Time between two explanations, milliseconds.
     fn explain_pause_ms(&self) -> i64 {
-        let told = self.reported.len() as i64 * EXPLAIN_POD_MS;
-        let found = self.waiting.len() * self.core.node_count() / EXPLAIN_JUDGEMENTS_PER_MS;
-        EXPLAIN_MS.max(told).max(found as i64)
+        let pause_for_writes = self.reported.len() as i64 * EXPLAIN_POD_MS;
+        let pause_for_cpu = self.waiting.len() * self.core.node_count() / EXPLAIN_CHECKS_PER_MS;
+        EXPLAIN_MS.max(pause_for_writes).max(pause_for_cpu as i64)
     }
 
     /// The classes to explain in this call of `plan`: those whose explanation is due for the longest time.
@@ -663,15 +669,15 @@ impl Planner {
 
     /// Returns the reports to send now: new messages for single pods, and the explanations of classes.
     fn reports(&mut self, now_ms: i64) -> Vec<Report> {
-        let mut tell: Vec<(Arc<str>, Arc<str>)> = Vec::new();
+        let mut messages: Vec<(Arc<str>, Arc<str>)> = Vec::new();
         let unsent: Vec<Arc<str>> = self.unsent_messages.keys().take(MAX_REPORTS).cloned().collect();
         for uid in unsent {
-            tell.extend(self.unsent_messages.remove_entry(&uid));
+            messages.extend(self.unsent_messages.remove_entry(&uid));
         }
         let (explained, explain_at_ms) = (self.to_explain(now_ms), now_ms + self.explain_pause_ms());
         for (class, waiting) in &mut self.waiting {
             let due = explained.contains(class);
-            if tell.len() >= MAX_REPORTS || !(due || (waiting.joined && !waiting.message.is_empty())) {
+            if messages.len() >= MAX_REPORTS || !(due || (waiting.has_unreported_pods && !waiting.message.is_empty())) {
                 continue;
             }
             let first = waiting.queue.first().and_then(|(_, _, uid)| self.core.pod_id(uid));
@@ -680,27 +686,27 @@ impl Planner {
                 waiting.message = self.core.explain(first).to_string().into();
                 waiting.explain_at_ms = explain_at_ms;
             }
-            waiting.joined = false;
+            waiting.has_unreported_pods = false;
             let nominated = |uid: &str| {
                 let info = self.core.pod_id(uid).and_then(|pod| self.core.pod(pod));
                 info.is_some_and(|info| info.nominated.is_some())
             };
-            let news = waiting
+            let unreported = waiting
                 .queue
                 .iter()
                 .filter(|(_, _, uid)| self.reported.get(uid) != Some(&waiting.message) || (due && nominated(uid)));
-            for (_, _, uid) in news {
-                if tell.len() >= MAX_REPORTS {
-                    waiting.joined = true;
+            for (_, _, uid) in unreported {
+                if messages.len() >= MAX_REPORTS {
+                    waiting.has_unreported_pods = true;
                     break;
                 }
-                tell.push((Arc::clone(uid), Arc::clone(&waiting.message)));
+                messages.push((Arc::clone(uid), Arc::clone(&waiting.message)));
             }
         }
         // The API server writes reports in parallel, so a pod must not have two. The later one counts.
         let last: HashMap<Arc<str>, usize> =
-            tell.iter().enumerate().map(|(at, (uid, _))| (Arc::clone(uid), at)).collect();
-        let newest = tell.iter().enumerate().filter(|(at, (uid, _))| last.get(uid) == Some(at));
+            messages.iter().enumerate().map(|(index, (uid, _))| (Arc::clone(uid), index)).collect();
+        let newest = messages.iter().enumerate().filter(|(index, (uid, _))| last.get(uid) == Some(index));
         newest.filter_map(|(_, (uid, message))| self.make_report(uid, message)).collect()
     }
 }

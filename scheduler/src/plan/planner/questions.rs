@@ -48,12 +48,12 @@ pub struct Inquiry {
 #[derive(Debug)]
 enum Stage {
     /// Finds the reason against each node. `nodes` are those that are left.
-    Judging { nodes: std::vec::IntoIter<NodeId>, reasons: Vec<NodeReason> },
+    Reasons { nodes: std::vec::IntoIter<NodeId>, reasons: Vec<NodeReason> },
     /// Finds, for each node, a change that would make the pod fit there.
-    Advising { why: Explanation, remedies: Vec<Remedy>, trials: Vec<Trial> },
+    Remedies { why: Explanation, remedies: Vec<Remedy>, trials: Vec<Trial> },
     /// Looks for pods to end, on the nodes that lack the least. `tried` counts all these nodes, and `trials` has those
     /// that are left.
-    Trying { why: Explanation, remedies: Vec<Remedy>, trials: std::vec::IntoIter<Trial>, tried: usize },
+    Victims { why: Explanation, remedies: Vec<Remedy>, trials: std::vec::IntoIter<Trial>, tried: usize },
 }
 
 /// The result of one slice.
@@ -68,7 +68,7 @@ pub enum Progress {
 impl Planner {
     /// Starts a question about the pod with this uid. [`Planner::continue_inquiry`] does the work, slice by slice.
     pub fn inquire(&self, uid: &str) -> Inquiry {
-        let stage = Stage::Judging { nodes: self.core.alive().into_iter(), reasons: Vec::new() };
+        let stage = Stage::Reasons { nodes: self.core.alive().into_iter(), reasons: Vec::new() };
         Inquiry { uid: uid.into(), stage }
     }
 
@@ -81,30 +81,30 @@ impl Planner {
             return Progress::Done(Some(placed));
         }
         let stage = match stage {
-            Stage::Judging { mut nodes, mut reasons } => {
+            Stage::Reasons { mut nodes, mut reasons } => {
                 let slice = nodes.by_ref().take(SLICE_NODES);
                 reasons.extend(slice.filter_map(|node| self.core.explain_on(pod, node)));
                 if nodes.len() > 0 {
-                    Stage::Judging { nodes, reasons }
+                    Stage::Reasons { nodes, reasons }
                 } else {
                     let why = Explanation::new(info.gates.clone(), reasons);
-                    Stage::Advising { remedies: Vec::with_capacity(why.nodes.len()), why, trials: Vec::new() }
+                    Stage::Remedies { remedies: Vec::with_capacity(why.nodes.len()), why, trials: Vec::new() }
                 }
             }
-            Stage::Advising { why, mut remedies, mut trials } => {
+            Stage::Remedies { why, mut remedies, mut trials } => {
                 for (index, verdict) in why.nodes.iter().enumerate().skip(remedies.len()).take(SLICE_NODES) {
                     let (remedy, trial) = self.core.advise(pod, index, verdict);
                     remedies.push(remedy);
                     trials.extend(trial);
                 }
                 if remedies.len() < why.nodes.len() {
-                    Stage::Advising { why, remedies, trials }
+                    Stage::Remedies { why, remedies, trials }
                 } else {
                     let trials = self.core.promising(trials);
-                    Stage::Trying { why, remedies, tried: trials.len(), trials: trials.into_iter() }
+                    Stage::Victims { why, remedies, tried: trials.len(), trials: trials.into_iter() }
                 }
             }
-            Stage::Trying { why, mut remedies, mut trials, tried } => {
+            Stage::Victims { why, mut remedies, mut trials, tried } => {
                 let mut pods = 0;
                 while pods < SLICE_PODS
                     && let Some(trial) = trials.next()
@@ -119,7 +119,7 @@ impl Planner {
                     let note = self.gang_message(info);
                     return Progress::Done(Some(PodState::Waits { why, remedies, tried, note }));
                 }
-                Stage::Trying { why, remedies, trials, tried }
+                Stage::Victims { why, remedies, trials, tried }
             }
         };
         Progress::More(Inquiry { uid, stage })
@@ -136,13 +136,13 @@ impl Planner {
         }
     }
 
-    /// The answer for a pod that counts on a node; `None` for other pods.
+    /// The answer for a pod that is bound to a node or has room reserved there; `None` for other pods.
     fn placed(&self, pod: PodId, info: &PodInfo) -> Option<PodState> {
         let node = self.core.node_name(self.core.node_of(pod)?);
         Some(PodState::Placed(match self.claims.get(&info.uid) {
             Some(claim) => format!("it gets a place on {node} when {} pods there have ended", claim.victims.len()),
             None if info.node.is_some() => format!("bound to {node}"),
-            // The pod belongs to another scheduler or shard, and only that one knows the victims.
+            // The pod belongs to another scheduler or shard, so this planner does not know which pods it has preempted.
             None if self.core.is_promised(pod) => format!("it gets a place on {node} when others there have ended"),
             None => format!("proposed for {node}, not confirmed yet"),
         }))

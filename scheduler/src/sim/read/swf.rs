@@ -112,7 +112,7 @@ impl Record {
     }
 }
 
-/// The request of a unit, which takes one processor, and the size of a simulated node.
+/// One processor. It is both the request of each simulated pod and the size of each simulated node.
 const PROCESSOR: Amounts = Amounts([1000, 1024, 0]);
 
 /// A log in this format.

@@ -1,5 +1,8 @@
 //! A simulated scheduling strategy: minipod's core places whole pods and whole gangs. There is one scheduler with a
 //! simple queue.
+//!
+//! A simulated *job* consists of equal *units* (pods). A *gang* is units that must start together, and an *open* unit
+//! has no node yet. [`Core`] is the part of the real scheduler that chooses nodes.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -40,19 +43,19 @@ impl Atomic {
     }
 
     /// Places the waiting jobs, until a decision takes time or no further job fits.
-    fn next(&mut self, world: &mut World) {
+    fn place_waiting(&mut self, world: &mut World) {
         // For each unit size: the smallest number of open units among the jobs that did not fit in this round. Jobs
         // with as many open units or more do not fit either.
         let mut failed: HashMap<Amounts, u32> = HashMap::new();
-        let mut at = 0;
-        while self.binding.is_none() && at < self.waiting.len() {
-            let job = self.waiting[at];
+        let mut index = 0;
+        while self.binding.is_none() && index < self.waiting.len() {
+            let job = self.waiting[index];
             let unit = world.job(job).unit();
             let open = world.open_units(job).count() as u32;
             let hopeless = failed.get(&unit).is_some_and(|least| open >= *least);
             if !hopeless && self.place(job, world) {
                 if world.open_units(job).next().is_none() {
-                    self.waiting.remove(at);
+                    self.waiting.remove(index);
                 }
                 continue;
             }
@@ -60,7 +63,7 @@ impl Atomic {
                 return;
             }
             failed.entry(unit).and_modify(|least| *least = (*least).min(open)).or_insert(open);
-            at += 1;
+            index += 1;
         }
     }
 
@@ -73,11 +76,11 @@ impl Atomic {
             return false;
         }
         let open: Vec<u32> = world.open_units(job).map(|(unit, ..)| unit).collect();
-        let mut like: Option<PodInfo> = None;
+        let mut template: Option<PodInfo> = None;
         let mut placed: Vec<(u32, PodId, u32)> = Vec::new();
         for unit in open {
-            let info = pod_info(job, &spec, unit, "sim", like.as_ref());
-            like.get_or_insert_with(|| info.clone());
+            let info = pod_info(job, &spec, unit, "sim", template.as_ref());
+            template.get_or_insert_with(|| info.clone());
             let Some(pod) = self.core.upsert_pod(info) else { continue };
             match self.core.decide(pod) {
                 Some(node) => {
@@ -132,6 +135,6 @@ impl Strategy for Atomic {
                 }
             }
         }
-        self.next(world);
+        self.place_waiting(world);
     }
 }

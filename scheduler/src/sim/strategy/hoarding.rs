@@ -1,9 +1,9 @@
 //! A simulated scheduling strategy: hoarding, as frameworks on Mesos do with resource offers (Hindman and others, NSDI
 //! 2011).
 //!
-//! A job gets *offers*: each is the free room of one node. The job claims the room that it can use, and holds it. It
-//! starts when it has room for as many units as it needs together. While a job decides on an offer, no other job gets
-//! an offer of that node.
+//! A simulated *job* consists of equal *units* (pods). Each unit has *parts* (containers). A job gets *offers*: each is
+//! the free room of one node. The job claims the room that it can use, and holds it. It starts when it has room for as
+//! many units as it needs together. While a job decides on an offer, no other job gets an offer of that node.
 //!
 //! All parts of a unit must be on one node. A job sees only the free room of a node, not the node's size. So it may
 //! hold room for the first part of a unit on a node that can never take the whole unit.
@@ -44,13 +44,13 @@ enum Alarm {
 #[derive(Debug, Clone, Copy, Default)]
 struct Framework {
     /// Number of offers on which the job has not decided yet.
-    deciding: u32,
+    open_offers: u32,
     /// Whether the job holds any room.
-    holds: bool,
+    holds_room: bool,
     /// Number of times that the job has given back its room.
     failures: u32,
     /// Whether the job takes no offers at present.
-    away: bool,
+    is_backing_off: bool,
 }
 
 /// The strategy with its state.
@@ -80,20 +80,20 @@ impl Hoarding {
         world.set_timer(at_us, self.alarms.len() as u64 - 1);
     }
 
-    fn ring(&mut self, alarm: Alarm, world: &mut World) {
+    fn handle_alarm(&mut self, alarm: Alarm, world: &mut World) {
         match alarm {
             Alarm::Answer(job, node) => {
                 self.offered.remove(&node);
                 if let Some(framework) = self.waiting.get_mut(&job) {
-                    framework.deciding -= 1;
+                    framework.open_offers -= 1;
                 }
                 self.settle(job, world);
             }
             Alarm::Timeout(job, failures) => {
-                let still = |framework: &&mut Framework| framework.failures == failures && framework.holds;
-                let Some(framework) = self.waiting.get_mut(&job).filter(still) else { return };
+                let is_current = |framework: &&mut Framework| framework.failures == failures && framework.holds_room;
+                let Some(framework) = self.waiting.get_mut(&job).filter(is_current) else { return };
                 framework.failures += 1;
-                (framework.holds, framework.away) = (false, true);
+                (framework.holds_room, framework.is_backing_off) = (false, true);
                 world.give_back(job);
                 world.decisions.give_backs += 1;
                 let Patience::Timeout(timeout_us) = self.patience else { return };
@@ -102,7 +102,7 @@ impl Hoarding {
             }
             Alarm::Return(job) => {
                 if let Some(framework) = self.waiting.get_mut(&job) {
-                    framework.away = false;
+                    framework.is_backing_off = false;
                 }
             }
             Alarm::Offer => {
@@ -114,7 +114,7 @@ impl Hoarding {
 
     /// Starts the units of a job, if the job has decided on all its offers and has enough room.
     fn settle(&mut self, job: JobId, world: &mut World) {
-        let idle = self.waiting.get(&job).is_some_and(|framework| framework.deciding == 0);
+        let idle = self.waiting.get(&job).is_some_and(|framework| framework.open_offers == 0);
         if idle && world.settle(job) {
             self.waiting.remove(&job);
         }
@@ -124,20 +124,20 @@ impl Hoarding {
     fn offer(&mut self, world: &mut World) {
         loop {
             let mut order: Vec<JobId> =
-                self.waiting.iter().filter(|(_, framework)| !framework.away).map(|(job, _)| *job).collect();
+                self.waiting.iter().filter(|(_, framework)| !framework.is_backing_off).map(|(job, _)| *job).collect();
             let oldest_first = self.patience == Patience::OldestFirst;
             if !oldest_first {
                 world.rng.shuffle(&mut order);
             }
             let mut any = false;
             for job in order {
-                let mut roomy = self.roomy(world);
-                if roomy.is_empty() {
+                let mut offerable_nodes = self.offerable_nodes(world);
+                if offerable_nodes.is_empty() {
                     return;
                 }
-                world.rng.shuffle(&mut roomy);
-                for node in roomy {
-                    if self.take(job, node, world) {
+                world.rng.shuffle(&mut offerable_nodes);
+                for node in offerable_nodes {
+                    if self.offer_node(job, node, world) {
                         any = true;
                         if !oldest_first {
                             // The next offer goes to another job.
@@ -153,23 +153,23 @@ impl Hoarding {
     }
 
     /// Nodes with free room on which no job is deciding.
-    fn roomy(&self, world: &World) -> Vec<u32> {
+    fn offerable_nodes(&self, world: &World) -> Vec<u32> {
         let nodes = world.free().iter().enumerate().filter(|(_, free)| free.0 != Amounts::default().0);
         nodes.map(|(node, _)| node as u32).filter(|node| !self.offered.contains(node)).collect()
     }
 
     /// Offers a node to a job, which claims the room that it can use. Returns `false` if it can use none.
-    fn take(&mut self, job: JobId, node: u32, world: &mut World) -> bool {
+    fn offer_node(&mut self, job: JobId, node: u32, world: &mut World) -> bool {
         let Some(framework) = self.waiting.get(&job).copied() else { return false };
         let mut free = world.free()[node as usize];
         let mut wanted = Vec::new();
         let parts = &world.job(job).parts;
-        for (unit, place, has) in world.open_units(job) {
+        for (unit, place, claimed_parts) in world.open_units(job) {
             if place.is_some_and(|place| place != node) {
                 continue;
             }
             let mut count = 0;
-            for part in &parts[has..] {
+            for part in &parts[claimed_parts..] {
                 if !part.fits(&free) {
                     break;
                 }
@@ -190,10 +190,10 @@ impl Hoarding {
             return false;
         }
         let now_us = world.now_us();
-        let first = !framework.holds;
+        let first = !framework.holds_room;
         if let Some(framework) = self.waiting.get_mut(&job) {
-            framework.holds = true;
-            framework.deciding += 1;
+            framework.holds_room = true;
+            framework.open_offers += 1;
         }
         if let (Patience::Timeout(after_us), true) = (self.patience, first) {
             self.set_alarm(Alarm::Timeout(job, framework.failures), now_us + after_us, world);
@@ -203,7 +203,7 @@ impl Hoarding {
         world.decisions.transactions += 1;
         if cost_us == 0 {
             if let Some(framework) = self.waiting.get_mut(&job) {
-                framework.deciding -= 1;
+                framework.open_offers -= 1;
             }
             self.settle(job, world);
         } else {
@@ -229,7 +229,7 @@ impl Strategy for Hoarding {
             WorldEvent::Ended(..) => {}
             WorldEvent::Timer(number) => {
                 let Some(alarm) = self.alarms.get(number as usize).copied() else { return };
-                self.ring(alarm, world);
+                self.handle_alarm(alarm, world);
                 if matches!(alarm, Alarm::Offer) {
                     return;
                 }

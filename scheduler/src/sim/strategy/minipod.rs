@@ -1,5 +1,8 @@
-//! A simulated scheduling strategy: minipod's real planner, with backfill and holds. Several planners may work at the
-//! same time, each with its own view of the cluster. The binding transaction decides between them.
+//! A simulated scheduling strategy: minipod's real [`Planner`]. Younger jobs that fit may overtake older ones, but a
+//! *hold* keeps nodes free for a job that has waited long.
+//!
+//! Several planners may work at the same time, each with its own view of the cluster. In a *turn*, a planner reads its
+//! events and proposes nodes for pods. After a simulated *decision time*, the pods that still fit are bound.
 
 use super::Options;
 use super::objects::{node_info, node_name, pod_info, unit_of};
@@ -13,11 +16,11 @@ use crate::sim::world::{JobId, World, WorldEvent};
 const CHECK_US: u64 = 30_000_000;
 /// A planner may ask for its next call after a delay (the next trial of a gang, or a retry after a conflict). The
 /// simulation respects delays up to this length, microseconds. Longer ones only renew explanations.
-const SHORT_US: u64 = 1_000_000;
+const MAX_DELAY_US: u64 = 1_000_000;
 
-/// A timer with the number `LOOK + scheduler` starts the scheduler's turn when all events of a moment are handled. A
-/// timer with the number `scheduler` ends its decision time, or its wait for the next turn.
-const LOOK: u64 = 1 << 32;
+/// Each scheduler has two timer numbers. `TURN_TIMER_BASE + index` starts its turn, after all events of the moment.
+/// `index` alone ends its decision time, or its wait for the next turn.
+const TURN_TIMER_BASE: u64 = 1 << 32;
 
 /// A proposal whose result the planner does not know yet.
 struct Proposal {
@@ -35,7 +38,7 @@ struct Scheduler {
     inbox: Vec<Event>,
     /// The results of the last turn. They are committed when the decision time is over.
     proposals: Vec<Proposal>,
-    /// Time of the next timer with the scheduler's own number, microseconds.
+    /// Time at which the decision time, or the wait for the next turn, ends; microseconds.
     due_us: Option<u64>,
     /// Number of the scheduler's pods without a node.
     waiting: usize,
@@ -43,7 +46,7 @@ struct Scheduler {
     last_job: Option<JobId>,
     /// Whether a timer for the scheduler's turn is set. The turn comes after all events of a moment, because the pods
     /// of a job end together.
-    looks: bool,
+    is_turn_scheduled: bool,
 }
 
 /// The strategy with its state.
@@ -56,9 +59,9 @@ impl Minipod {
     /// Makes the strategy for the workload's nodes.
     pub fn new(workload: &Workload, options: Options) -> Minipod {
         let all = options.schedulers.max(1);
-        let schedulers = (0..all).map(|at| {
+        let schedulers = (0..all).map(|index| {
             let mut planner = Planner::new(Settings {
-                name: scheduler_name(at),
+                name: scheduler_name(index),
                 shard: (0, 1),
                 profile: options.profile,
                 hold_after_ms: options.hold_after_ms,
@@ -67,13 +70,13 @@ impl Minipod {
                 planner.observe(Event::Node(node_info(node as u32, *amounts)));
             }
             let (inbox, proposals) = (Vec::new(), Vec::new());
-            Scheduler { planner, inbox, proposals, due_us: None, waiting: 0, last_job: None, looks: false }
+            Scheduler { planner, inbox, proposals, due_us: None, waiting: 0, last_job: None, is_turn_scheduled: false }
         });
         Minipod { schedulers: schedulers.collect(), time: options.time }
     }
 
     /// Sends an event to all schedulers, because each one knows the whole cluster.
-    fn tell(&mut self, event: &Event) {
+    fn broadcast(&mut self, event: &Event) {
         for scheduler in &mut self.schedulers {
             scheduler.inbox.push(event.clone());
         }
@@ -81,19 +84,19 @@ impl Minipod {
 
     /// Creates the pods of a job. The schedulers get the jobs in turn.
     fn submit(&mut self, job: JobId, world: &World) {
-        let (at, spec) = (job as usize % self.schedulers.len(), world.job(job));
-        let mut like: Option<PodInfo> = None;
+        let (index, spec) = (job as usize % self.schedulers.len(), world.job(job));
+        let mut template: Option<PodInfo> = None;
         for unit in 0..spec.count {
-            let info = pod_info(job, spec, unit, &scheduler_name(at), like.as_ref());
-            like.get_or_insert_with(|| info.clone());
-            self.tell(&Event::Pod(info));
+            let info = pod_info(job, spec, unit, &scheduler_name(index), template.as_ref());
+            template.get_or_insert_with(|| info.clone());
+            self.broadcast(&Event::Pod(info));
         }
-        self.schedulers[at].waiting += spec.count as usize;
+        self.schedulers[index].waiting += spec.count as usize;
     }
 
     /// Starts a scheduler's turn, unless it is still deciding.
-    fn kick(&mut self, at: usize, world: &mut World) {
-        let scheduler = &mut self.schedulers[at];
+    fn start_turn(&mut self, index: usize, world: &mut World) {
+        let scheduler = &mut self.schedulers[index];
         if !scheduler.proposals.is_empty() {
             return;
         }
@@ -114,10 +117,10 @@ impl Minipod {
                 // The planner returns the pods of a job one after the other. The time for the job itself counts only
                 // once.
                 let job = first.map(|(job, _)| job);
-                let again = scheduler.last_job == job;
+                let is_same_job = scheduler.last_job == job;
                 scheduler.last_job = job;
-                let whole = self.time.of(service, bindings.len());
-                cost_us += if again { whole - self.time.of(service, 0) } else { whole };
+                let full_cost_us = self.time.of(service, bindings.len());
+                cost_us += if is_same_job { full_cost_us - self.time.of(service, 0) } else { full_cost_us };
                 scheduler.proposals.push(Proposal { bindings, together, cost_us });
             }
             // Pods that fit nowhere take no virtual time, so the scheduler goes on to the next pod.
@@ -125,29 +128,29 @@ impl Minipod {
                 break;
             }
         }
-        world.decisions.spend(at, cost_us);
+        world.decisions.spend(index, cost_us);
         if !scheduler.proposals.is_empty() {
-            self.wake(at, world.now_us() + cost_us, world);
+            self.set_wakeup(index, world.now_us() + cost_us, world);
         } else if scheduler.waiting > 0 {
             let due_us = scheduler.planner.due_ms(now_ms).map(|due| due.max(0).unsigned_abs().saturating_mul(1000));
-            let short = due_us.filter(|due| *due <= world.now_us() + SHORT_US);
-            self.wake(at, short.unwrap_or(world.now_us() + CHECK_US), world);
+            let short = due_us.filter(|due| *due <= world.now_us() + MAX_DELAY_US);
+            self.set_wakeup(index, short.unwrap_or(world.now_us() + CHECK_US), world);
         }
     }
 
     /// Sets the timer for the scheduler's next turn or for the end of its decision time.
-    fn wake(&mut self, at: usize, due_us: u64, world: &mut World) {
-        let scheduler = &mut self.schedulers[at];
+    fn set_wakeup(&mut self, index: usize, due_us: u64, world: &mut World) {
+        let scheduler = &mut self.schedulers[index];
         let sooner = scheduler.due_us.is_none_or(|known| due_us < known || known <= world.now_us());
         if sooner || !scheduler.proposals.is_empty() {
             scheduler.due_us = Some(due_us);
-            world.set_timer(due_us, at as u64);
+            world.set_timer(due_us, index as u64);
         }
     }
 
     /// Binds the pods of the scheduler's proposals.
-    fn commit(&mut self, at: usize, world: &mut World) {
-        for proposal in std::mem::take(&mut self.schedulers[at].proposals) {
+    fn commit(&mut self, index: usize, world: &mut World) {
+        for proposal in std::mem::take(&mut self.schedulers[index].proposals) {
             let outcomes = transact(&proposal, world);
             let refused = outcomes.iter().filter(|bound| !**bound).count() as u64;
             let jobs = proposal.bindings.iter().filter_map(|binding| unit_of(&binding.uid));
@@ -162,9 +165,9 @@ impl Minipod {
             let now_ms = (world.now_us() / 1000) as i64;
             for (binding, bound) in proposal.bindings.iter().zip(outcomes) {
                 let outcome = if bound { Outcome::Bound } else { Outcome::Refused };
-                self.schedulers[at].planner.resolve(&binding.uid, outcome, now_ms);
+                self.schedulers[index].planner.resolve(&binding.uid, outcome, now_ms);
                 if bound {
-                    self.confirm(at, binding);
+                    self.confirm(index, binding);
                 }
             }
             for job in jobs {
@@ -174,17 +177,17 @@ impl Minipod {
     }
 
     /// Sends the binding to all schedulers, as the watch does.
-    fn confirm(&mut self, at: usize, binding: &Binding) {
-        let core = self.schedulers[at].planner.core();
+    fn confirm(&mut self, index: usize, binding: &Binding) {
+        let core = self.schedulers[index].planner.core();
         let Some(mut info) = core.pod_id(&binding.uid).and_then(|pod| core.pod(pod)).cloned() else { return };
         info.node = Some(binding.node.as_str().into());
-        self.schedulers[at].waiting -= 1;
-        self.tell(&Event::Pod(info));
+        self.schedulers[index].waiting -= 1;
+        self.broadcast(&Event::Pod(info));
     }
 }
 
-fn scheduler_name(at: usize) -> String {
-    format!("scheduler-{at}")
+fn scheduler_name(index: usize) -> String {
+    format!("scheduler-{index}")
 }
 
 /// The binding transaction. It refuses pods without room: each independently, or all together. Returns `true` for each
@@ -216,25 +219,25 @@ impl Strategy for Minipod {
     fn handle(&mut self, event: WorldEvent, world: &mut World) {
         match event {
             WorldEvent::Submitted(job) => self.submit(job, world),
-            WorldEvent::Ended(job, unit) => self.tell(&Event::PodGone(format!("{job}-{unit}").into())),
-            WorldEvent::Timer(number) if number >= LOOK => {
-                let at = (number - LOOK) as usize;
-                self.schedulers[at].looks = false;
-                self.kick(at, world);
+            WorldEvent::Ended(job, unit) => self.broadcast(&Event::PodGone(format!("{job}-{unit}").into())),
+            WorldEvent::Timer(number) if number >= TURN_TIMER_BASE => {
+                let index = (number - TURN_TIMER_BASE) as usize;
+                self.schedulers[index].is_turn_scheduled = false;
+                self.start_turn(index, world);
                 return;
             }
-            WorldEvent::Timer(at) => {
-                let at = at as usize;
+            WorldEvent::Timer(index) => {
+                let index = index as usize;
                 // A scheduler may have several timers. Those before `due_us` are outdated.
-                if self.schedulers[at].due_us.is_some_and(|due| due <= world.now_us()) {
-                    self.commit(at, world);
+                if self.schedulers[index].due_us.is_some_and(|due| due <= world.now_us()) {
+                    self.commit(index, world);
                 }
             }
         }
-        for (at, scheduler) in self.schedulers.iter_mut().enumerate() {
-            if !scheduler.looks && scheduler.proposals.is_empty() {
-                scheduler.looks = true;
-                world.set_timer(world.now_us(), LOOK + at as u64);
+        for (index, scheduler) in self.schedulers.iter_mut().enumerate() {
+            if !scheduler.is_turn_scheduled && scheduler.proposals.is_empty() {
+                scheduler.is_turn_scheduled = true;
+                world.set_timer(world.now_us(), TURN_TIMER_BASE + index as u64);
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Converts simulated nodes and units into the nodes and pods that minipod's scheduler knows.
+//! Converts the simulator's nodes and jobs into the types of minipod's scheduler. Each *unit* of a job becomes a pod,
+//! and each *part* of a unit a container.
 
 use std::sync::Arc;
 
@@ -36,20 +37,20 @@ pub fn node_info(node: u32, amounts: Amounts) -> NodeInfo {
 }
 
 /// Converts a unit of a job into a pod, with a container for each part. If the job needs more than one unit at a time,
-/// its pods form a gang. `like` is another pod of the job: its needs are the same and are reused.
-pub fn pod_info(id: JobId, job: &Job, unit: u32, scheduler: &str, like: Option<&PodInfo>) -> PodInfo {
+/// its pods form a gang. `template` is another pod of the job: its needs are the same and are reused.
+pub fn pod_info(id: JobId, job: &Job, unit: u32, scheduler: &str, template: Option<&PodInfo>) -> PodInfo {
     let name: Arc<str> = format!("{id}-{unit}").into();
-    if let Some(like) = like {
-        return PodInfo { uid: Arc::clone(&name), name, ..like.clone() };
+    if let Some(template) = template {
+        return PodInfo { uid: Arc::clone(&name), name, ..template.clone() };
     }
     let mut object = Pod::default();
     let meta = object.meta_mut();
     (meta.name, meta.namespace, meta.uid) = (name.to_string(), "sim".into(), name.to_string());
     object.spec_mut().scheduler_name = scheduler.into();
-    let container = |(at, part): (usize, &Amounts)| {
+    let container = |(index, part): (usize, &Amounts)| {
         let requests = quantities(*part).into_iter().collect();
         let resources = Some(ResourceRequirements { requests, ..Default::default() });
-        Container { name: format!("part-{at}"), resources, ..Default::default() }
+        Container { name: format!("part-{index}"), resources, ..Default::default() }
     };
     object.spec_mut().containers = job.parts.iter().enumerate().map(container).collect();
     let mut info = PodInfo::new(&object).expect("a pod made of integers has needs");

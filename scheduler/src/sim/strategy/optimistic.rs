@@ -1,8 +1,8 @@
 //! A simulated scheduling strategy: optimistic concurrency with rollback (Schwarzkopf and others, Omega, EuroSys 2013).
 //!
 //! Several schedulers work at the same time. Each one decides on its own copy of the cluster's state and then commits
-//! its *proposal*: a node for each unit of a job. The cluster refuses a unit if there is a *conflict* with changes that
-//! happened since the copy was made. Then the scheduler decides on the job again at once.
+//! its *proposal*: a node for each *unit* (pod) of a job. The cluster refuses a unit if there is a *conflict* with
+//! changes that happened since the copy was made. Then the scheduler decides on the job again at once.
 
 use std::collections::VecDeque;
 
@@ -36,8 +36,8 @@ struct Attempt {
     /// For each unit: the unit, its node, and the node's version in the copy.
     proposals: Vec<(u32, u32, u64)>,
     cost_us: u64,
-    /// The strategy's `frees` when the copy was made. If it has grown since then, the job may find room now.
-    frees: u64,
+    /// The strategy's `ended_units` when the copy was made. If it has grown since then, the job may find room now.
+    ended_units: u64,
 }
 
 #[derive(Debug, Default)]
@@ -55,9 +55,9 @@ pub struct Optimistic {
     time: DecisionTime,
     schedulers: Vec<Scheduler>,
     /// Whether the first scheduler is for services alone.
-    apart: bool,
+    has_service_scheduler: bool,
     /// Number of units that have ended.
-    frees: u64,
+    ended_units: u64,
     /// Number of jobs that were given to the shared schedulers. These get the jobs in turn.
     batch_jobs: usize,
 }
@@ -67,23 +67,31 @@ impl Optimistic {
     /// first scheduler is for services alone, as in Omega.
     pub fn new(workload: &Workload, conflict: Conflict, commit: Commit, options: Options) -> Optimistic {
         let schedulers: Vec<Scheduler> = (0..options.schedulers.max(1)).map(|_| Scheduler::default()).collect();
-        let apart = schedulers.len() > 1 && workload.jobs.iter().any(|job| job.service);
-        Optimistic { conflict, commit, time: options.time, schedulers, apart, frees: 0, batch_jobs: 0 }
+        let has_service_scheduler = schedulers.len() > 1 && workload.jobs.iter().any(|job| job.service);
+        Optimistic {
+            conflict,
+            commit,
+            time: options.time,
+            schedulers,
+            has_service_scheduler,
+            ended_units: 0,
+            batch_jobs: 0,
+        }
     }
 
-    fn scheduler_of(&mut self, service: bool) -> usize {
-        if service && self.apart {
+    fn assign_scheduler(&mut self, service: bool) -> usize {
+        if service && self.has_service_scheduler {
             return 0;
         }
-        let first = usize::from(self.apart);
+        let first = usize::from(self.has_service_scheduler);
         self.batch_jobs += 1;
         first + self.batch_jobs % (self.schedulers.len() - first)
     }
 
     /// Starts the next decision of a scheduler, unless it is still deciding.
-    fn kick(&mut self, at: usize, world: &mut World) {
-        while self.schedulers[at].attempt.is_none() {
-            let Some(job) = self.schedulers[at].queue.pop_front() else { return };
+    fn start_decision(&mut self, index: usize, world: &mut World) {
+        while self.schedulers[index].attempt.is_none() {
+            let Some(job) = self.schedulers[index].queue.pop_front() else { return };
             let open: Vec<u32> = world.open_units(job).map(|(unit, ..)| unit).collect();
             let unit = world.job(job).unit();
             let needed = match self.commit {
@@ -92,7 +100,7 @@ impl Optimistic {
             };
             // This check takes no decision time.
             if !unit.times(needed as i64).fits(&world.free_total()) {
-                self.schedulers[at].parked.push(job);
+                self.schedulers[index].parked.push(job);
                 continue;
             }
             let mut proposals = place_somewhere(unit, &open, world);
@@ -100,15 +108,15 @@ impl Optimistic {
                 proposals.clear();
             }
             let cost_us = self.time.of(world.job(job).service, open.len());
-            world.decisions.spend(at, cost_us);
-            self.schedulers[at].attempt = Some(Attempt { job, proposals, cost_us, frees: self.frees });
-            world.set_timer(world.now_us() + cost_us, at as u64);
+            world.decisions.spend(index, cost_us);
+            self.schedulers[index].attempt = Some(Attempt { job, proposals, cost_us, ended_units: self.ended_units });
+            world.set_timer(world.now_us() + cost_us, index as u64);
         }
     }
 
     /// Commits the proposal of a scheduler whose decision time is over.
-    fn finish(&mut self, at: usize, world: &mut World) {
-        let Some(attempt) = self.schedulers[at].attempt.take() else { return };
+    fn finish(&mut self, index: usize, world: &mut World) {
+        let Some(attempt) = self.schedulers[index].attempt.take() else { return };
         let job = attempt.job;
         let refused = |(_, node, version): &(u32, u32, u64), world: &World| match self.conflict {
             Conflict::Fit => false,
@@ -120,29 +128,29 @@ impl Optimistic {
         if conflicts > 0 && self.commit == Commit::AllOrNothing {
             fresh.clear();
         }
-        let mut done = 0;
+        let mut accepted = 0;
         for (unit, node, _) in fresh {
             match world.claim_unit(job, unit, node) {
-                Ok(()) => done += 1,
+                Ok(()) => accepted += 1,
                 Err(_) => conflicts += 1,
             }
         }
         if conflicts > 0 && self.commit == Commit::AllOrNothing {
             // The units held this room for no time, so none of it counts as wasted.
             world.give_back(job);
-            done = 0;
+            accepted = 0;
         }
         let service = usize::from(world.job(job).service);
         let decisions = &mut world.decisions;
         decisions.transactions += u64::from(!attempt.proposals.is_empty());
         decisions.conflicts[service] += u64::from(conflicts > 0);
         decisions.refused_units += conflicts as u64;
-        decisions.lost_us += if done == 0 { attempt.cost_us } else { 0 };
+        decisions.lost_us += if accepted == 0 { attempt.cost_us } else { 0 };
         if world.settle(job) || world.open_units(job).next().is_none() {
             return;
         }
-        let scheduler = &mut self.schedulers[at];
-        if conflicts > 0 || attempt.frees != self.frees {
+        let scheduler = &mut self.schedulers[index];
+        if conflicts > 0 || attempt.ended_units != self.ended_units {
             scheduler.queue.push_front(job);
         } else {
             scheduler.parked.push(job);
@@ -186,21 +194,21 @@ impl Strategy for Optimistic {
     fn handle(&mut self, event: WorldEvent, world: &mut World) {
         match event {
             WorldEvent::Submitted(job) => {
-                let at = self.scheduler_of(world.job(job).service);
-                self.schedulers[at].queue.push_back(job);
-                self.kick(at, world);
+                let index = self.assign_scheduler(world.job(job).service);
+                self.schedulers[index].queue.push_back(job);
+                self.start_decision(index, world);
             }
             WorldEvent::Ended(..) => {
-                self.frees += 1;
-                for at in 0..self.schedulers.len() {
-                    let parked = std::mem::take(&mut self.schedulers[at].parked);
-                    self.schedulers[at].queue.extend(parked);
-                    self.kick(at, world);
+                self.ended_units += 1;
+                for index in 0..self.schedulers.len() {
+                    let parked = std::mem::take(&mut self.schedulers[index].parked);
+                    self.schedulers[index].queue.extend(parked);
+                    self.start_decision(index, world);
                 }
             }
-            WorldEvent::Timer(at) => {
-                self.finish(at as usize, world);
-                self.kick(at as usize, world);
+            WorldEvent::Timer(index) => {
+                self.finish(index as usize, world);
+                self.start_decision(index as usize, world);
             }
         }
     }

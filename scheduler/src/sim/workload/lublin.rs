@@ -1,4 +1,4 @@
-//! Generates rigid parallel jobs: all units of a job must start together. The model is that of Lublin and Feitelson,
+//! Generates rigid parallel jobs: all units (pods) of a job must start together. The model is by Lublin and Feitelson,
 //! "The workload on parallel supercomputers: modeling the characteristics of rigid jobs", J. Parallel Distrib. Comput.
 //! 63(11), 2003.
 //!
@@ -128,16 +128,16 @@ impl Class {
     }
 }
 
-/// The arrival times of one class of jobs. The gaps between the jobs are spread over the half hours of the day: a busy
-/// half hour takes up more gaps, and so more jobs arrive in it.
+/// The arrival times of one class of jobs. Gaps between jobs are drawn on a clock that runs faster in busy hours: in a
+/// half hour with the weight 2, one hour of gaps passes, so twice as many jobs arrive.
 struct Arrivals {
     class: Class,
-    /// For each half hour: the sum of the gaps that it takes up, in half hours. The mean is 1.
+    /// The weight of each half hour of the day. The mean is 1.
     weights: [f64; SLOTS],
     /// The present half hour of the day.
     slot: usize,
     /// The part of the present half hour's weight that is used up.
-    points: f64,
+    used_weight: f64,
     /// Begin of the present half hour, seconds.
     slot_begin_s: f64,
 }
@@ -145,13 +145,13 @@ struct Arrivals {
 impl Arrivals {
     fn new(class: Class) -> Arrivals {
         let mut weights = [0.0; SLOTS];
-        for at in DAY_START..DAY_START + SLOTS {
+        for index in DAY_START..DAY_START + SLOTS {
             let below = |x: f64| gamma_cdf(x, class.a_num, class.b_num);
-            weights[(at - 1) % SLOTS] = below(at as f64 + 0.5) - below(at as f64 - 0.5);
+            weights[(index - 1) % SLOTS] = below(index as f64 + 0.5) - below(index as f64 - 0.5);
         }
         let mean = weights.iter().sum::<f64>() / SLOTS as f64;
         weights.iter_mut().for_each(|weight| *weight /= mean);
-        Arrivals { class, weights, slot: 0, points: 0.0, slot_begin_s: 0.0 }
+        Arrivals { class, weights, slot: 0, used_weight: 0.0, slot_begin_s: 0.0 }
     }
 
     /// The time of the next arrival, seconds.
@@ -162,13 +162,13 @@ impl Arrivals {
                 break ln;
             }
         };
-        self.points += ln.exp() / SLOT_S;
-        while self.points > self.weights[self.slot] {
-            self.points -= self.weights[self.slot];
+        self.used_weight += ln.exp() / SLOT_S;
+        while self.used_weight > self.weights[self.slot] {
+            self.used_weight -= self.weights[self.slot];
             self.slot = (self.slot + 1) % SLOTS;
             self.slot_begin_s += SLOT_S;
         }
-        self.slot_begin_s + SLOT_S * self.points / self.weights[self.slot]
+        self.slot_begin_s + SLOT_S * self.used_weight / self.weights[self.slot]
     }
 }
 
@@ -178,15 +178,15 @@ pub fn rigid(nodes: u32, jobs: usize, seed: u64) -> Workload {
     let mut rng = Rng::new(seed);
     let log2_nodes = f64::from(nodes.max(8)).log2();
     let mut classes = [batch(log2_nodes), interactive(log2_nodes)].map(Arrivals::new);
-    let mut next: [f64; 2] = std::array::from_fn(|at| classes[at].next(&mut rng));
+    let mut next: [f64; 2] = std::array::from_fn(|index| classes[index].next(&mut rng));
     let node = Amounts([1000, 1024, 0]);
     let mut all = Vec::with_capacity(jobs);
     while all.len() < jobs {
-        let at = usize::from(next[1] < next[0]);
-        let submit_s = next[at];
-        next[at] = classes[at].next(&mut rng);
-        let size = classes[at].class.size(&mut rng, nodes);
-        let run_s = classes[at].class.run_time(&mut rng, size);
+        let index = usize::from(next[1] < next[0]);
+        let submit_s = next[index];
+        next[index] = classes[index].next(&mut rng);
+        let size = classes[index].class.size(&mut rng, nodes);
+        let run_s = classes[index].class.run_time(&mut rng, size);
         all.push(Job {
             service: false,
             submit_us: (submit_s * SECOND_US as f64) as u64,

@@ -1,6 +1,8 @@
 //! Generates services and batch jobs for one cluster. The proportions are those that Omega's paper and the published
 //! Google trace report: most jobs are batch jobs, but services use most resources, because they run long. Sizes and run
 //! times are heavy-tailed. The paper publishes no parameters, so those below were chosen to give these proportions.
+//!
+//! Omega is Google's cluster scheduler (Schwarzkopf and others, EuroSys 2013). A job consists of equal *units* (pods).
 
 use crate::sim::job::{Amounts, Job, SECOND_US, Workload};
 use crate::sim::rng::Rng;
