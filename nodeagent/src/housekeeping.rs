@@ -1,9 +1,10 @@
 //! Evicts pods that use more disk than their manifests allow, and protects the node when memory, disk or process ids
 //! run short.
 //!
-//! A single task measures the node every few seconds. The pure modules [`disk_limits`] and [`eviction`] then decide,
-//! and the task sets the node's conditions, removes unused images or evicts a pod. The pod's worker ends an evicted pod
-//! like any other. [`crate::node::admission`] decides about new pods while a condition is set.
+//! A single task works in rounds, one every few seconds. It measures the "signals": the free memory, disk space, inodes
+//! and process ids. The pure modules [`disk_limits`] and [`eviction`] then decide, and the task sets the node's
+//! pressure conditions, removes unused images or evicts a pod. The task that runs the pod ends an evicted pod like any
+//! other. [`crate::node::admission`] decides about new pods while a condition is set.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -118,9 +119,10 @@ impl Housekeeper {
         let disk_is_short = crossed.is_some_and(|crossed| crossed.signal().is_disk());
         // Unused images are removed before any pod is evicted.
         let freed = self.remove_images(disk_is_short);
-        // The agent evicts no further pod in this round if one was already evicted for its disk limit: the next round
-        // measures the effect. With disk pressure, it also waits for the next round if the removal of images has freed
-        // something, or if the agent does not know yet which images are in use (`freed` is `None`).
+        // The round ends here if it may already have relieved the node, because only the next round measures the
+        // effect. That is so after an eviction for a disk limit, and under disk pressure after the removal of images.
+        // Under disk pressure it also ends while the images in use are unknown (`freed` is `None`): some may turn out
+        // to be removable.
         let Some(crossed) = crossed.filter(|_| !(evicted || disk_is_short && freed != Some(false))) else { return };
         // The agent removes a pod's data directory after the pod's processes have ended. So an evicted pod without this
         // directory has freed its memory and its disk space.
@@ -146,7 +148,7 @@ impl Housekeeper {
     /// Removes unused images if the disk is full enough, or if the node has disk pressure (`disk_is_short`). Returns
     /// whether that freed anything, or `None` while the agent does not know which images are in use.
     fn remove_images(&self, disk_is_short: bool) -> Option<bool> {
-        let forgotten = disk_is_short && self.images.puller.drop_kept_blobs();
+        let dropped_blobs = disk_is_short && self.images.puller.drop_kept_blobs();
         if self.states.images_in_use().is_none() {
             tracing::debug!("not all pods are known yet: every image stays");
             return None;
@@ -158,7 +160,7 @@ impl Housekeeper {
             gc::plan(&self.settings.images, (disk.bytes, disk.free_bytes), images, times, disk_is_short)
         };
         match self.images.remove_unused(choose) {
-            Ok(gone) => Some(forgotten || !gone.is_empty()),
+            Ok(removed) => Some(dropped_blobs || !removed.is_empty()),
             Err(error) => {
                 tracing::warn!(error = crate::report::chain(&error), "an unused image stays");
                 Some(false)
@@ -166,32 +168,36 @@ impl Housekeeper {
         }
     }
 
-    /// The pod's use of the node's resources. Measures its use of the disk only `with_disk`, because that takes longer.
+    /// The pod's use of the node's resources. Disk use is slow to measure, so it is 0 unless `with_disk` is set.
     fn pod_use(&self, uid: &Uid, pod: &Pod, with_disk: bool) -> PodUse {
         let group = self.cgroups.as_ref().map(|cgroups| cgroups.pod(&self.settings.cgroup_root, &uid.0));
         let disk = if with_disk { self.disk_use(uid, pod) } else { DiskUse::default() };
         let (runs, used) = (self.states.get(uid).map(|state| state.runs).unwrap_or_default(), Group::working_set_bytes);
-        let of_container = |container: &Container| {
+        let container_use = |container: &Container| {
             let name = &container.name;
-            let asked = container_requests(container).unwrap_or_default();
+            let requests = container_requests(container).unwrap_or_default();
             let run = runs.get(name).filter(|run| run.running);
-            let of_run =
+            let memory_used =
                 group.as_ref().zip(run).map(|(group, run)| used(&group.child(&format!("{name}.{}", run.attempt))));
             let on_disk = disk.containers.get(name).copied().unwrap_or(0);
-            (name.clone(), use_of(of_run.unwrap_or(0), asked.memory_bytes), use_of(on_disk, asked.ephemeral_bytes))
+            (
+                name.clone(),
+                use_of(memory_used.unwrap_or(0), requests.memory_bytes),
+                use_of(on_disk, requests.ephemeral_bytes),
+            )
         };
         let spec = pod.spec();
-        let asked: Resources = pod_requests(spec).unwrap_or_default();
+        let requests: Resources = pod_requests(spec).unwrap_or_default();
         let (namespace, name) = key_of(pod);
         PodUse {
             name: format!("{namespace}/{name}"),
             priority: spec.priority.unwrap_or(0),
             grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_S)),
-            memory: use_of(group.as_ref().map_or(0, used), asked.memory_bytes),
-            disk: use_of(disk.total_bytes(), asked.ephemeral_bytes),
+            memory: use_of(group.as_ref().map_or(0, used), requests.memory_bytes),
+            disk: use_of(disk.total_bytes(), requests.ephemeral_bytes),
             inodes: disk.inodes,
             tasks: group.as_ref().map_or(0, Group::tasks),
-            containers: spec.all_containers().map(of_container).collect(),
+            containers: spec.all_containers().map(container_use).collect(),
         }
     }
 
@@ -199,18 +205,19 @@ impl Housekeeper {
     fn disk_use(&self, uid: &Uid, pod: &Pod) -> DiskUse {
         let (paths, logs) = (self.paths.pod(uid), self.paths.logs_of(pod, uid));
         let mut all = Usage::default();
-        let mut note = |usage: Usage| {
+        let mut add_to_total = |usage: Usage| {
             all = all.and(usage);
             usage.bytes
         };
         let spec = pod.spec();
         let containers = spec.all_containers().map(|container| {
             let name = &container.name;
-            (name.clone(), note(measure(&paths.attempts(name)).and(measure(&logs.join(name)))))
+            (name.clone(), add_to_total(measure(&paths.attempts(name)).and(measure(&logs.join(name)))))
         });
         let containers = containers.collect();
         let on_disk = spec.volumes.iter().filter(|volume| disk_limits::is_disk(volume));
-        let volumes = on_disk.map(|volume| (volume.name.clone(), note(measure(&paths.volume(&volume.name))))).collect();
+        let volumes =
+            on_disk.map(|volume| (volume.name.clone(), add_to_total(measure(&paths.volume(&volume.name))))).collect();
         DiskUse { containers, volumes, inodes: all.inodes }
     }
 }
@@ -226,8 +233,11 @@ fn signals(data_dir: &Path) -> BTreeMap<Signal, SignalValue> {
     if total > 0 {
         all.insert(Signal::MemoryAvailable, SignalValue { available, capacity: total });
     }
-    if let Some((most, running)) = tasks() {
-        all.insert(Signal::PidAvailable, SignalValue { available: most.saturating_sub(running), capacity: most });
+    if let Some((max_tasks, running)) = tasks() {
+        all.insert(
+            Signal::PidAvailable,
+            SignalValue { available: max_tasks.saturating_sub(running), capacity: max_tasks },
+        );
     }
     if let Some(disk) = disk(data_dir) {
         let bytes = SignalValue { available: disk.free_bytes, capacity: disk.bytes };

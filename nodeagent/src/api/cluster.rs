@@ -47,6 +47,7 @@ struct State {
 pub struct Membership {
     file: PathBuf,
     state: Mutex<State>,
+    /// Signals that the operator has let the node join the other cluster.
     accepted: Notify,
 }
 

@@ -7,15 +7,16 @@ use minipod_daemon::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::tls::{TlsError, Trust};
 use tonic::transport::{Channel, Endpoint};
 
-/// Time limit for a connection.
+/// Time limit for opening a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// HTTP/2 pings find a half-open connection or a stopped server within twice this time.
+/// The interval of HTTP/2 pings, and the time limit for each answer. The pings detect a half-open connection or a
+/// stopped server.
 const KEEPALIVE: Duration = Duration::from_secs(4);
 
 /// Connects to API servers.
 #[derive(Debug, Clone, Default)]
 pub struct Dialer {
-    /// The node's login; `None`: it has none, and uses the API servers' plain port.
+    /// The node's TLS credentials (its "login"). `None` if the node has none and uses the API servers' plain port.
     pub credentials: Option<Credentials>,
 }
 
@@ -41,15 +42,15 @@ impl Dialer {
     pub async fn connect(&self, server: &str) -> Result<Channel, DialError> {
         if server.starts_with("https://") {
             let credentials = self.credentials.clone().unwrap_or_else(|| Credentials::none(Trust::System));
-            return credentials.channel(server, set_up).map_err(DialError::Login);
+            return credentials.channel(server, configure).map_err(DialError::Login);
         }
         let endpoint =
             Endpoint::from_shared(server.to_owned()).map_err(|error| DialError::Address(server.to_owned(), error))?;
-        set_up(endpoint).connect().await.map_err(DialError::Connect)
+        configure(endpoint).connect().await.map_err(DialError::Connect)
     }
 }
 
-fn set_up(endpoint: Endpoint) -> Endpoint {
+fn configure(endpoint: Endpoint) -> Endpoint {
     endpoint
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)

@@ -32,8 +32,8 @@ pub fn pod_event(pod: &Pod, uid: &Uid, severity: Severity, reason: &str, message
     }
 }
 
-/// An event about one container. It is about the pod as a whole if the pod does not have the container, for example
-/// because the name is empty.
+/// An event about one container. If the pod has no container with this name, for example an empty name, the event is
+/// about the whole pod.
 #[must_use]
 pub fn container_event(
     pod: &Pod,
@@ -66,7 +66,7 @@ fn field_path(pod: &Pod, name: &str) -> String {
 pub fn pull_progress(image: &str, fetched: Fetched, seconds: u64) -> String {
     let Fetched { bytes, of_bytes } = fetched;
     let mebibytes = |bytes: u64| format!("{}.{}", bytes >> 20, ((bytes % (1 << 20)) * 10) >> 20);
-    let how_far = match (bytes, of_bytes) {
+    let progress = match (bytes, of_bytes) {
         (_, 0) => "the registry has not said yet what there is to fetch".to_owned(),
         (bytes, of_bytes) if bytes < of_bytes => {
             let percent = u128::from(bytes) * 100 / u128::from(of_bytes);
@@ -74,7 +74,7 @@ pub fn pull_progress(image: &str, fetched: Fetched, seconds: u64) -> String {
         }
         _ => format!("all {} MiB are here, and are being unpacked", mebibytes(of_bytes)),
     };
-    format!("Pulling image \"{image}\" for {seconds} s: {how_far}")
+    format!("Pulling image \"{image}\" for {seconds} s: {progress}")
 }
 
 #[cfg(test)]
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn how_far_a_pull_is() {
-        for (bytes, of_bytes, words) in [
+        for (bytes, of_bytes, expected) in [
             (0, 0, "the registry has not said yet what there is to fetch"),
             (0, 100, "0.0 of 0.0 MiB are here (0%)"),
             (3 << 19, 12 << 20, "1.5 of 12.0 MiB are here (12%)"),
@@ -91,7 +91,7 @@ mod tests {
             (12 << 20, 12 << 20, "all 12.0 MiB are here, and are being unpacked"),
         ] {
             let message = pull_progress("r/a:1", Fetched { bytes, of_bytes }, 5);
-            assert_eq!(message, format!("Pulling image \"r/a:1\" for 5 s: {words}"));
+            assert_eq!(message, format!("Pulling image \"r/a:1\" for 5 s: {expected}"));
         }
     }
 }

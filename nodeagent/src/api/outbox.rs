@@ -1,11 +1,12 @@
-//! The agent's messages to the API server that wait to be sent: pod statuses, the node's status and events.
+//! The agent's messages to the API server that wait to be sent: pod statuses, the node's status and events. The
+//! session, the agent's stream to an API server, takes them from here.
 //!
 //! Only the newest status of each pod waits here, until the API server has acknowledged it. So the number of statuses
 //! is limited by the number of pods on the node, however long the API server is away. Events wait in a short queue.
 //! When it is full, the oldest events are dropped and counted.
 //!
-//! Events are less urgent than statuses, so the agent sends them a moment later, several together. So they do not slow
-//! down the start of a pod.
+//! Events are less urgent than statuses. The agent sends them a moment later, several together, so that they do not
+//! slow down the start of a pod.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -20,7 +21,7 @@ use crate::manifest::Uid;
 /// Maximum number of waiting events. That is enough for a few restarts of each of a full node's 110 pods.
 pub const MAX_EVENTS: usize = 512;
 /// How long the first waiting event is held back, so that others can join it.
-const EVENTS_PAUSE: Duration = Duration::from_millis(100);
+const EVENTS_DELAY: Duration = Duration::from_millis(100);
 /// When this many events wait, the agent sends them at once.
 const MANY_EVENTS: usize = 64;
 
@@ -34,7 +35,7 @@ pub struct Outbox {
 
 #[derive(Debug, Default)]
 struct Inner {
-    statuses: BTreeMap<Uid, Slot>,
+    statuses: BTreeMap<Uid, PendingStatus>,
     /// Number of the newest status. All pods share this counter, so the numbers also increase for each single pod.
     sequence: u64,
     events: VecDeque<EventReport>,
@@ -45,7 +46,7 @@ struct Inner {
 }
 
 #[derive(Debug)]
-struct Slot {
+struct PendingStatus {
     report: PodStatusReport,
     sent: bool,
 }
@@ -72,7 +73,7 @@ impl Outbox {
         let mut inner = self.lock();
         inner.sequence += 1;
         report.sequence = inner.sequence;
-        inner.statuses.insert(uid.clone(), Slot { report, sent: false });
+        inner.statuses.insert(uid.clone(), PendingStatus { report, sent: false });
         drop(inner);
         self.changed.notify_one();
     }
@@ -88,7 +89,7 @@ impl Outbox {
         if inner.events.len() >= MANY_EVENTS {
             inner.events_due = Some(Instant::now());
         }
-        inner.events_due.get_or_insert_with(|| Instant::now() + EVENTS_PAUSE);
+        inner.events_due.get_or_insert_with(|| Instant::now() + EVENTS_DELAY);
         drop(inner);
         self.changed.notify_one();
     }
@@ -114,10 +115,10 @@ impl Outbox {
         }
     }
 
-    /// Marks all statuses as not sent. A new session sends all those again that were not acknowledged.
+    /// Marks all statuses as not sent, so that a new session sends the unacknowledged statuses again.
     pub fn rewind(&self) {
-        for slot in self.lock().statuses.values_mut() {
-            slot.sent = false;
+        for entry in self.lock().statuses.values_mut() {
+            entry.sent = false;
         }
         self.changed.notify_one();
     }
@@ -126,11 +127,11 @@ impl Outbox {
     /// the API server has acknowledged it.
     pub fn next(&self) -> Option<agent_message::Message> {
         let mut inner = self.lock();
-        if let Some(slot) =
-            inner.statuses.values_mut().filter(|slot| !slot.sent).min_by_key(|slot| slot.report.sequence)
+        if let Some(entry) =
+            inner.statuses.values_mut().filter(|entry| !entry.sent).min_by_key(|entry| entry.report.sequence)
         {
-            slot.sent = true;
-            return Some(agent_message::Message::PodStatus(slot.report.clone()));
+            entry.sent = true;
+            return Some(agent_message::Message::PodStatus(entry.report.clone()));
         }
         if let Some(node) = inner.node.take() {
             return Some(agent_message::Message::NodeStatus(node));
@@ -160,12 +161,13 @@ impl Outbox {
         self.changed.notified().await;
     }
 
-    /// Removes the status that the API server has acknowledged. `None` if the acknowledgement is about an older one.
+    /// Removes the status that the API server has acknowledged. Returns `None` and removes nothing if a newer status
+    /// has replaced the acknowledged one.
     pub fn acknowledge(&self, ack: &PodStatusAck) -> Option<Settled> {
         let uid = Uid::parse(&ack.uid)?;
         let mut inner = self.lock();
-        let slot = inner.statuses.get(&uid).filter(|slot| slot.report.sequence <= ack.sequence)?;
-        let finished = slot.report.finished;
+        let entry = inner.statuses.get(&uid).filter(|entry| entry.report.sequence <= ack.sequence)?;
+        let finished = entry.report.finished;
         inner.statuses.remove(&uid);
         Some(Settled { uid, finished, error: ack.error.clone() })
     }
@@ -245,7 +247,7 @@ mod tests {
     async fn events_go_together_behind_the_statuses() {
         let outbox = Outbox::default();
         let event = |reason: &str| outbox.event(EventReport { reason: reason.into(), ..EventReport::default() });
-        let put_in = Instant::now();
+        let added_at = Instant::now();
         event("Created");
         assert_eq!(drain(&outbox), [""; 0]);
         event("Started");
@@ -257,6 +259,6 @@ mod tests {
             sent = drain(&outbox);
         }
         assert_eq!(sent, ["Created", "Started"]);
-        assert!(put_in.elapsed() >= EVENTS_PAUSE);
+        assert!(added_at.elapsed() >= EVENTS_DELAY);
     }
 }

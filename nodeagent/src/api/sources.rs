@@ -1,5 +1,8 @@
 //! The ConfigMaps, Secrets and volume claims that the node's pods refer to. The agent keeps them in memory and in files
 //! below the run directory, so that it can start pods without the API server after a restart.
+//!
+//! The objects arrive on the session, the agent's stream to an API server. A new session first sends all objects, and
+//! then the "snapshot": the list of the node's pods. So the snapshot also marks the end of the initial objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -31,12 +34,13 @@ impl Content {
 /// The known objects of a namespace.
 pub type KnownObjects = BTreeMap<Reference, Arc<Content>>;
 
+/// An object's namespace, and its kind and name.
 type Key = (String, Reference);
 
 #[derive(Debug, Default)]
 struct Inner {
     objects: BTreeMap<Key, Arc<Content>>,
-    /// The objects that this session has sent so far. `None` when its snapshot is complete.
+    /// The objects that this session has sent before its snapshot. `None` once the snapshot has arrived.
     received: Option<BTreeSet<Key>>,
 }
 
@@ -68,7 +72,7 @@ impl Sources {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Call this when a session begins. It will send all objects before its snapshot of the pods.
+    /// Starts to track which objects a new session sends. Call this when the session begins.
     pub fn begin(&self) {
         self.lock().received = Some(BTreeSet::new());
     }
@@ -81,7 +85,7 @@ impl Sources {
         let gone: Vec<Key> = inner.objects.keys().filter(|key| !received.contains(key)).cloned().collect();
         for key in gone {
             inner.objects.remove(&key);
-            self.forget(&key);
+            self.remove_saved_file(&key);
         }
     }
 
@@ -91,21 +95,21 @@ impl Sources {
         self.lock().received.is_none()
     }
 
-    /// Takes a new or changed ConfigMap.
+    /// Stores a new or changed ConfigMap.
     pub fn config_map(&self, map: &ConfigMap) {
         let meta = map.metadata.clone().unwrap_or_default();
         let key = (meta.namespace, Reference::ConfigMap(meta.name));
         self.put(key, map_content(map), &map.encode_to_vec());
     }
 
-    /// Takes a new or changed Secret.
+    /// Stores a new or changed Secret.
     pub fn secret(&self, secret: &Secret) {
         let meta = secret.metadata.clone().unwrap_or_default();
         let key = (meta.namespace, Reference::Secret(meta.name));
         self.put(key, secret_content(secret), &secret.encode_to_vec());
     }
 
-    /// Takes a new or changed volume claim. Its content is only its uid, which is a part of its directory's name.
+    /// Stores a new or changed volume claim. Its content is only its uid, which is a part of its directory's name.
     pub fn claim(&self, claim: &PersistentVolumeClaim) {
         let meta = claim.metadata.clone().unwrap_or_default();
         let key = (meta.namespace, Reference::Claim(meta.name));
@@ -121,15 +125,15 @@ impl Sources {
         };
         let key = (gone.namespace.clone(), reference(gone.name.clone()));
         self.lock().objects.remove(&key);
-        self.forget(&key);
+        self.remove_saved_file(&key);
     }
 
     /// The known objects of a namespace.
     #[must_use]
     pub fn known(&self, namespace: &str) -> KnownObjects {
         let inner = self.lock();
-        let ours = inner.objects.iter().filter(|((other, _), _)| other == namespace);
-        ours.map(|((_, reference), content)| (reference.clone(), content.clone())).collect()
+        let in_namespace = inner.objects.iter().filter(|((other, _), _)| other == namespace);
+        in_namespace.map(|((_, reference), content)| (reference.clone(), content.clone())).collect()
     }
 
     fn put(&self, key: Key, content: Content, bytes: &[u8]) {
@@ -148,7 +152,7 @@ impl Sources {
         }
     }
 
-    fn forget(&self, key: &Key) {
+    fn remove_saved_file(&self, key: &Key) {
         let Some(path) = self.path(key) else { return };
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -166,8 +170,8 @@ impl Sources {
             Reference::Secret(name) => ("secret", name),
             Reference::Claim(name) => ("claim", name),
         };
-        let plain = |text: &str| !text.is_empty() && !text.contains(['/', '_', '\0']);
-        (plain(namespace) && plain(name)).then(|| self.dir.join(format!("{kind}_{namespace}_{name}")))
+        let is_safe = |text: &str| !text.is_empty() && !text.contains(['/', '_', '\0']);
+        (is_safe(namespace) && is_safe(name)).then(|| self.dir.join(format!("{kind}_{namespace}_{name}")))
     }
 }
 
@@ -235,16 +239,16 @@ mod tests {
     #[test]
     fn what_was_told_is_there_after_a_restart_and_goes_when_a_session_does_not_tell_it() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let at = dir.path().join("sources");
-        let sources = Sources::load(at.clone());
+        let sources_dir = dir.path().join("sources");
+        let sources = Sources::load(sources_dir.clone());
         sources.secret(&secret("ns", "a", "1"));
         sources.secret(&secret("ns", "a", "2"));
         sources.secret(&secret("ns", "b", "x"));
         sources.secret(&secret("other", "c", "y"));
         sources.secret(&secret("..", "../../x", "evil"));
-        let mode = at.join("secret_ns_a").metadata().expect("kept").permissions().mode();
+        let mode = sources_dir.join("secret_ns_a").metadata().expect("kept").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        let again = Sources::load(at.clone());
+        let again = Sources::load(sources_dir.clone());
         let known = again.known("ns");
         assert_eq!(known.len(), 2);
         assert_eq!(known[&Reference::Secret("a".into())].file("k").map(Vec::as_slice), Some(&b"2"[..]));
@@ -255,6 +259,6 @@ mod tests {
         assert_eq!((again.known("ns").len(), again.known("other").len()), (1, 0));
         let gone = SourceGone { kind: "Secret".into(), namespace: "ns".into(), name: "b".into() };
         again.remove(&gone);
-        assert!(Sources::load(at).known("ns").is_empty());
+        assert!(Sources::load(sources_dir).known("ns").is_empty());
     }
 }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 /// Number of former starts that are saved. An API server that was away, or whose store was restored, may know only an
 /// old one.
-const KEPT: usize = 16;
+const MAX_FORMER_STARTS: usize = 16;
 /// Each read returns another random UUID (random(4)).
-const RANDOM: &str = "/proc/sys/kernel/random/uuid";
+const UUID_FILE: &str = "/proc/sys/kernel/random/uuid";
 
 /// The ids of this start and of the former ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,10 +25,10 @@ impl Starts {
     #[must_use]
     pub fn begin(file: &Path) -> Self {
         let former = parse(&std::fs::read_to_string(file).unwrap_or_default());
-        let current = match std::fs::read_to_string(RANDOM) {
+        let current = match std::fs::read_to_string(UUID_FILE) {
             Ok(id) => id.trim().to_owned(),
             Err(error) => {
-                tracing::warn!(file = RANDOM, %error, "the API server cannot tell this machine from a copy of it");
+                tracing::warn!(file = UUID_FILE, %error, "the API server cannot tell this machine from a copy of it");
                 return Self::default();
             }
         };
@@ -38,7 +38,8 @@ impl Starts {
             Err(error) => {
                 tracing::warn!(file = %file.display(), %error, "the id of this start is not kept: the former one is used again");
                 let mut former = starts.former;
-                // The next start would not know a new id, so the API server would take it for an agent on a copy.
+                // Reuses the last saved id. The next start could not list an unsaved id among its former ids, so the
+                // API server would take that agent for one on a copied machine.
                 let current = if former.is_empty() { starts.current } else { former.remove(0) };
                 Self { current, former }
             }
@@ -54,7 +55,7 @@ impl Starts {
 }
 
 fn parse(text: &str) -> Vec<String> {
-    text.lines().map(str::trim).filter(|line| !line.is_empty()).take(KEPT).map(str::to_owned).collect()
+    text.lines().map(str::trim).filter(|line| !line.is_empty()).take(MAX_FORMER_STARTS).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -69,11 +70,11 @@ mod tests {
         assert!(!first.current.is_empty() && first.former.is_empty());
         let second = Starts::begin(&file);
         assert_eq!(second.former, [first.current]);
-        for _ in 0..2 * KEPT {
+        for _ in 0..2 * MAX_FORMER_STARTS {
             let _ = Starts::begin(&file);
         }
         let last = Starts::begin(&file);
-        assert!(last.former.len() == KEPT && !last.former.contains(&last.current));
+        assert!(last.former.len() == MAX_FORMER_STARTS && !last.former.contains(&last.current));
 
         // The directory of this file does not exist, so the id cannot be saved.
         let nowhere = dir.path().join("no/such/directory");

@@ -28,8 +28,8 @@ impl Uid {
     /// Checks a uid that comes from outside.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let fit = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-        (!text.is_empty() && text.len() <= 63 && text.bytes().all(fit)).then(|| Self(text.to_owned()))
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+        (!text.is_empty() && text.len() <= 63 && text.bytes().all(is_allowed)).then(|| Self(text.to_owned()))
     }
 }
 
@@ -68,12 +68,12 @@ pub fn grace_ms(seconds: i64) -> u64 {
 /// Whether two versions of a pod differ only in their status, or not at all.
 #[must_use]
 pub fn same_but_status(a: &Pod, b: &Pod) -> bool {
-    let version = |pod: &Pod| {
+    let meta_without_version = |pod: &Pod| {
         let mut meta = pod.metadata.clone().unwrap_or_default();
         meta.resource_version.clear();
         meta
     };
-    a.spec == b.spec && version(a) == version(b)
+    a.spec == b.spec && meta_without_version(a) == meta_without_version(b)
 }
 
 #[cfg(test)]

@@ -87,8 +87,8 @@ impl Resources {
         }
     }
 
-    /// Returns `stated` with the CPU and memory values of `self`. The agent uses this to report the values that are in
-    /// force, which can differ from the manifest during a resize.
+    /// Returns the manifest's resources `stated`, with CPU and memory replaced by the values of `self`. The agent uses
+    /// this to report the values that are in force, which can differ from the manifest during a resize.
     #[must_use]
     pub fn within(&self, stated: &ResourceRequirements) -> ResourceRequirements {
         let mut all = stated.clone();
@@ -147,8 +147,8 @@ impl Resources {
         }
     }
 
-    /// The limits of a cgroup that contains other cgroups. When its memory runs out, the kernel kills one container in
-    /// it, and not all containers together with the infra container.
+    /// The limits of a cgroup that contains other cgroups, such as a pod's. It has no `oom_group`, so when its memory
+    /// runs out, the kernel kills one container and not the whole pod.
     #[must_use]
     pub fn parent_limits(&self) -> Limits {
         Limits { oom_group: false, ..self.limits() }
@@ -165,7 +165,7 @@ fn weight_of(shares: u64) -> u64 {
     #[allow(clippy::cast_precision_loss, reason = "at most 2^18")]
     let log = (shares.clamp(2, 262_144) as f64).log2();
     let weight = 10_f64.powf((log * log + 125.0 * log) / 612.0 - 7.0 / 34.0);
-    // Subtracts more than the rounding error, so that `ceil` does not make a whole number larger.
+    // A floating-point error can turn 100 into 100.0000001. The subtraction keeps `ceil` from making that 101.
     let whole = (weight - 1e-6).ceil().clamp(1.0, 10_000.0);
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between 1 and 10,000")]
     let whole = whole as u64;

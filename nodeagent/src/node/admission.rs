@@ -36,8 +36,8 @@ pub fn refusal(pod: &Pod, node: Conditions) -> Option<Refusal> {
     // share the disk and the process ids, so requests do not matter for these.
     if node == (Conditions { memory: true, ..Conditions::default() }) {
         let taint = Taint { key: MEMORY_PRESSURE.to_owned(), effect: NO_SCHEDULE.to_owned(), ..Taint::default() };
-        let asks = qos_class(spec).unwrap_or(QosClass::BestEffort) != QosClass::BestEffort;
-        if asks || tolerates(&spec.tolerations, &taint) {
+        let has_requests = qos_class(spec).unwrap_or(QosClass::BestEffort) != QosClass::BestEffort;
+        if has_requests || tolerates(&spec.tolerations, &taint) {
             return None;
         }
     }
@@ -76,7 +76,7 @@ mod tests {
         const ANY: &str = "{operator: Exists}";
         const OTHER_EFFECT: &str = "{key: node.kubernetes.io/memory-pressure, operator: Exists, effect: NoExecute}";
         // Resources under pressure; the pod's quality of service, priority and toleration; whether the node accepts it.
-        for (short, kind, priority, toleration, taken) in [
+        for (pressures, kind, priority, toleration, is_accepted) in [
             ("", "BestEffort", 0, "", true),
             ("memory", "BestEffort", 0, "", false),
             ("memory", "BestEffort", 1_999_999_999, "", false),
@@ -98,10 +98,10 @@ mod tests {
             ("memory pids", "Burstable", 0, "", false),
             ("memory disk pids", "BestEffort", 2_000_000_000, "", true),
         ] {
-            let has = |name| short.split(' ').any(|word| word == name);
+            let has = |name| pressures.split(' ').any(|word| word == name);
             let node = Conditions { memory: has("memory"), disk: has("disk"), pids: has("pids") };
             let got = refusal(&pod(kind, priority, toleration), node);
-            assert_eq!(got.is_none(), taken, "{short}: {kind} {priority} {toleration}");
+            assert_eq!(got.is_none(), is_accepted, "{pressures}: {kind} {priority} {toleration}");
             assert!(got.is_none_or(|refused| refused.reason == "Evicted"));
         }
     }

@@ -24,7 +24,7 @@ pub fn set(root: &str, allocatable: Option<&BTreeMap<String, Quantity>>) -> Resu
         Some(allocatable) => {
             let limits = limits_of(allocatable);
             group.create(&Limits::default())?;
-            match too_low(&group, &limits) {
+            match limit_below_usage_error(&group, &limits) {
                 Some(source) => {
                     group.set_limits(&Limits { memory_limit_bytes: None, ..limits })?;
                     Err(FileError { operation: "lower the memory limit of", path: PathBuf::from(root), source })
@@ -43,7 +43,7 @@ pub fn set(root: &str, allocatable: Option<&BTreeMap<String, Quantity>>) -> Resu
 /// An error if the pods already use more memory than the new limit allows. In cgroups version 2 the kernel would kill
 /// processes until the pods are below the limit, but the start of an agent must not end a container. (In version 1 the
 /// kernel refuses such a limit.)
-fn too_low(group: &Group, limits: &Limits) -> Option<io::Error> {
+fn limit_below_usage_error(group: &Group, limits: &Limits) -> Option<io::Error> {
     let (limit, used) = (limits.memory_limit_bytes?, group.working_set_bytes());
     let is_lower = group.memory_limit_bytes().is_none_or(|present| limit < present);
     (is_lower && used > limit).then(|| io::Error::other(format!("pods use {used} bytes, and may have {limit}")))

@@ -67,7 +67,7 @@ pub struct StatusInputs {
     pub cluster: Arc<Membership>,
     /// The node's images.
     pub images: Arc<ImageStore>,
-    /// Takes the reports.
+    /// The queue of reports to the API server.
     pub outbox: Arc<Outbox>,
 }
 
@@ -123,8 +123,8 @@ impl LocalNode {
         if lock(&self.last_status).as_ref().is_some_and(|(at_ms, _)| boot_ms() < at_ms + MEASURE_EVERY_MS) {
             return false;
         }
-        // Each registration refreshes the address. But an agent on the API server's machine stays connected when the
-        // machine's network changes, so it never registers again.
+        // The agent refreshes its address whenever it connects and registers. But an agent on the API server's machine
+        // stays connected when the machine's network changes. So an unusable address is also refreshed here.
         if !is_for_others(self.ip()) {
             // Without a network, the lookup of the API server's name can take long. It must not delay the heartbeats,
             // so only the next measurement uses the new address.
@@ -135,9 +135,10 @@ impl LocalNode {
         true
     }
 
-    /// Measures the node now and reports its status if that has changed. The first registration changes the status: the
-    /// API server's answer contains the address range for the node's pods, so the agent can set up the pod network, and
-    /// the node becomes ready.
+    /// Measures the node now and reports its status if that has changed.
+    ///
+    /// This is needed after the first registration, for example. The API server's answer contains the address range for
+    /// the pod network, and with that network the node becomes ready.
     pub fn report_changed_status(&self) {
         let old = lock(&self.last_status).clone();
         let new = self.measure();

@@ -48,16 +48,16 @@ pub fn memory() -> (u64, u64) {
     (meminfo_bytes("MemTotal"), meminfo_bytes("MemAvailable"))
 }
 
-/// The largest possible number of processes and threads (the kernel's limits on ids and on threads), and their present
-/// number.
+/// Returns the maximum and the present number of processes and threads. The maximum is the lower of the kernel's
+/// `pid_max` and `threads-max`.
 #[must_use]
 pub fn tasks() -> Option<(u64, u64)> {
     let limits = ["/proc/sys/kernel/pid_max", "/proc/sys/kernel/threads-max"].map(|path| read(path).parse().ok());
-    let most = limits.into_iter().flatten().min()?;
+    let max_tasks = limits.into_iter().flatten().min()?;
     // An example is `0.20 0.18 0.12 1/80 11206`. The fourth field has the running threads and all threads (proc(5)).
     let load = read("/proc/loadavg");
     let (_, all) = load.split_ascii_whitespace().nth(3)?.split_once('/')?;
-    Some((most, all.parse().ok()?))
+    Some((max_tasks, all.parse().ok()?))
 }
 
 /// The size of a file system, and how much of it is free.

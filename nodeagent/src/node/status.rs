@@ -15,7 +15,7 @@ use crate::image::ImageRecord;
 use crate::net::Reachability;
 
 /// Maximum number of images that a node lists (Kubernetes' default).
-const LISTED_IMAGES: usize = 50;
+const MAX_LISTED_IMAGES: usize = 50;
 
 /// The properties of the machine that change. The agent measures them for each status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,8 @@ pub struct Measured<'a> {
     pub reach: &'a Reachability,
     /// The resources that are short, according to the thresholds for evictions.
     pub short: Conditions,
-    /// Why the node is not ready: its pods belong to another cluster than the API server. Empty: they do not.
+    /// If the node's pods belong to another cluster than the API server, the message that explains why the node is not
+    /// ready. Otherwise empty.
     pub other_cluster: &'a str,
 }
 
@@ -44,7 +45,8 @@ impl<'a> Measured<'a> {
         Self {
             memory_available_bytes: memory().1,
             disk_free_percent: disk.free_bytes * 100 / disk.bytes.max(1),
-            pids_free_percent: tasks().map_or(100, |(most, all)| most.saturating_sub(all) * 10 / most.max(1) * 10),
+            pids_free_percent: tasks()
+                .map_or(100, |(max_tasks, all)| max_tasks.saturating_sub(all) * 10 / max_tasks.max(1) * 10),
             network_ready,
             reach,
             short,
@@ -72,7 +74,7 @@ pub fn node_status(
         node_info: Some(machine.info.clone()),
         images: images
             .iter()
-            .take(LISTED_IMAGES)
+            .take(MAX_LISTED_IMAGES)
             .map(|image| ContainerImage {
                 names: image.references(),
                 size_bytes: i64::try_from(image.size_bytes).unwrap_or(i64::MAX),
@@ -92,18 +94,23 @@ fn conditions(measured: Measured<'_>, previous: Option<&NodeStatus>, now_wall_ms
         (false, Reachability::Broken(why)) => ("NetworkNotReady", why.clone()),
         (false, _) => ("NetworkNotReady", "the pod network is not set up".to_owned()),
     };
-    let word = |is_true: bool| if is_true { "True" } else { "False" };
+    let status_text = |is_true: bool| if is_true { "True" } else { "False" };
     let entries = [
         (
             "MemoryPressure",
-            word(low_memory),
+            status_text(low_memory),
             if low_memory { "NodeHasInsufficientMemory" } else { "NodeHasSufficientMemory" },
             memory,
         ),
-        ("DiskPressure", word(low_disk), if low_disk { "NodeHasDiskPressure" } else { "NodeHasNoDiskPressure" }, disk),
+        (
+            "DiskPressure",
+            status_text(low_disk),
+            if low_disk { "NodeHasDiskPressure" } else { "NodeHasNoDiskPressure" },
+            disk,
+        ),
         (
             "PIDPressure",
-            word(low_pids),
+            status_text(low_pids),
             if low_pids { "NodeHasInsufficientPID" } else { "NodeHasSufficientPID" },
             format!("{} % of the process ids free", measured.pids_free_percent),
         ),
@@ -117,7 +124,7 @@ fn conditions(measured: Measured<'_>, previous: Option<&NodeStatus>, now_wall_ms
             }
             Reachability::Broken(why) => ("NetworkUnavailable", "True", "NoRouteCreated", why.clone()),
         },
-        ("Ready", word(is_ready), ready.0, ready.1),
+        ("Ready", status_text(is_ready), ready.0, ready.1),
     ];
     let condition = |(kind, status, reason, message): (&str, &str, &str, String)| {
         let before = previous
@@ -158,7 +165,7 @@ pub fn node_object(name: &str, labels: &[(String, String)], taints: &[Taint], st
 /// one.
 #[must_use]
 pub fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
-    let steady = |status: &NodeStatus| {
+    let without_measurements = |status: &NodeStatus| {
         let mut status = status.clone();
         for condition in &mut status.conditions {
             condition.last_heartbeat_time = None;
@@ -170,7 +177,7 @@ pub fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
         }
         status
     };
-    steady(old) != steady(new)
+    without_measurements(old) != without_measurements(new)
 }
 
 #[cfg(test)]
@@ -185,8 +192,8 @@ mod tests {
         let status = node_status(&machine, "192.0.2.1".parse().expect("ip"), measured, &[], (None, 5_000));
         assert_eq!(status.allocatable["memory"], "1280Mi");
         assert!(machine.memory_bytes() > 0);
-        let (most, all) = tasks().expect("counted");
-        assert!(0 < all && all <= most, "{all} of {most}");
+        let (max_tasks, all) = tasks().expect("counted");
+        assert!(0 < all && all <= max_tasks, "{all} of {max_tasks}");
         let info = status.node_info.as_ref().expect("info");
         assert!(!info.boot_id.is_empty() && !info.kernel_version.is_empty() && !info.os_image.is_empty());
         let ready = status.conditions.iter().find(|condition| condition.r#type == "Ready").expect("Ready");

@@ -30,13 +30,13 @@ pub struct Images {
     pub pods: Arc<PodStates>,
     /// The node, whose status lists the images.
     pub node: Arc<LocalNode>,
-    /// Wakes the pods that wait for an image.
+    /// Signals that an input of container starts has changed. Here it wakes the pods that wait for an image.
     pub start_inputs: watch::Sender<()>,
 }
 
 impl Images {
     /// Waits until it is known which images the pods use. Blocks.
-    fn wait_in_use(&self) -> Result<HashSet<Digest>, ImageError> {
+    fn wait_for_images_in_use(&self) -> Result<HashSet<Digest>, ImageError> {
         let began = Instant::now();
         loop {
             if let Some(in_use) = self.pods.images_in_use() {
@@ -63,8 +63,8 @@ impl Images {
         &self,
         choose: impl Fn(&[Candidate]) -> Vec<Digest>,
     ) -> Result<Vec<(ImageRecord, u64)>, ImageError> {
-        let seen_ms = self.store.now_ms();
-        let in_use = self.wait_in_use()?;
+        let checked_at_ms = self.store.now_ms();
+        let in_use = self.wait_for_images_in_use()?;
         self.store.note_used(&in_use);
         let candidates: Vec<Candidate> = self
             .store
@@ -78,15 +78,15 @@ impl Images {
                 id: image.id,
             })
             .collect();
-        let mut gone = Vec::new();
+        let mut removed = Vec::new();
         for id in choose(&candidates) {
-            gone.extend(self.store.remove_unused(&id, seen_ms)?);
+            removed.extend(self.store.remove_unused(&id, checked_at_ms)?);
         }
-        if !gone.is_empty() {
-            tracing::info!(images = ?gone.iter().map(|(image, _)| &image.names).collect::<Vec<_>>(), "unused images are removed");
+        if !removed.is_empty() {
+            tracing::info!(images = ?removed.iter().map(|(image, _)| &image.names).collect::<Vec<_>>(), "unused images are removed");
             self.node.report_changed_status();
         }
-        Ok(gone)
+        Ok(removed)
     }
 
     /// Removes a name from an image. If it is the last name, or if `reference` is a digest, removes the whole image.
@@ -98,21 +98,21 @@ impl Images {
     /// [`ImageError::InUse`] when the whole image would be removed but a pod uses it. Also when the agent cannot find
     /// out which images the pods use.
     pub fn remove(&self, reference: &str) -> Result<Option<(ImageRecord, u64)>, ImageError> {
-        let seen_ms = self.store.now_ms();
+        let checked_at_ms = self.store.now_ms();
         let Some(image) = self.store.get(reference) else { return Ok(None) };
-        let in_use = self.wait_in_use()?;
+        let in_use = self.wait_for_images_in_use()?;
         self.store.note_used(&in_use);
-        let gone = match self.store.untag(reference)? {
-            Some(gone) => (gone, 0),
+        let removed = match self.store.untag(reference)? {
+            Some(removed) => (removed, 0),
             None if in_use.contains(&image.id) => return Err(ImageError::InUse(reference.to_owned())),
             None => {
-                let gone = self.store.remove_unused(&image.id, seen_ms)?;
+                let removed = self.store.remove_unused(&image.id, checked_at_ms)?;
                 // `None` means that a pod has started to use the image since the check above.
-                gone.ok_or_else(|| ImageError::InUse(reference.to_owned()))?
+                removed.ok_or_else(|| ImageError::InUse(reference.to_owned()))?
             }
         };
         self.node.report_changed_status();
-        Ok(Some(gone))
+        Ok(Some(removed))
     }
 
     /// Tells waiting pods and the API server about new images.

@@ -48,15 +48,17 @@ pub struct Pods {
 
 #[derive(Default)]
 struct Inner {
-    live: HashMap<Uid, Live>,
+    /// The pods that have a worker.
+    live: HashMap<Uid, WorkerHandle>,
     /// Pods that wait for the end of another pod with the same name.
-    parked: HashMap<Uid, Arc<Pod>>,
+    waiting: HashMap<Uid, Arc<Pod>>,
     /// Ended pods that the API server has not deleted yet. Until it has, it may send an old version of such a pod
     /// again, which must not start a new worker.
     ended: HashSet<Uid>,
 }
 
-struct Live {
+struct WorkerHandle {
+    /// The pod's namespace and name.
     key: (String, String),
     desired: watch::Sender<Desired>,
 }
@@ -78,11 +80,11 @@ impl Pods {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the complete list of this node's pods, and ends all others.
+    /// Applies a snapshot: the API server's complete list of this node's pods. Ends the pods that are not in it.
     pub fn snapshot(&self, pods: Vec<Pod>) {
         let mut inner = self.lock();
         let wanted: HashSet<Uid> = pods.iter().filter_map(Uid::of).collect();
-        inner.parked.retain(|uid, _| wanted.contains(uid));
+        inner.waiting.retain(|uid, _| wanted.contains(uid));
         inner.ended.retain(|uid| wanted.contains(uid));
         for (uid, live) in &inner.live {
             if !wanted.contains(uid) {
@@ -109,7 +111,7 @@ impl Pods {
         let Some(uid) = Uid::parse(&gone.uid) else { return };
         let mut inner = self.lock();
         inner.ended.remove(&uid);
-        inner.parked.remove(&uid);
+        inner.waiting.remove(&uid);
         if let Some(live) = inner.live.get(&uid) {
             live.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.is_deleted, true));
         }
@@ -120,7 +122,7 @@ impl Pods {
     pub fn adopt(&self, uid: Uid, desired: Desired) {
         let mut inner = self.lock();
         if !inner.live.contains_key(&uid) {
-            self.begin(&mut inner, uid, desired);
+            self.start_worker(&mut inner, uid, desired);
         }
     }
 
@@ -137,16 +139,20 @@ impl Pods {
         let desired = ended.desired.borrow().clone();
         if !desired.is_deleted {
             if desired.is_wanted() || !is_reported {
-                self.begin(&mut inner, uid.clone(), desired);
+                self.start_worker(&mut inner, uid.clone(), desired);
                 return;
             }
             inner.ended.insert(uid.clone());
         }
-        let next = inner.parked.iter().find(|(_, pod)| key_of(pod) == ended.key).map(|(uid, _)| uid.clone());
+        let next = inner.waiting.iter().find(|(_, pod)| key_of(pod) == ended.key).map(|(uid, _)| uid.clone());
         if let Some(next) = next
-            && let Some(pod) = inner.parked.remove(&next)
+            && let Some(pod) = inner.waiting.remove(&next)
         {
-            self.begin(&mut inner, next, Desired { pod, is_from_server: true, is_deleted: false, evicted: None });
+            self.start_worker(
+                &mut inner,
+                next,
+                Desired { pod, is_from_server: true, is_deleted: false, evicted: None },
+            );
         }
     }
 
@@ -160,9 +166,9 @@ impl Pods {
     pub fn evict(&self, uid: &Uid, message: &str, grace_ms: u64) {
         if let Some(live) = self.lock().live.get(uid) {
             live.desired.send_if_modified(|desired| {
-                let news = desired.evicted.is_none();
+                let is_new = desired.evicted.is_none();
                 desired.evicted.get_or_insert_with(|| Evicted { message: message.to_owned(), grace_ms });
-                news
+                is_new
             });
         }
     }
@@ -172,8 +178,9 @@ impl Pods {
     pub fn evictable(&self) -> Vec<(Uid, Arc<Pod>)> {
         let inner = self.lock();
         let all = inner.live.iter().map(|(uid, live)| (uid, live.desired.borrow().clone()));
-        let stays = |desired: &Desired| desired.evicted.is_none() && !desired.is_deleted && !desired.pod.is_terminal();
-        all.filter(|(_, desired)| stays(desired)).map(|(uid, desired)| (uid.clone(), desired.pod)).collect()
+        let is_evictable =
+            |desired: &Desired| desired.evicted.is_none() && !desired.is_deleted && !desired.pod.is_terminal();
+        all.filter(|(_, desired)| is_evictable(desired)).map(|(uid, desired)| (uid.clone(), desired.pod)).collect()
     }
 
     /// The newest version of the pod, if it has a worker.
@@ -186,7 +193,7 @@ impl Pods {
     #[must_use]
     pub fn uids(&self) -> Vec<Uid> {
         let inner = self.lock();
-        inner.live.keys().chain(inner.parked.keys()).cloned().collect()
+        inner.live.keys().chain(inner.waiting.keys()).cloned().collect()
     }
 
     /// Number of pods that have a worker.
@@ -199,7 +206,7 @@ impl Pods {
     #[must_use]
     pub fn has(&self, uid: &Uid) -> bool {
         let inner = self.lock();
-        inner.live.contains_key(uid) || inner.parked.contains_key(uid)
+        inner.live.contains_key(uid) || inner.waiting.contains_key(uid)
     }
 
     fn put(&self, inner: &mut Inner, pod: Pod) {
@@ -222,16 +229,16 @@ impl Pods {
         }
         let key = key_of(&pod);
         if inner.live.values().any(|live| live.key == key) {
-            inner.parked.insert(uid, pod);
+            inner.waiting.insert(uid, pod);
             return;
         }
-        self.begin(inner, uid, Desired { pod, is_from_server: true, is_deleted: false, evicted: None });
+        self.start_worker(inner, uid, Desired { pod, is_from_server: true, is_deleted: false, evicted: None });
     }
 
-    fn begin(&self, inner: &mut Inner, uid: Uid, desired: Desired) {
+    fn start_worker(&self, inner: &mut Inner, uid: Uid, desired: Desired) {
         let key = key_of(&desired.pod);
         let (sender, receiver) = watch::channel(desired);
-        inner.live.insert(uid.clone(), Live { key, desired: sender });
+        inner.live.insert(uid.clone(), WorkerHandle { key, desired: sender });
         self.spawn.spawn(uid, receiver);
     }
 }
@@ -316,21 +323,21 @@ mod tests {
         let uid = Uid("1".into());
         let mut ending = pod("a", "1");
         ending.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default());
-        let says_again = || {
+        let resend = || {
             pods.upsert(ending.clone());
             pods.snapshot(vec![ending.clone()]);
             uids(&spawned).len()
         };
-        assert_eq!(says_again(), 1);
+        assert_eq!(resend(), 1);
         pods.ended(&uid, true);
-        assert_eq!(says_again(), 1, "it has heard of the end, or will");
+        assert_eq!(resend(), 1, "it has heard of the end, or will");
         pods.note_end_refused(&uid);
-        assert_eq!(says_again(), 2, "it has not taken that");
+        assert_eq!(resend(), 2, "it has not taken that");
         pods.ended(&uid, false);
-        assert_eq!(says_again(), 3, "nobody has told it");
+        assert_eq!(resend(), 3, "nobody has told it");
         pods.ended(&uid, true);
         pods.remove(&PodGone { uid: "1".into(), ..PodGone::default() });
-        assert_eq!(says_again(), 4, "a store was restored from before the end");
+        assert_eq!(resend(), 4, "a store was restored from before the end");
     }
 
     #[test]

@@ -4,6 +4,9 @@
 //!
 //! Each change replaces the whole file, without fsync. If only the agent dies, nothing that was written is lost. If the
 //! machine dies, the directory is cleared anyway.
+//!
+//! A "run" is one start of a container. The "sandbox" is the set of namespaces that the pod's containers share. The
+//! "boot clock" counts the time since the machine's boot.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -76,7 +79,7 @@ pub struct ContainerRecord {
     pub started_from: String,
     /// When the container may start again, in milliseconds on the boot clock.
     pub retry_ms: u64,
-    /// The delay that led to `retry_ms`, in milliseconds.
+    /// The length of the present restart delay, in milliseconds.
     pub backoff_ms: u64,
     /// The state from which the next delay is computed.
     pub backoff: Backoff,
@@ -195,9 +198,9 @@ pub fn load_spec(dir: &Path) -> Option<Pod> {
 }
 
 fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), FileError> {
-    let place = dir.join(name);
-    let replaced = minipod_podshim::replace::replace(&place, &dir.join(format!("{name}.spare")), bytes);
-    replaced.map_err(file_error("replace", &place))
+    let file = dir.join(name);
+    let replaced = minipod_podshim::replace::replace(&file, &dir.join(format!("{name}.spare")), bytes);
+    replaced.map_err(file_error("replace", &file))
 }
 
 /// Fills `observed` for a pod that has begun according to the API server, but of which this node has no record: the

@@ -1,5 +1,6 @@
-//! Recovers the node's pods when the agent starts. Each pod with a directory on this node gets a worker again, before
-//! the agent has reached an API server. After the first snapshot, everything that belongs to no pod is removed.
+//! Recovers the node's pods when the agent starts. Each pod with a directory on this node gets a worker (the task that
+//! runs it) again, before the agent has reached an API server. When the API server has sent its first snapshot, the
+//! list of this node's pods, the agent removes everything that belongs to no pod.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -25,7 +26,7 @@ pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
             Some(pod) if Uid::of(&pod).as_ref() == Some(&uid) => (pod, false),
             // The agent died before it had saved the spec, or the file is damaged. So the worker removes this pod. If
             // the API server still has the pod, it sends the pod soon, and the pod starts from the beginning.
-            _ => (nameless(&uid), true),
+            _ => (placeholder_pod(&uid), true),
         };
         pods.adopt(uid, Desired { pod: Arc::new(pod), is_from_server: false, is_deleted, evicted: None });
     }
@@ -40,7 +41,7 @@ pub fn has_pods(paths: &Paths, pods: &Pods) -> bool {
 }
 
 /// Makes a pod of which only the uid is known. That is enough to remove it.
-fn nameless(uid: &Uid) -> Pod {
+fn placeholder_pod(uid: &Uid) -> Pod {
     let meta = ObjectMeta { uid: uid.0.clone(), name: uid.0.clone(), ..ObjectMeta::default() };
     Pod { metadata: Some(meta), ..Pod::default() }
 }

@@ -1,4 +1,5 @@
-//! Converts a pod from the API server into the planner's input, [`PodSpecView`].
+//! Converts a pod from the API server into the planner's input, [`PodSpecView`]. The planner decides the next steps for
+//! a pod, and the pod's task, the worker, performs them.
 
 use std::sync::Arc;
 

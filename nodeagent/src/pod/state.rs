@@ -1,4 +1,7 @@
 //! The states of this node's pods, as their workers show them to other tasks.
+//!
+//! A worker is the agent's task for one pod. A supervisor is the process that runs the pod's containers, and survives a
+//! restart of the agent. A run is one start of a container.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,8 +15,8 @@ use super::shim::Shim;
 use crate::image::Digest;
 use crate::manifest::Uid;
 
-/// How long a user's request waits until the agent knows the state of its pod. The agent gets the state from the pod's
-/// supervisor, which has the same time for an answer.
+/// How long a user's request waits until the agent knows the state of its pod. This equals the time limit for an answer
+/// of the pod's supervisor, from which the agent gets the state.
 pub const STATE_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The state of a pod that other tasks can see.
@@ -94,7 +97,7 @@ impl PodStates {
         let state = self.lock().get(uid).cloned();
         let container = container.to_owned();
         async move {
-            let over = |state: &PodState| {
+            let has_run_ended = |state: &PodState| {
                 state
                     .runs
                     .get(&container)
@@ -102,7 +105,7 @@ impl PodStates {
             };
             if let Some(mut state) = state {
                 // An error means that the worker and its pod are gone.
-                let _ = state.wait_for(over).await;
+                let _ = state.wait_for(has_run_ended).await;
             }
         }
     }
@@ -145,11 +148,11 @@ mod tests {
         states.has_snapshot.store(true, Ordering::Relaxed);
         assert_eq!(states.images_in_use(), Some(HashSet::new()));
         states.has_snapshot.store(false, Ordering::Relaxed);
-        let (_first, shown) = watch::channel(state(true, 1));
-        states.insert(&Uid("first".into()), shown);
+        let (_first, receiver) = watch::channel(state(true, 1));
+        states.insert(&Uid("first".into()), receiver);
         assert_eq!(states.images_in_use(), Some(HashSet::from([image(1)])));
-        let (second, shown) = watch::channel(state(false, 2));
-        states.insert(&Uid("second".into()), shown);
+        let (second, receiver) = watch::channel(state(false, 2));
+        states.insert(&Uid("second".into()), receiver);
         assert_eq!(states.images_in_use(), None, "nobody has looked at the second yet");
         second.send_replace(state(true, 2));
         assert_eq!(states.images_in_use(), Some(HashSet::from([image(1), image(2)])));

@@ -1,4 +1,5 @@
-//! Makes the status of a pod that the agent reports, from the planner's view of the pod.
+//! Builds the `PodStatus` that the agent reports. Phase, conditions and container states come from the planner's
+//! [`PodView`]. This module adds times, addresses and ids.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ use crate::pod::record::ProcessSettings;
 /// share.
 const MAX_MESSAGES_BYTES: usize = 12 << 10;
 
-/// StatusFacts for the status that are not in the planner's view.
+/// Facts for the status that are not in the planner's view.
 #[derive(Debug, Clone, Default)]
 pub struct StatusFacts {
     /// The node's address.
@@ -29,11 +30,11 @@ pub struct StatusFacts {
     pub pod_ip: String,
     /// When this node accepted the pod, in milliseconds since the Unix epoch.
     pub start_wall_ms: u64,
-    /// StatusFacts about each container.
+    /// Facts about each container.
     pub containers: BTreeMap<String, ContainerFacts>,
 }
 
-/// StatusFacts about a container that are not in the planner's view.
+/// Facts about a container that are not in the planner's view.
 #[derive(Debug, Clone, Default)]
 pub struct ContainerFacts {
     /// `repository@digest` if the image came from a registry, else the digest of the image's config.
@@ -77,7 +78,7 @@ pub fn pod_status(pod: &Pod, view: &PodView, facts: &StatusFacts, previous: &Pod
 }
 
 /// Like [`time`], but `None` for 0, which means that the time is not known.
-fn moment(wall_ms: u64) -> Option<Time> {
+fn time_if_known(wall_ms: u64) -> Option<Time> {
     (wall_ms > 0).then(|| time(wall_ms))
 }
 
@@ -94,13 +95,14 @@ fn conditions(
         .map(|condition| {
             debug_assert!(is_for_node(condition.kind), "the API server takes no {} from a node", condition.kind);
             let condition = match condition.kind {
-                "Ready" if condition.status => gated(pod, stored, condition),
+                "Ready" if condition.status => apply_readiness_gates(pod, stored, condition),
                 _ => condition.clone(),
             };
             let status = if condition.status { "True" } else { "False" };
             // The last report comes first, because the stored status may be older.
-            let mut told = previous.conditions.iter().chain(&stored.conditions);
-            let before = told.find(|before| before.r#type == condition.kind).filter(|before| before.status == status);
+            let mut reported = previous.conditions.iter().chain(&stored.conditions);
+            let before =
+                reported.find(|before| before.r#type == condition.kind).filter(|before| before.status == status);
             PodCondition {
                 r#type: condition.kind.to_owned(),
                 observed_generation: generation,
@@ -118,15 +120,15 @@ fn conditions(
 
 /// Applies the readiness gates: a pod is Ready only if its containers are ready and the condition of each gate is True.
 /// A missing condition counts as False.
-fn gated(pod: &Pod, stored: &PodStatus, ready: &ConditionView) -> ConditionView {
+fn apply_readiness_gates(pod: &Pod, stored: &PodStatus, ready: &ConditionView) -> ConditionView {
     let gates = pod.spec.iter().flat_map(|spec| &spec.readiness_gates);
-    let is_open = |kind: &str| stored.conditions.iter().any(|other| other.r#type == kind && other.status == "True");
-    let closed: Vec<&str> =
-        gates.map(|gate| gate.condition_type.as_str()).filter(|condition_type| !is_open(condition_type)).collect();
-    if closed.is_empty() {
+    let is_true = |kind: &str| stored.conditions.iter().any(|other| other.r#type == kind && other.status == "True");
+    let unmet_gates: Vec<&str> =
+        gates.map(|gate| gate.condition_type.as_str()).filter(|condition_type| !is_true(condition_type)).collect();
+    if unmet_gates.is_empty() {
         return ready.clone();
     }
-    let message = format!("corresponding condition of pod readiness gate is not True: [{}]", closed.join(" "));
+    let message = format!("corresponding condition of pod readiness gate is not True: [{}]", unmet_gates.join(" "));
     ConditionView { kind: ready.kind, status: false, reason: "ReadinessGatesNotReady", message }
 }
 
@@ -137,7 +139,7 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts) -> Con
             ..ContainerState::default()
         },
         StateView::Running { started_wall_ms } => ContainerState {
-            running: Some(ContainerStateRunning { started_at: moment(*started_wall_ms) }),
+            running: Some(ContainerStateRunning { started_at: time_if_known(*started_wall_ms) }),
             ..ContainerState::default()
         },
         StateView::Terminated(ended) => terminated(pod, view, ended, view.restarts),
@@ -147,8 +149,8 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts) -> Con
         _ => view.restarts.saturating_sub(1),
     };
     let stated = find_container(pod, &view.name).and_then(|container| container.resources.as_ref());
-    let known = facts.containers.get(&view.name);
-    let process = known.and_then(|known| known.process.as_deref());
+    let container_facts = facts.containers.get(&view.name);
+    let process = container_facts.and_then(|container_facts| container_facts.process.as_deref());
     let ran = view.last.is_some() || !matches!(view.state, StateView::Waiting { .. });
     ContainerStatus {
         name: view.name.clone(),
@@ -157,7 +159,7 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts) -> Con
         ready: view.ready,
         restart_count: i32::try_from(view.restarts).unwrap_or(i32::MAX),
         image: view.image.clone(),
-        image_id: known.map(|known| known.image_id.clone()).unwrap_or_default(),
+        image_id: container_facts.map(|container_facts| container_facts.image_id.clone()).unwrap_or_default(),
         container_id: if ran { container_id(pod, &view.name, view.restarts) } else { String::new() },
         started: Some(view.started),
         allocated_resources: stated.map(|stated| stated.requests.clone()).unwrap_or_default(),
@@ -168,7 +170,7 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts) -> Con
             Vec::new()
         },
         user: process.map(user),
-        resources: stated.map(|stated| view.applied.map_or_else(|| stated.clone(), |has| has.within(stated))),
+        resources: stated.map(|stated| view.applied.map_or_else(|| stated.clone(), |in_force| in_force.within(stated))),
     }
 }
 
@@ -206,22 +208,22 @@ fn terminated(pod: &Pod, view: &ContainerView, ended: &Ended, attempt: u32) -> C
         exit_code: ended.exit_code,
         signal: ended.signal,
         reason: ended.reason.clone(),
-        message: shortened(&ended.message, message_share(pod)).to_owned(),
-        started_at: moment(ended.started_wall_ms),
-        finished_at: moment(ended.finished_wall_ms),
+        message: truncate(&ended.message, max_message_bytes(pod)).to_owned(),
+        started_at: time_if_known(ended.started_wall_ms),
+        finished_at: time_if_known(ended.finished_wall_ms),
         container_id: container_id(pod, &view.name, attempt),
     };
     ContainerState { terminated: Some(terminated), ..ContainerState::default() }
 }
 
 /// Maximum length of each container's termination message in bytes, computed as the kubelet does.
-fn message_share(pod: &Pod) -> usize {
+fn max_message_bytes(pod: &Pod) -> usize {
     let count = |spec: &PodSpec| spec.init_containers.len() + spec.containers.len() + spec.ephemeral_containers.len();
     MAX_MESSAGES_BYTES / pod.spec.as_ref().map_or(1, count).max(1)
 }
 
 /// The beginning of a text, without a partial character.
-fn shortened(text: &str, max_bytes: usize) -> &str {
+fn truncate(text: &str, max_bytes: usize) -> &str {
     &text[..text.floor_char_boundary(max_bytes)]
 }
 
@@ -318,8 +320,8 @@ mod tests {
                 applied: None,
                 image: String::new(),
             };
-            let told = terminated(&pod, &view, &ended, 0).terminated.expect("terminated");
-            assert_eq!(told.message.len(), bytes, "{containers} containers");
+            let reported = terminated(&pod, &view, &ended, 0).terminated.expect("terminated");
+            assert_eq!(reported.message.len(), bytes, "{containers} containers");
         }
     }
 

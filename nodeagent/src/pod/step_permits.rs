@@ -1,4 +1,5 @@
-//! Limits the number of steps that run at the same time, for all pods together.
+//! Limits the number of steps that run at the same time, for all pods together. A step is one action for a pod, such as
+//! creating its volumes or starting a container.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -56,11 +57,11 @@ impl StepPermits {
         self.has_worked.swap(false, Ordering::Relaxed)
     }
 
-    /// Allows no new steps, and waits at most for `patience` until the running ones have ended.
-    pub async fn drain(&self, patience: Duration) {
+    /// Allows no new steps, and waits at most for `time_limit` until the running ones have ended.
+    pub async fn drain(&self, time_limit: Duration) {
         let all = u32::try_from(MAX_STEPS).unwrap_or(u32::MAX);
         // The semaphore serves requests in their order. So later requests for a permit wait behind this one.
-        let drained = tokio::time::timeout(patience, self.all.acquire_many(all)).await;
+        let drained = tokio::time::timeout(time_limit, self.all.acquire_many(all)).await;
         if drained.is_err() {
             tracing::warn!("steps are still under way: the next start finds what they leave");
         }

@@ -6,12 +6,12 @@ use std::path::Path;
 
 /// Maximum number of bytes that are read from the end of a termination log.
 const MAX_MESSAGE_BYTES: u64 = 4096;
-/// Maximum number of bytes and lines that are taken from the end of the container's log instead.
+/// Limits for the fallback: the end of the container's log, when it replaces a missing message.
 const MAX_FALLBACK_BYTES: usize = 2048;
 const MAX_FALLBACK_LINES: usize = 80;
-/// Number of bytes that are read for this from the end of the container's log. It is much more than
-/// [`MAX_FALLBACK_BYTES`], because a log consists of pieces of up to 16 KiB, and a piece whose beginning is missing
-/// cannot be used.
+/// Number of bytes that are read from the end of the container's log for the fallback. It is much more than
+/// [`MAX_FALLBACK_BYTES`], because a log entry has up to 16 KiB, and an entry whose beginning is cut off cannot be
+/// used.
 const MAX_RAW_BYTES: u64 = 64 << 10;
 
 /// The container's termination message. Empty if there is none. With the policy `FallbackToLogsOnError`, the end of the
@@ -25,7 +25,8 @@ pub fn message(termination_log: &Path, log: &Path, policy: &str, exit_code: i32)
     fallback(&read_end(log, MAX_RAW_BYTES).unwrap_or_default())
 }
 
-/// The last lines of a log in CRI format, without the time, stream and tag at the beginning of each line.
+/// The last lines of a log in CRI format, without the time, stream and tag at the beginning of each line. The tag `F`
+/// marks the end of a line of output, and `P` a partial line.
 fn fallback(raw: &str) -> String {
     let mut text = String::new();
     let lines: Vec<&str> = raw.lines().collect();

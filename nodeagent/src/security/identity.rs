@@ -1,5 +1,5 @@
-//! System calls that need care. This is the only module of the agent that may contain `unsafe`. It changes the identity
-//! of a single thread. nix cannot do this: it uses glibc, which changes the identity of all threads.
+//! Changes the user, groups and capabilities of a single thread, with raw system calls. nix cannot do this: it uses
+//! glibc, which changes the identity of all threads. This is the only module of the agent that may contain `unsafe`.
 
 use std::io;
 
@@ -79,14 +79,14 @@ mod tests {
         std::fs::write(&secret, "x").expect("write");
         std::fs::set_permissions(&secret, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("mode");
         std::fs::set_permissions(dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o777)).expect("mode");
-        let (file, made) = (secret.clone(), dir.path().join("made"));
+        let (file, new_file) = (secret.clone(), dir.path().join("made"));
         let other = thread::spawn(move || {
             let identity = Identity { uid: 1234, gid: 2345, groups: vec![7], root: false, capabilities: u64::MAX };
             identity.assume().expect("needs root");
             let read = std::fs::read(file).map_err(|error| error.kind());
-            std::fs::write(&made, "y").expect("write");
-            let about = std::fs::metadata(made).expect("made");
-            (read, std::os::unix::fs::MetadataExt::uid(&about), std::os::unix::fs::MetadataExt::gid(&about))
+            std::fs::write(&new_file, "y").expect("write");
+            let meta = std::fs::metadata(new_file).expect("made");
+            (read, std::os::unix::fs::MetadataExt::uid(&meta), std::os::unix::fs::MetadataExt::gid(&meta))
         });
         let (read, uid, gid) = other.join().expect("thread");
         assert_eq!((read, uid, gid), (Err(io::ErrorKind::PermissionDenied), 1234, 2345));

@@ -28,8 +28,8 @@ const SAFE: [&str; 12] = [
 pub struct Pattern(String);
 
 impl Pattern {
-    fn fits(&self, name: &str) -> bool {
-        self.0.strip_suffix('*').map_or(self.0 == name, |beginning| name.starts_with(beginning))
+    fn matches(&self, name: &str) -> bool {
+        self.0.strip_suffix('*').map_or(self.0 == name, |prefix| name.starts_with(prefix))
     }
 }
 
@@ -40,8 +40,8 @@ impl FromStr for Pattern {
         let dotted = dotted(text);
         let name = dotted.strip_suffix('*').unwrap_or(&dotted);
         let is_name = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"._-".contains(&byte);
-        let of_a_namespace = ["net.", "kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."];
-        if name.bytes().all(is_name) && of_a_namespace.iter().any(|group| name.starts_with(group)) {
+        let namespaced_prefixes = ["net.", "kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."];
+        if name.bytes().all(is_name) && namespaced_prefixes.iter().any(|group| name.starts_with(group)) {
             Ok(Self(dotted))
         } else {
             Err("want a parameter of a namespace (net.*, kernel.shm*, kernel.msg*, kernel.sem, fs.mqueue.*), or its beginning and *".to_owned())
@@ -63,7 +63,7 @@ pub fn refusal(pod: &Pod, allowed: &[Pattern]) -> Option<Refusal> {
         .sysctls
         .iter()
         .map(|sysctl| dotted(&sysctl.name))
-        .find(|name| !SAFE.contains(&name.as_str()) && !allowed.iter().any(|pattern| pattern.fits(name)))?;
+        .find(|name| !SAFE.contains(&name.as_str()) && !allowed.iter().any(|pattern| pattern.matches(name)))?;
     Some(Refusal {
         reason: "SysctlForbidden",
         message: format!(

@@ -1,5 +1,5 @@
 //! Assigns user and group ids to pods with `hostUsers: false`. Such a pod has its own user namespace, and each pod gets
-//! a separate range of the node's ids for it (KEP-127).
+//! a separate range of the node's ids for it (KEP-127). All ranges come from one interval of ids, the [`Span`].
 //!
 //! [`choose`] picks a free range. [`UserRanges`] keeps the assignments on disk, in `<data-dir>/users`: a file for each
 //! range, with the first id as its name and the pod's uid as its content. The agent creates this file before the pod
@@ -19,6 +19,7 @@ use minipod_podshim::file_error::{FileError, file_error};
 
 /// Number of ids that each pod gets, as in Kubernetes: the ids that fit into 16 bits.
 pub const IDS_PER_POD: u32 = 65_536;
+/// Prefix of a file that is still being written.
 const DRAFT: &str = ".draft-";
 
 /// The node's ids that pods may get.
@@ -33,8 +34,8 @@ impl Span {
     fn pods(self) -> u32 {
         // Computes with the number of ids minus one, because the number itself can overflow. An incomplete range at the
         // end does not count.
-        let further = self.last - self.first;
-        further / IDS_PER_POD + u32::from(further % IDS_PER_POD == IDS_PER_POD - 1)
+        let last_offset = self.last - self.first;
+        last_offset / IDS_PER_POD + u32::from(last_offset % IDS_PER_POD == IDS_PER_POD - 1)
     }
 
     fn range(self, number: u32) -> u32 {
@@ -60,25 +61,26 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || {
+        let format_error = || {
             format!("want FIRST-LAST of at least {IDS_PER_POD} ids from {IDS_PER_POD} on, such as {}", Self::default())
         };
-        let (first, last) = text.split_once('-').ok_or_else(wrong)?;
-        let number = |text: &str| text.parse::<u32>().map_err(|_| wrong());
+        let (first, last) = text.split_once('-').ok_or_else(format_error)?;
+        let number = |text: &str| text.parse::<u32>().map_err(|_| format_error());
         let (first, last) = (number(first)?, number(last)?);
         // In the kernel the highest number stands for "no id".
-        let good = first >= IDS_PER_POD && last < u32::MAX && last.checked_sub(first) >= Some(IDS_PER_POD - 1);
-        if good { Ok(Self { first, last }) } else { Err(wrong()) }
+        let is_valid = first >= IDS_PER_POD && last < u32::MAX && last.checked_sub(first) >= Some(IDS_PER_POD - 1);
+        if is_valid { Ok(Self { first, last }) } else { Err(format_error()) }
     }
 }
 
-/// The first id of the next free range. The search begins at the range with the number `cursor`, behind the one that
-/// was assigned last, so that a released range stays unused as long as possible. `held` has the first id of each
-/// assigned range. An earlier start of the agent may have had another span, so assigned ranges can begin anywhere.
-fn choose(span: Span, held: &BTreeMap<u32, String>, cursor: u32) -> Option<u32> {
+/// The first id of the next free range. The search begins at the range with the index `cursor` and wraps around.
+///
+/// `owners` has the first id of each assigned range. An earlier start of the agent may have had another span, so an
+/// assigned range can overlap two ranges of this span.
+fn choose(span: Span, owners: &BTreeMap<u32, String>, cursor: u32) -> Option<u32> {
     let is_free = |first: u32| {
         let reach = IDS_PER_POD - 1;
-        held.range(first.saturating_sub(reach)..=first.saturating_add(reach)).next().is_none()
+        owners.range(first.saturating_sub(reach)..=first.saturating_add(reach)).next().is_none()
     };
     let pods = span.pods();
     let from_cursor = (cursor.min(pods)..pods).chain(0..cursor.min(pods));
@@ -107,7 +109,9 @@ pub struct UserRanges {
     dir: PathBuf,
     span: Span,
     /// The pods' uids, by the first id of their ranges.
-    held: BTreeMap<u32, String>,
+    owners: BTreeMap<u32, String>,
+    /// The index of the range after the one that was assigned last. The next search begins here, so that a released
+    /// range stays unused as long as possible.
     cursor: u32,
 }
 
@@ -118,20 +122,20 @@ impl UserRanges {
     /// When the directory cannot be read, or a file in it cannot be removed.
     pub fn open(dir: PathBuf, span: Span) -> Result<Self, UsersError> {
         fs::create_dir_all(&dir).map_err(file_error("create directory", &dir))?;
-        let mut ranges = Self { held: BTreeMap::new(), cursor: 0, dir, span };
+        let mut ranges = Self { owners: BTreeMap::new(), cursor: 0, dir, span };
         let mut newest = None;
         for entry in fs::read_dir(&ranges.dir).map_err(file_error("list", &ranges.dir))? {
             let entry = entry.map_err(file_error("list", &ranges.dir))?;
             let path = entry.path();
             let first = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok());
             let uid = fs::read_to_string(&path).unwrap_or_default();
-            let known = |uid: &String| ranges.held.values().any(|other| other == uid);
+            let known = |uid: &String| ranges.owners.values().any(|other| other == uid);
             let Some(first) = first.filter(|_| !uid.is_empty() && !known(&uid)) else {
                 tracing::warn!(path = %path.display(), "remove a broken entry of the book of user ids");
                 remove(&path)?;
                 continue;
             };
-            ranges.held.insert(first, uid);
+            ranges.owners.insert(first, uid);
             newest = newest.max(Some((entry.metadata().and_then(|meta| meta.modified()).ok(), first)));
         }
         let after = newest.and_then(|(_, first)| first.checked_sub(span.first));
@@ -142,7 +146,7 @@ impl UserRanges {
     /// The ids of a pod, if it has any.
     #[must_use]
     pub fn get(&self, uid: &str) -> Option<IdRange> {
-        let first = self.held.iter().find(|(_, other)| *other == uid).map(|(first, _)| *first)?;
+        let first = self.owners.iter().find(|(_, other)| *other == uid).map(|(first, _)| *first)?;
         Some(IdRange { first, count: IDS_PER_POD })
     }
 
@@ -155,13 +159,13 @@ impl UserRanges {
             return Ok(range);
         }
         let exhausted = UsersError::Exhausted { span: self.span, pods: self.span.pods() };
-        let first = choose(self.span, &self.held, self.cursor).ok_or(exhausted)?;
-        let (draft, place) = (self.dir.join(format!("{DRAFT}{uid}")), self.dir.join(first.to_string()));
+        let first = choose(self.span, &self.owners, self.cursor).ok_or(exhausted)?;
+        let (draft, range_file) = (self.dir.join(format!("{DRAFT}{uid}")), self.dir.join(first.to_string()));
         fs::write(&draft, uid).map_err(file_error("write", &draft))?;
         // This fails if the file exists. Only a second agent with the same directory could have created it.
-        fs::hard_link(&draft, &place).map_err(file_error("create", &place))?;
+        fs::hard_link(&draft, &range_file).map_err(file_error("create", &range_file))?;
         remove(&draft)?;
-        self.held.insert(first, uid.to_owned());
+        self.owners.insert(first, uid.to_owned());
         self.cursor = (first - self.span.first) / IDS_PER_POD + 1;
         Ok(IdRange { first, count: IDS_PER_POD })
     }
@@ -173,7 +177,7 @@ impl UserRanges {
     pub fn release(&mut self, uid: &str) -> Result<(), UsersError> {
         let Some(IdRange { first, .. }) = self.get(uid) else { return Ok(()) };
         remove(&self.dir.join(first.to_string()))?;
-        self.held.remove(&first);
+        self.owners.remove(&first);
         Ok(())
     }
 
@@ -182,9 +186,9 @@ impl UserRanges {
     /// # Errors
     /// When a file cannot be removed.
     pub fn reconcile(&mut self, live: &HashSet<String>) -> Result<Vec<String>, UsersError> {
-        let dead: Vec<String> = self.held.values().filter(|uid| !live.contains(*uid)).cloned().collect();
-        dead.iter().try_for_each(|uid| self.release(uid))?;
-        Ok(dead)
+        let stale: Vec<String> = self.owners.values().filter(|uid| !live.contains(*uid)).cloned().collect();
+        stale.iter().try_for_each(|uid| self.release(uid))?;
+        Ok(stale)
     }
 }
 
@@ -224,7 +228,7 @@ mod tests {
     fn the_next_free_range_is_chosen() {
         let k = IDS_PER_POD;
         // Ranges in the span, first ids of assigned ranges, cursor, expected choice.
-        for (pods, held, cursor, choice) in [
+        for (pods, owners, cursor, choice) in [
             (3, vec![], 0, Some(k)),
             (3, vec![k], 0, Some(2 * k)),
             (3, vec![k, 3 * k], 0, Some(2 * k)),
@@ -240,8 +244,8 @@ mod tests {
             (1, vec![2 * k], 0, Some(k)),
         ] {
             let span = Span { first: k, last: k + pods * k - 1 };
-            let held: BTreeMap<u32, String> = held.into_iter().map(|first| (first, "u".to_owned())).collect();
-            assert_eq!(choose(span, &held, cursor), choice, "{pods} {held:?} {cursor}");
+            let owners: BTreeMap<u32, String> = owners.into_iter().map(|first| (first, "u".to_owned())).collect();
+            assert_eq!(choose(span, &owners, cursor), choice, "{pods} {owners:?} {cursor}");
         }
     }
 
@@ -284,21 +288,21 @@ mod tests {
             let mut random = fastrand::Rng::with_seed(seed);
             let dir = tempfile::tempdir().expect("tempdir");
             let mut ranges = UserRanges::open(dir.path().to_owned(), span("65536-720895")).expect("open");
-            let mut has: BTreeMap<String, IdRange> = BTreeMap::new();
+            let mut expected: BTreeMap<String, IdRange> = BTreeMap::new();
             for step in 0..120 {
                 let uid = format!("pod-{}", random.u32(0..14));
                 match random.u32(0..10) {
                     0..=5 => match ranges.hold(&uid) {
                         Ok(range) => {
-                            let before = has.insert(uid, range);
+                            let before = expected.insert(uid, range);
                             assert!(before.is_none_or(|before| before == range), "seed {seed}, step {step}");
                         }
-                        Err(UsersError::Exhausted { .. }) => assert!(has.len() >= 5, "seed {seed}, step {step}"),
+                        Err(UsersError::Exhausted { .. }) => assert!(expected.len() >= 5, "seed {seed}, step {step}"),
                         Err(error) => panic!("seed {seed}, step {step}: {error}"),
                     },
                     6..=8 => {
                         ranges.release(&uid).expect("release");
-                        has.remove(&uid);
+                        expected.remove(&uid);
                     }
                     _ => {
                         let first = 65_536 + random.u32(0..65_536);
@@ -306,12 +310,12 @@ mod tests {
                         ranges = UserRanges::open(dir.path().to_owned(), other).expect("open");
                     }
                 }
-                let assigned: Vec<IdRange> = has.values().copied().collect();
-                for (at, one) in assigned.iter().enumerate() {
+                let assigned: Vec<IdRange> = expected.values().copied().collect();
+                for (index, one) in assigned.iter().enumerate() {
                     let apart = |other: &IdRange| one.first.abs_diff(other.first) >= IDS_PER_POD;
-                    assert!(assigned[at + 1..].iter().all(apart), "seed {seed}, step {step}: {assigned:?}");
+                    assert!(assigned[index + 1..].iter().all(apart), "seed {seed}, step {step}: {assigned:?}");
                 }
-                for (uid, range) in &has {
+                for (uid, range) in &expected {
                     assert_eq!(ranges.get(uid), Some(*range), "seed {seed}, step {step}");
                 }
             }

@@ -3,6 +3,9 @@
 //! Each copy runs on a separate thread with the user and the capabilities of the container. It works below the root
 //! directory of the container's first process. So it sees the container's mounts, and no symlink leads out of the
 //! container.
+//!
+//! The files travel on a tunnel, the connection to the API server for this request, as a series of `Part`s. `users` is
+//! the range of the node's ids that the pod's user namespace maps to, if the pod has one.
 
 use std::os::fd::OwnedFd;
 
@@ -36,7 +39,7 @@ pub(super) async fn copy(
     if !start.path.starts_with(b"/") {
         start.path = [b"/", cwd.as_bytes(), b"/", &start.path].concat().into();
     }
-    let identity = as_node(users, identity)?;
+    let identity = to_node_identity(users, identity)?;
     if start.upload {
         upload(tunnel, (root, identity, users), start).await
     } else {
@@ -55,14 +58,15 @@ async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Ide
     let Some(process) = find().await? else { return Ok(None) };
     let path = format!("/proc/{}/root", process.pid);
     let root = open(path.as_str(), OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty());
-    // Checks that the path belonged to this process. The supervisor reaps its processes, so while it still reports this
-    // process, no other one can have the same pid.
+    // Checks that the pid was not reused before `open`. The pod's supervisor process (`shim`) is the parent and reaps
+    // the process. So while it still reports the process, no other process can have this pid.
     if find().await?.is_none_or(|now| now.pid != process.pid) {
         return Ok(None);
     }
     let root = root.map_err(|errno| Status::internal(format!("open the container's root: {}", errno.desc())))?;
-    let old = "the pod's supervisor is of a version that does not know cp: delete the pod and create it again";
-    let User { uid, gid, groups } = process.user.ok_or_else(|| Status::failed_precondition(old))?;
+    let too_old_message =
+        "the pod's supervisor is of a version that does not know cp: delete the pod and create it again";
+    let User { uid, gid, groups } = process.user.ok_or_else(|| Status::failed_precondition(too_old_message))?;
     Ok(Some((root, Identity { uid, gid, groups, root: uid == 0, capabilities: process.capabilities }, process.cwd)))
 }
 
@@ -71,7 +75,7 @@ const NOBODY: u32 = 65_534;
 
 /// The container's user and groups as ids of the node. The copying thread stays in the node's user namespace, because a
 /// process with several threads cannot enter another one.
-fn as_node(users: Option<IdRange>, identity: Identity) -> Result<Identity, Status> {
+fn to_node_identity(users: Option<IdRange>, identity: Identity) -> Result<Identity, Status> {
     let Some(users) = users else { return Ok(identity) };
     let id = |id: u32| {
         users.outside(id).ok_or_else(|| Status::internal(format!("the pod's own users do not have the id {id}")))
@@ -81,7 +85,7 @@ fn as_node(users: Option<IdRange>, identity: Identity) -> Result<Identity, Statu
 }
 
 /// Converts an entry's owner from the node's id to the one that the container sees.
-fn seen_inside(users: Option<IdRange>, part: Part) -> Part {
+fn owner_to_container(users: Option<IdRange>, part: Part) -> Part {
     match (users, part) {
         (Some(users), Part::Entry(mut entry)) => {
             let inside = |id: u32| users.inside(id).unwrap_or(NOBODY);
@@ -94,7 +98,7 @@ fn seen_inside(users: Option<IdRange>, part: Part) -> Part {
 
 /// Converts an entry's owner from the id that the container sees to the node's id. An id outside of the pod's range
 /// becomes `NOBODY`.
-fn seen_outside(users: Option<IdRange>, part: Part) -> Part {
+fn owner_to_node(users: Option<IdRange>, part: Part) -> Part {
     match (users, part) {
         (Some(users), Part::Entry(mut entry)) => {
             let outside = |id: u32| users.outside(id).unwrap_or(users.first.saturating_add(NOBODY));
@@ -106,7 +110,7 @@ fn seen_outside(users: Option<IdRange>, part: Part) -> Part {
 }
 
 /// Runs `work` on a separate thread with another identity.
-fn as_user<T: Send + 'static>(
+fn spawn_as_user<T: Send + 'static>(
     identity: Identity,
     work: impl FnOnce() -> Result<T, TransferError> + Send + 'static,
 ) -> Result<oneshot::Receiver<Result<T, Status>>, Status> {
@@ -141,7 +145,7 @@ fn status(error: &TransferError) -> Status {
     }
 }
 
-fn lost<E>(_: E) -> Status {
+fn thread_lost_error<E>(_: E) -> Status {
     Status::internal("the copying ended without a word")
 }
 
@@ -156,9 +160,9 @@ async fn download(
 ) -> Result<(), Status> {
     // If the user reads slowly, the queue becomes full, and the copying thread waits.
     let (sender, mut parts) = mpsc::channel::<Part>(FRAME_QUEUE);
-    let outcome = as_user(identity, move || {
+    let outcome = spawn_as_user(identity, move || {
         pack(&PathRoot::Container(root), &start.path, &mut |part| {
-            sender.blocking_send(seen_inside(users, part)).is_ok()
+            sender.blocking_send(owner_to_container(users, part)).is_ok()
         })
     })?;
     loop {
@@ -169,7 +173,7 @@ async fn download(
                     let sent = tunnel.sender.send(frame(part(next))).await;
                     sent.map_err(|_| Status::cancelled("the user is gone"))?;
                 }
-                None => return outcome.await.map_err(lost)?,
+                None => return outcome.await.map_err(thread_lost_error)?,
             },
             // Cancel safe: a closed channel stays closed. Dropping the queue ends the thread.
             () = tunnel.sender.closed() => return Err(Status::cancelled("the user is gone")),
@@ -184,11 +188,12 @@ async fn upload(
 ) -> Result<(), Status> {
     let (sender, mut parts) = mpsc::channel::<Part>(FRAME_QUEUE);
     let policy = if start.fresh { Policy::new_files() } else { Policy::into_container() };
-    let mut outcome = as_user(identity, move || {
+    let mut outcome = spawn_as_user(identity, move || {
         let mut unpack = Unpacker::begin(&PathRoot::Container(root), &start.path, &start.name, policy)?;
         while let Some(part) = parts.blocking_recv() {
-            // The returned value names a file that the sender left out. The sender has reported it to the user.
-            unpack.process(seen_outside(users, part))?;
+            // `process` may return the name of a file that the sender left out. It is ignored here, because the sender
+            // has reported it to the user.
+            unpack.process(owner_to_node(users, part))?;
         }
         unpack.finish()
     })?;
@@ -196,7 +201,7 @@ async fn upload(
         tokio::select! {
             // Cancel safe: a oneshot channel keeps its value. If the copying thread ends before the user has sent
             // everything, it has failed, and its error is the reason to report.
-            ended = &mut outcome => return ended.map_err(lost)?.and(Err(lost(()))),
+            ended = &mut outcome => return ended.map_err(thread_lost_error)?.and(Err(thread_lost_error(()))),
             // Cancel safe: `message` keeps a partly read frame.
             message = tunnel.incoming.message() => {
                 let gone = || Status::cancelled("the copy was broken off");
@@ -214,6 +219,6 @@ async fn upload(
         }
     }
     drop(sender);
-    outcome.await.map_err(lost)??;
+    outcome.await.map_err(thread_lost_error)??;
     tunnel.send(part(Part::Done(true))).await
 }

@@ -1,4 +1,5 @@
-//! Runs programs in containers for users, and connects users to running programs.
+//! Runs programs in containers for users, and connects users to running programs. Input and output travel as frames
+//! (messages) on a tunnel, the connection to the API server for this request.
 
 use minipod_podshim::protocol::Window;
 use minipod_proto::v1::tunnel_frame::Frame;
@@ -15,8 +16,9 @@ pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, star
     if start.command.is_empty() {
         return Err(Status::invalid_argument("no command"));
     }
-    let began = container.shim.exec(&container.name, container.attempt, &start.command, exec_streams(start)).await;
-    if let Err(error) = &began
+    let start_result =
+        container.shim.exec(&container.name, container.attempt, &start.command, exec_streams(start)).await;
+    if let Err(error) = &start_result
         && let Some(code) = error.shells_code()
     {
         // Written like a shell's error and with a shell's exit code, so that scripts recognise it.
@@ -25,7 +27,7 @@ pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, star
         tunnel.send(exec_frame(exec_frame::Frame::Stderr(text.into()))).await?;
         return tunnel.send(exec_frame(exec_frame::Frame::ExitCode(code))).await;
     }
-    carry(tunnel, began).await
+    forward_streams(tunnel, start_result).await
 }
 
 /// Connects a user to the first process of a container.
@@ -36,12 +38,12 @@ pub(super) async fn attach(
 ) -> Result<(), Status> {
     let RunningContainer { shim, name, attempt } = container;
     let streams = ExecStreams { stdin: start.stdin, terminal: start.size.map(window) };
-    carry(tunnel, shim.attach(name, *attempt, streams, start.from_start).await).await
+    forward_streams(tunnel, shim.attach(name, *attempt, streams, start.from_start).await).await
 }
 
 /// Passes a process's input and output on, until the process ends or the user is gone.
-async fn carry(tunnel: &mut Tunnel, began: Result<ExecProcess, ShimError>) -> Result<(), Status> {
-    let process = match began {
+async fn forward_streams(tunnel: &mut Tunnel, start_result: Result<ExecProcess, ShimError>) -> Result<(), Status> {
+    let process = match start_result {
         Ok(process) => process,
         Err(error @ ShimError::Refused { .. }) => {
             let text = crate::report::chain(&error);

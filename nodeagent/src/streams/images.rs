@@ -1,4 +1,5 @@
-//! Serves requests about the node's images: load, list, pull, save, remove and prune.
+//! Serves requests about the node's images: load, list, pull, save, remove and prune. Each request has a tunnel, its
+//! own connection to the API server, whose messages are called frames.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +23,9 @@ use crate::pod::images::Images;
 /// Maximum number of bytes of an archive in one frame.
 const PIECE_BYTES: usize = 64 << 10;
 /// Shortest time between two progress messages of a pull.
-const PROGRESS_PAUSE: Duration = Duration::from_millis(250);
+const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// Longest time between two progress messages, so that the user sees that the pull goes on.
-const PROGRESS_SILENCE: Duration = Duration::from_secs(30);
+const MAX_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Loads images from an archive that the user sends in pieces.
 pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -> Result<(), Status> {
@@ -41,8 +42,8 @@ pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -
         match message.frame {
             Some(Frame::Data(data)) => {
                 // An error means that the load has already failed. Its own error follows below.
-                let taken = sender.send(Ok(data.to_vec())).await;
-                if taken.is_err() {
+                let sent = sender.send(Ok(data.to_vec())).await;
+                if sent.is_err() {
                     break;
                 }
             }
@@ -84,41 +85,42 @@ pub async fn list(images: &Images, tunnel: &Tunnel) -> Result<(), Status> {
 /// Removes images that no pod uses: those without a name, or with `all` every one.
 pub async fn prune(images: &Arc<Images>, tunnel: &Tunnel, all: bool) -> Result<(), Status> {
     images.puller.drop_kept_blobs();
-    let here = images.clone();
-    let pruned = tokio::task::spawn_blocking(move || here.remove_unused(|images| gc::prune(images, all))).await;
-    let gone = pruned.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))?;
-    tunnel.send(Frame::Images(ImageListResponse { images: gone.iter().map(removed).collect() })).await
+    let task_images = images.clone();
+    let pruned = tokio::task::spawn_blocking(move || task_images.remove_unused(|images| gc::prune(images, all))).await;
+    let removed_images =
+        pruned.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))?;
+    tunnel.send(Frame::Images(ImageListResponse { images: removed_images.iter().map(removed).collect() })).await
 }
 
 /// Removes images by their names.
 pub async fn remove(images: &Arc<Images>, tunnel: &Tunnel, names: Vec<String>) -> Result<(), Status> {
-    let here = images.clone();
+    let task_images = images.clone();
     let removing = tokio::task::spawn_blocking(move || {
-        let mut gone = Vec::new();
+        let mut removed_images = Vec::new();
         for name in &names {
-            match here.remove(name) {
-                Ok(removed) => gone.extend(removed),
-                Err(error) => return Err(removal_status(&error, &gone)),
+            match task_images.remove(name) {
+                Ok(removed) => removed_images.extend(removed),
+                Err(error) => return Err(removal_status(&error, &removed_images)),
             }
         }
-        Ok(gone)
+        Ok(removed_images)
     });
-    let gone = removing.await.map_err(|error| Status::internal(error.to_string()))??;
-    tunnel.send(Frame::Images(ImageListResponse { images: gone.iter().map(removed).collect() })).await
+    let removed_images = removing.await.map_err(|error| Status::internal(error.to_string()))??;
+    tunnel.send(Frame::Images(ImageListResponse { images: removed_images.iter().map(removed).collect() })).await
 }
 
 /// The error for an image that cannot be removed. It also names the requested images that were removed before.
-fn removal_status(error: &ImageError, gone: &[(ImageRecord, u64)]) -> Status {
+fn removal_status(error: &ImageError, removed_images: &[(ImageRecord, u64)]) -> Status {
     let status = load_status(error);
-    let names: Vec<&str> = gone.iter().flat_map(|(image, _)| &image.names).map(String::as_str).collect();
+    let names: Vec<&str> = removed_images.iter().flat_map(|(image, _)| &image.names).map(String::as_str).collect();
     if names.is_empty() {
         return status;
     }
     Status::new(status.code(), format!("{}; these were removed: {}", status.message(), names.join(", ")))
 }
 
-/// Pulls an image, even if the node has it, and reports the progress. The pull runs in a task of its own: a user who
-/// does not read delays the progress messages but not the pull. Pods may be waiting for the same layers.
+/// Pulls an image, even if the node has it, and reports the progress. The pull runs in its own task, so that a user who
+/// does not read cannot stall it: pods may be waiting for the same layers.
 pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullRequest) -> Result<(), Status> {
     let secret = request.secret.into_iter().map(|(key, value)| (key, value.to_vec())).collect::<BTreeMap<_, _>>();
     let credentials = match secret.is_empty() {
@@ -128,10 +130,10 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
     let progress = Arc::new(Progress::default());
     // Dropping the set aborts its task.
     let mut pulling = JoinSet::new();
-    let (here, seen, image) = (images.clone(), progress.clone(), request.image);
-    pulling.spawn(async move { here.puller.pull(&image, &credentials, &seen).await });
-    let (mut told, mut told_at) = (Fetched::default(), tokio::time::Instant::now());
-    let mut ticks = tokio::time::interval(PROGRESS_PAUSE);
+    let (task_images, task_progress, image) = (images.clone(), progress.clone(), request.image);
+    pulling.spawn(async move { task_images.puller.pull(&image, &credentials, &task_progress).await });
+    let (mut reported, mut reported_at) = (Fetched::default(), tokio::time::Instant::now());
+    let mut ticks = tokio::time::interval(MIN_PROGRESS_INTERVAL);
     loop {
         tokio::select! {
             // Cancel safe: the result of an ended task stays in the set.
@@ -146,8 +148,8 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
             // Cancel safe: a missed tick comes again.
             _ = ticks.tick() => {
                 let now = progress.now();
-                if now != told || told_at.elapsed() >= PROGRESS_SILENCE {
-                    (told, told_at) = (now, tokio::time::Instant::now());
+                if now != reported || reported_at.elapsed() >= MAX_PROGRESS_INTERVAL {
+                    (reported, reported_at) = (now, tokio::time::Instant::now());
                     let Fetched { bytes, of_bytes } = now;
                     tunnel.send(Frame::Pulling(ImagePullProgress { bytes, of_bytes })).await?;
                 }
@@ -174,12 +176,12 @@ fn pull_status(error: &PullError) -> Status {
 }
 
 /// A writer that puts an archive into frames of a tunnel. It blocks while the tunnel's queue is full.
-struct Pieces(mpsc::Sender<Vec<u8>>);
+struct PieceWriter(mpsc::Sender<Vec<u8>>);
 
-impl std::io::Write for Pieces {
+impl std::io::Write for PieceWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        let gone = |_| std::io::Error::from(std::io::ErrorKind::BrokenPipe);
-        self.0.blocking_send(bytes.to_vec()).map_err(gone)?;
+        let broken_pipe = |_| std::io::Error::from(std::io::ErrorKind::BrokenPipe);
+        self.0.blocking_send(bytes.to_vec()).map_err(broken_pipe)?;
         Ok(bytes.len())
     }
 
@@ -194,7 +196,7 @@ pub async fn save(images: &Images, tunnel: &mut Tunnel, request: ImageSaveReques
     let store = images.store.clone();
     let wanted = if request.images.is_empty() { vec![request.image] } else { request.images };
     let save = tokio::task::spawn_blocking(move || {
-        store.save(&wanted, &mut std::io::BufWriter::with_capacity(PIECE_BYTES, Pieces(sender)))
+        store.save(&wanted, &mut std::io::BufWriter::with_capacity(PIECE_BYTES, PieceWriter(sender)))
     });
     loop {
         tokio::select! {

@@ -1,4 +1,5 @@
-//! Sends the logs of containers.
+//! Sends the log of a container to a user, on a tunnel: the connection to the API server for this request. Each run
+//! (start) of a container has its own log.
 
 use std::time::{Duration, SystemTime};
 
@@ -21,11 +22,11 @@ pub(super) async fn send(
     request: &LogsRequest,
 ) -> Result<(), Status> {
     let run = pod.runs.get(container);
-    let waiting = || Status::failed_precondition(format!("container {container:?} has not started yet"));
-    let run = run.ok_or_else(waiting)?;
+    let not_started = || Status::failed_precondition(format!("container {container:?} has not started yet"));
+    let run = run.ok_or_else(not_started)?;
     let attempt = if request.previous {
-        let first = || Status::failed_precondition(format!("container {container:?} has no previous run"));
-        run.previous.ok_or_else(first)?
+        let no_previous_run = || Status::failed_precondition(format!("container {container:?} has no previous run"));
+        run.previous.ok_or_else(no_previous_run)?
     } else {
         run.attempt
     };
@@ -37,7 +38,7 @@ pub(super) async fn send(
     }
     let unsigned = |value: Option<i64>| value.map(|value| u64::try_from(value).unwrap_or(0));
     let ago = unsigned(request.since_seconds).and_then(|s| SystemTime::now().checked_sub(Duration::from_secs(s)));
-    let since = request.since_time.map_or(ago, |time| Some(moment(time)));
+    let since = request.since_time.map_or(ago, |time| Some(to_system_time(time)));
     let options = LogOptions {
         follow: request.follow,
         tail_lines: unsigned(request.tail_lines),
@@ -45,8 +46,8 @@ pub(super) async fn send(
         limit_bytes: unsigned(request.limit_bytes),
         timestamps: request.timestamps,
     };
-    let over = pods.run_over(uid, container, attempt);
-    let mut chunks = read_log(path, options, over);
+    let run_end = pods.run_over(uid, container, attempt);
+    let mut chunks = read_log(path, options, run_end);
     loop {
         tokio::select! {
             // Cancel safe: the next item stays in the channel.
@@ -71,7 +72,7 @@ pub(super) async fn send(
 }
 
 /// Converts a time. Times before 1970 become 1970, because no log is that old.
-fn moment(time: Time) -> SystemTime {
+fn to_system_time(time: Time) -> SystemTime {
     let seconds = u64::try_from(time.seconds).unwrap_or(0);
     let nanos = u32::try_from(time.nanos).unwrap_or(0).min(999_999_999);
     SystemTime::UNIX_EPOCH.checked_add(Duration::new(seconds, nanos)).unwrap_or_else(SystemTime::now)

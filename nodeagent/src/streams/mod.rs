@@ -1,6 +1,6 @@
 //! Serves the requests of users for logs, exec, attach, file copies, ports and images. The API server passes on a
-//! request on the agent's session. The agent then opens a *tunnel*, which is a separate connection to that API server,
-//! and serves the request there. The messages on a tunnel are called frames.
+//! request on the *session*, the agent's permanent stream. The agent then opens a *tunnel*, which is a separate
+//! connection to that API server, and serves the request there. The messages on a tunnel are called frames.
 
 mod copy;
 mod exec;
@@ -143,8 +143,9 @@ impl Streams {
 
     /// Lets this node join the cluster of the API server that it is connected to.
     fn accept_cluster(&self) -> Result<(), Status> {
-        let here = || Status::failed_precondition(format!("node {} belongs to this cluster already", self.node));
-        self.cluster.accept().then_some(()).ok_or_else(here)
+        let already_member =
+            || Status::failed_precondition(format!("node {} belongs to this cluster already", self.node));
+        self.cluster.accept().then_some(()).ok_or_else(already_member)
     }
 
     async fn remove_claim(&self, request: ClaimRemoveRequest) -> Result<(), Status> {

@@ -1,4 +1,5 @@
-//! The tunnel of a request: a separate connection to the API server that has passed on the request.
+//! The tunnel of a user's request, such as `exec`: a separate connection to the API server that has passed on the
+//! request. Its messages are called frames.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub(super) struct Tunnel {
 
 impl Tunnel {
     /// Opens a tunnel on a connection of its own. A slow user's unread data fills the flow-control window of the
-    /// connection. On the session's connection that would delay the node's heartbeats.
+    /// connection. On the agent's main connection that would delay the node's heartbeats.
     pub(super) async fn dial(dialer: &Dialer, server: &str, id: String) -> Result<Self, Status> {
         let connected = dialer.connect(server).await;
         let mut client =

@@ -61,9 +61,9 @@ pub enum RemoveError {
 /// an underscore, so the underscore separates them. The uid alone would be unique; the namespace and the name are there
 /// for people.
 fn file_name(namespace: &str, name: &str, uid: &str) -> Option<String> {
-    let plain = |text: &&str| !text.is_empty() && !text.starts_with('.') && !text.contains(['/', '_', '\0']);
-    let is_one = [namespace, name].iter().all(plain) && Uid::parse(uid).is_some();
-    is_one.then(|| format!("{namespace}_{}_{uid}", name.chars().take(NAME_CHARS).collect::<String>()))
+    let is_safe = |text: &&str| !text.is_empty() && !text.starts_with('.') && !text.contains(['/', '_', '\0']);
+    let is_valid = [namespace, name].iter().all(is_safe) && Uid::parse(uid).is_some();
+    is_valid.then(|| format!("{namespace}_{}_{uid}", name.chars().take(NAME_CHARS).collect::<String>()))
 }
 
 /// The directory, below `claims`, of the claim that a volume of the pod names. `None` if the agent does not know the
@@ -84,14 +84,14 @@ pub fn claim_dir(
 /// pod has an fsGroup (`group`), the directory and its files get this group once, when the link is created. The agent
 /// does not change files that pods create later.
 ///
-/// The lock `making` is held while the directory is created, because two new pods may use the same claim. Without the
+/// `creation_lock` is held while the directory is created, because two new pods may use the same claim. Without the
 /// lock, the second pod could replace the first pod's directory, and the first pod's data would be lost.
 ///
 /// # Errors
 /// When the file system refuses.
-pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, making: &Mutex<()>) -> Result<(), FileError> {
-    let found = {
-        let _one = making.lock().unwrap_or_else(PoisonError::into_inner);
+pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mutex<()>) -> Result<(), FileError> {
+    let existing_gid = {
+        let _guard = creation_lock.lock().unwrap_or_else(PoisonError::into_inner);
         match dir.symlink_metadata() {
             Ok(meta) => Some(meta.gid()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -102,10 +102,10 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, making: &Mutex<()>) 
             Err(error) => return Err(file_error("look at", dir)(error)),
         }
     };
-    if std::fs::read_link(link).is_ok_and(|there| there == dir) {
+    if std::fs::read_link(link).is_ok_and(|link_target| link_target == dir) {
         return Ok(());
     }
-    if let Some(group) = group.filter(|group| found.is_some_and(|found| found != *group)) {
+    if let Some(group) = group.filter(|group| existing_gid.is_some_and(|existing_gid| existing_gid != *group)) {
         change_group_of_tree(dir, group).map_err(file_error("give to the pod's group", dir))?;
     }
     if let Some(parent) = link.parent() {
@@ -126,12 +126,14 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, making: &Mutex<()>) 
 /// relative to the descriptor of the claim's directory. Then a changed path cannot lead out of that directory.
 fn change_group_of_tree(claim_dir: &Path, group: u32) -> io::Result<()> {
     let directory = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let within = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_XDEV;
+    let resolve_flags = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_XDEV;
     let top = open(claim_dir, directory, Mode::empty())?;
-    let mut left = vec![PathBuf::from(".")];
-    while let Some(path) = left.pop() {
+    let mut pending_dirs = vec![PathBuf::from(".")];
+    while let Some(path) = pending_dirs.pop() {
         // Skips directories that are gone by now, and mounted file systems, which do not belong to the claim.
-        let Ok(dir) = open_within(&top, &path, OpenHow::new().flags(directory).resolve(within)) else { continue };
+        let Ok(dir) = open_within(&top, &path, OpenHow::new().flags(directory).resolve(resolve_flags)) else {
+            continue;
+        };
         for entry in Dir::from_fd(dir.try_clone()?)?.iter() {
             let entry = entry?;
             let name = entry.file_name();
@@ -142,7 +144,7 @@ fn change_group_of_tree(claim_dir: &Path, group: u32) -> io::Result<()> {
             let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_XDEV);
             let Ok(file) = open_within(&dir, name, how) else { continue };
             if change_group_of_file(&file, group)? {
-                left.push(path.join(OsStr::from_bytes(name.to_bytes())));
+                pending_dirs.push(path.join(OsStr::from_bytes(name.to_bytes())));
             }
         }
     }
@@ -175,7 +177,7 @@ pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveE
     let file =
         file_name(namespace, name, uid).ok_or_else(|| RemoveError::Name(format!("{namespace}/{name} {uid:?}")))?;
     let dir = paths.claims().join(file);
-    if let Some(pod) = user_of(paths, &dir) {
+    if let Some(pod) = pod_using(paths, &dir) {
         return Err(RemoveError::Used(pod));
     }
     let gone = paths.claims().join(format!("{GONE}{uid}"));
@@ -189,7 +191,7 @@ pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveE
 }
 
 /// The uid of a pod with a volume that links to the claim's directory `dir`, if there is one.
-fn user_of(paths: &Paths, dir: &Path) -> Option<String> {
+fn pod_using(paths: &Paths, dir: &Path) -> Option<String> {
     let pods = std::fs::read_dir(paths.pods_data()).into_iter().flatten().flatten();
     let mut users = pods.filter(|pod| {
         let volumes = std::fs::read_dir(pod.path().join("volumes")).into_iter().flatten().flatten();
@@ -236,9 +238,9 @@ mod tests {
     fn data_stays_until_nobody_uses_it_and_the_claim_goes() {
         let dir = tempfile::tempdir().expect("a directory");
         let paths = Paths::new(dir.path(), dir.path());
-        let place = paths.claims().join(format!("n_a.b_{UID}"));
+        let claim_path = paths.claims().join(format!("n_a.b_{UID}"));
         let link = paths.pods_data().join("pod/volumes/v");
-        let prepare = || prepare(&place, &link, None, &Mutex::default());
+        let prepare = || prepare(&claim_path, &link, None, &Mutex::default());
         prepare().expect("prepare (needs root)");
         std::fs::write(link.join("file"), "kept").expect("write");
         prepare().expect("prepare again");
@@ -248,9 +250,9 @@ mod tests {
         let used = remove(&paths, &request("a.b")).expect_err("it is used").to_string();
         assert_eq!(used, "pod pod still uses it");
         remove_tree(&paths.pods_data().join("pod")).expect("the pod goes");
-        assert_eq!(std::fs::read(place.join("file")).expect("it has stayed"), b"kept");
+        assert_eq!(std::fs::read(claim_path.join("file")).expect("it has stayed"), b"kept");
         remove(&paths, &request("a.b")).expect("removed");
-        assert!(!place.exists());
+        assert!(!claim_path.exists());
         remove(&paths, &request("a.b")).expect("gone already");
         for name in ["", "..", "../x", "a_b"] {
             assert!(matches!(remove(&paths, &request(name)), Err(RemoveError::Name(_))), "{name:?}");
@@ -262,16 +264,16 @@ mod tests {
     #[test]
     fn pods_that_come_together_have_one_directory() {
         let dir = tempfile::tempdir().expect("a directory");
-        let making = Mutex::default();
+        let creation_lock = Mutex::default();
         for round in 0..50 {
-            let place = dir.path().join(format!("claims/c{round}"));
-            let came = |pod: usize| {
+            let claim_path = dir.path().join(format!("claims/c{round}"));
+            let prepare_pod = |pod: usize| {
                 let link = dir.path().join(format!("{round}-{pod}"));
-                prepare(&place, &link, None, &making).expect("prepare (needs root)");
+                prepare(&claim_path, &link, None, &creation_lock).expect("prepare (needs root)");
                 link.metadata().expect("there").ino()
             };
             let inodes: BTreeSet<u64> = std::thread::scope(|scope| {
-                let pods: Vec<_> = (0..4).map(|pod| scope.spawn(move || came(pod))).collect();
+                let pods: Vec<_> = (0..4).map(|pod| scope.spawn(move || prepare_pod(pod))).collect();
                 pods.into_iter().map(|pod| pod.join().expect("prepared")).collect()
             });
             assert_eq!(inodes.len(), 1, "round {round}");
@@ -283,29 +285,29 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let outside = dir.path().join("outside");
         std::fs::write(&outside, "").expect("write");
-        let place = dir.path().join("claims/c");
+        let claim_path = dir.path().join("claims/c");
         let group_and_mode = |path: &Path| {
             let meta = path.symlink_metadata().expect("there");
             (meta.gid(), format!("{:o}", meta.mode() & 0o7777))
         };
-        let prepare = |link: &str, group| prepare(&place, &dir.path().join(link), group, &Mutex::default());
+        let prepare = |link: &str, group| prepare(&claim_path, &dir.path().join(link), group, &Mutex::default());
         prepare("one", Some(70)).expect("prepare (needs root)");
-        assert_eq!(group_and_mode(&place), (70, "2777".to_owned()));
-        std::fs::create_dir_all(place.join("a/b")).expect("made");
-        std::fs::write(place.join("a/b/file"), "").expect("write");
+        assert_eq!(group_and_mode(&claim_path), (70, "2777".to_owned()));
+        std::fs::create_dir_all(claim_path.join("a/b")).expect("made");
+        std::fs::write(claim_path.join("a/b/file"), "").expect("write");
         let only_owner = std::fs::Permissions::from_mode(0o600);
-        std::fs::set_permissions(place.join("a/b/file"), only_owner).expect("chmod");
-        symlink(&outside, place.join("a/link")).expect("linked");
-        symlink(dir.path(), place.join("up")).expect("linked");
+        std::fs::set_permissions(claim_path.join("a/b/file"), only_owner).expect("chmod");
+        symlink(&outside, claim_path.join("a/link")).expect("linked");
+        symlink(dir.path(), claim_path.join("up")).expect("linked");
         let before = group_and_mode(&outside);
         prepare("two", Some(71)).expect("prepare");
-        assert_eq!(group_and_mode(&place), (71, "2777".to_owned()));
-        assert_eq!(group_and_mode(&place.join("a/b/file")), (71, "660".to_owned()));
-        assert_eq!(group_and_mode(&place.join("a/b")).0, 71);
+        assert_eq!(group_and_mode(&claim_path), (71, "2777".to_owned()));
+        assert_eq!(group_and_mode(&claim_path.join("a/b/file")), (71, "660".to_owned()));
+        assert_eq!(group_and_mode(&claim_path.join("a/b")).0, 71);
         assert_eq!(group_and_mode(&outside), before);
         prepare("three", None).expect("prepare");
-        assert_eq!(group_and_mode(&place).0, 71, "who has no group changes none");
+        assert_eq!(group_and_mode(&claim_path).0, 71, "who has no group changes none");
         prepare("one", Some(70)).expect("prepare again");
-        assert_eq!(group_and_mode(&place).0, 71, "it was given when the pod came");
+        assert_eq!(group_and_mode(&claim_path).0, 71, "it was given when the pod came");
     }
 }

@@ -40,21 +40,21 @@ pub(super) fn mount_image(dir: &Path, lowers: &[PathBuf]) -> Result<(), FileErro
 /// Mounts a tmpfs on the directory, unless something is mounted there already. Linux 6.4 and later can keep a tmpfs out
 /// of swap, and so off the disk.
 pub(super) fn mount_memory(dir: &Path, options: &str) -> Result<(), FileError> {
-    /// Whether the kernel is older than Linux 6.4. An older kernel writes to its log whenever it gets the unknown
-    /// option, so the agent tries the option only once.
-    static IS_OLDER: AtomicBool = AtomicBool::new(false);
+    /// Set when the kernel has refused `noswap`. A kernel before Linux 6.4 logs each such attempt, so the agent tries
+    /// the option only once.
+    static LACKS_NOSWAP: AtomicBool = AtomicBool::new(false);
     if is_mount_point(dir)? {
         return Ok(());
     }
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-    let with = |options: &str| mount(Some("tmpfs"), dir, Some("tmpfs"), flags, Some(options));
+    let mount_tmpfs = |options: &str| mount(Some("tmpfs"), dir, Some("tmpfs"), flags, Some(options));
     let mut mounted = Err(Errno::EINVAL);
-    if !IS_OLDER.load(Ordering::Relaxed) {
-        mounted = with(&format!("{options},noswap"));
+    if !LACKS_NOSWAP.load(Ordering::Relaxed) {
+        mounted = mount_tmpfs(&format!("{options},noswap"));
     }
     if mounted == Err(Errno::EINVAL) {
-        mounted = with(options);
-        IS_OLDER.store(mounted.is_ok(), Ordering::Relaxed);
+        mounted = mount_tmpfs(options);
+        LACKS_NOSWAP.store(mounted.is_ok(), Ordering::Relaxed);
     }
     mounted.map_err(|errno| file_error("mount tmpfs on", dir)(errno.into()))
 }

@@ -34,30 +34,30 @@ impl Usage {
 pub fn measure(path: &Path) -> Usage {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let Ok(root) = Dir::open(path, flags, Mode::empty()) else { return Usage::default() };
-    let Ok(own) = fstat(&root) else { return Usage::default() };
-    let mut walk = Walk { device: own.st_dev, linked: HashSet::new(), total: Usage::default() };
-    walk.count(&own);
-    walk.down(root, 0);
+    let Ok(root_stat) = fstat(&root) else { return Usage::default() };
+    let mut walk = Walk { device: root_stat.st_dev, counted_inodes: HashSet::new(), total: Usage::default() };
+    walk.count(&root_stat);
+    walk.descend(root, 0);
     walk.total
 }
 
 struct Walk {
     device: u64,
     /// Files with several hard links that were already counted.
-    linked: HashSet<u64>,
+    counted_inodes: HashSet<u64>,
     total: Usage,
 }
 
 impl Walk {
     fn count(&mut self, stat: &nix::sys::stat::FileStat) {
-        if stat.st_nlink > 1 && !is_dir(stat) && !self.linked.insert(stat.st_ino) {
+        if stat.st_nlink > 1 && !is_dir(stat) && !self.counted_inodes.insert(stat.st_ino) {
             return;
         }
         let bytes = u64::try_from(stat.st_blocks).unwrap_or(0).saturating_mul(512);
         self.total = self.total.and(Usage { bytes, inodes: 1 });
     }
 
-    fn down(&mut self, mut dir: Dir, depth: usize) {
+    fn descend(&mut self, mut dir: Dir, depth: usize) {
         let names: Vec<(std::ffi::CString, Option<Type>)> = dir
             .iter()
             .flatten()
@@ -72,8 +72,8 @@ impl Walk {
             self.count(&stat);
             if is_dir(&stat) && depth < MAX_DEPTH {
                 let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-                if let Ok(below) = Dir::openat(&dir, name.as_c_str(), flags, Mode::empty()) {
-                    self.down(below, depth + 1);
+                if let Ok(subdirectory) = Dir::openat(&dir, name.as_c_str(), flags, Mode::empty()) {
+                    self.descend(subdirectory, depth + 1);
                 }
             }
         }
@@ -91,21 +91,21 @@ mod tests {
     #[test]
     fn what_lies_in_a_directory_counts_once_and_what_does_not_lie_there_not_at_all() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let at = |name: &str| dir.path().join(name);
+        let path_of = |name: &str| dir.path().join(name);
         let empty = measure(dir.path());
         assert_eq!(empty.inodes, 1);
-        std::fs::create_dir_all(at("a/b")).expect("mkdir");
-        std::fs::write(at("a/b/file"), vec![7; 300_000]).expect("write");
-        std::fs::hard_link(at("a/b/file"), at("a/again")).expect("link");
-        std::os::unix::fs::symlink("/usr", at("out")).expect("symlink");
+        std::fs::create_dir_all(path_of("a/b")).expect("mkdir");
+        std::fs::write(path_of("a/b/file"), vec![7; 300_000]).expect("write");
+        std::fs::hard_link(path_of("a/b/file"), path_of("a/again")).expect("link");
+        std::os::unix::fs::symlink("/usr", path_of("out")).expect("symlink");
         // A sparse file uses no blocks.
-        std::fs::File::create(at("hole")).and_then(|file| file.set_len(1 << 30)).expect("hole");
+        std::fs::File::create(path_of("hole")).and_then(|file| file.set_len(1 << 30)).expect("hole");
         let full = measure(dir.path());
         assert_eq!(full.inodes, 6, "the directory, a, b, file, out, hole");
         let grown = full.bytes - empty.bytes;
         assert!((300_000..400_000).contains(&grown), "{grown}");
-        assert_eq!(measure(&at("nothing")), Usage::default());
-        assert_eq!(measure(&at("out")), Usage::default(), "a link is not followed");
+        assert_eq!(measure(&path_of("nothing")), Usage::default());
+        assert_eq!(measure(&path_of("out")), Usage::default(), "a link is not followed");
     }
 
     #[test]

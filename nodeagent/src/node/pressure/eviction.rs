@@ -1,8 +1,12 @@
 //! Decides what a node does when memory, disk or process ids run short. Pure: the input is the thresholds, the measured
 //! values and the pods; the output is the node's conditions and at most one pod to evict.
 //!
-//! The rules are the kubelet's. A condition stays for a while after its last threshold was crossed. A soft threshold
-//! has to be crossed for its grace period before a pod is evicted.
+//! A "signal" is a measured free amount, such as `memory.available`. A threshold, such as `memory.available<100Mi`, is
+//! "crossed" while less than that is free.
+//!
+//! The rules are the kubelet's. A crossed threshold sets a condition, such as MemoryPressure, which stays for a while
+//! after the shortage. A hard threshold evicts a pod at once. A soft threshold first has to stay crossed for its grace
+//! period.
 //!
 //! Pods that use more than they requested go first, then those with a lower priority, then those that exceed their
 //! request by the most. Only one pod is evicted at a time, because the effect can be measured only after it has ended.
@@ -61,9 +65,9 @@ pub struct PodUse {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ThresholdHistory {
     /// The time since which a threshold is crossed without interruption, by its index in [`Rules::thresholds`].
-    met_since_ms: BTreeMap<usize, u64>,
+    crossed_since_ms: BTreeMap<usize, u64>,
     /// The last time at which a threshold of a resource was crossed.
-    short_ms: BTreeMap<Resource, u64>,
+    last_crossed_ms: BTreeMap<Resource, u64>,
 }
 
 /// A resource that the node can run short of.
@@ -100,7 +104,7 @@ impl Conditions {
     #[must_use]
     pub fn names(self) -> Vec<&'static str> {
         let all = [(self.memory, "MemoryPressure"), (self.disk, "DiskPressure"), (self.pids, "PIDPressure")];
-        all.into_iter().filter(|(holds, _)| *holds).map(|(_, name)| name).collect()
+        all.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect()
     }
 }
 
@@ -116,7 +120,7 @@ pub struct Eviction {
 }
 
 /// How long the agent waits for an evicted pod to end, after its grace period (the kubelet's podCleanupTimeout).
-const CLEAN_UP_MS: u64 = 30_000;
+const CLEANUP_TIMEOUT_MS: u64 = 30_000;
 
 /// Evicted pods that have not ended yet. Their resources will become free soon, so the agent evicts no other pod before
 /// that.
@@ -129,14 +133,14 @@ pub struct PendingEvictions {
 impl PendingEvictions {
     /// Records that a pod is being evicted.
     pub fn note(&mut self, eviction: &Eviction, now_ms: u64) {
-        let until_ms = now_ms.saturating_add(eviction.grace_ms).saturating_add(CLEAN_UP_MS);
+        let until_ms = now_ms.saturating_add(eviction.grace_ms).saturating_add(CLEANUP_TIMEOUT_MS);
         self.until_ms.insert(eviction.uid.clone(), until_ms);
     }
 
-    /// Whether the agent has to wait for one of these pods. It waits for a pod that still uses resources of the node,
-    /// according to `has_something`, until the pod's time is over.
-    pub fn is_awaited(&mut self, now_ms: u64, has_something: impl Fn(&Uid) -> bool) -> bool {
-        self.until_ms.retain(|uid, until_ms| now_ms < *until_ms && has_something(uid));
+    /// Whether the agent still has to wait for an evicted pod. First drops the pods that have freed their resources,
+    /// according to `uses_resources`, and those whose time limit has passed.
+    pub fn is_awaited(&mut self, now_ms: u64, uses_resources: impl Fn(&Uid) -> bool) -> bool {
+        self.until_ms.retain(|uid, until_ms| now_ms < *until_ms && uses_resources(uid));
         !self.until_ms.is_empty()
     }
 }
@@ -176,22 +180,23 @@ pub fn observe(
     now_ms: u64,
 ) -> (Conditions, Option<CrossedThreshold>) {
     let mut due: Vec<CrossedThreshold> = Vec::new();
-    for (place, threshold) in rules.thresholds.iter().enumerate() {
-        let now = values.get(&threshold.signal).copied();
-        let Some(now) = now.filter(|now| now.available < threshold.amount.of(now.capacity)) else {
-            history.met_since_ms.remove(&place);
+    for (index, threshold) in rules.thresholds.iter().enumerate() {
+        let measured = values.get(&threshold.signal).copied();
+        let Some(measured) = measured.filter(|measured| measured.available < threshold.amount.of(measured.capacity))
+        else {
+            history.crossed_since_ms.remove(&index);
             continue;
         };
-        let since_ms = *history.met_since_ms.entry(place).or_insert(now_ms);
-        history.short_ms.insert(Resource::of(threshold.signal), now_ms);
+        let since_ms = *history.crossed_since_ms.entry(index).or_insert(now_ms);
+        history.last_crossed_ms.insert(Resource::of(threshold.signal), now_ms);
         if now_ms - since_ms >= threshold.grace_ms.unwrap_or(0) {
-            due.push(CrossedThreshold { threshold: *threshold, value: now });
+            due.push(CrossedThreshold { threshold: *threshold, value: measured });
         }
     }
-    let last = |shortage| history.short_ms.get(&shortage);
-    let holds = |shortage| last(shortage).is_some_and(|at_ms| now_ms - at_ms < rules.transition_ms.max(1));
+    let last = |shortage| history.last_crossed_ms.get(&shortage);
+    let is_set = |shortage| last(shortage).is_some_and(|at_ms| now_ms - at_ms < rules.transition_ms.max(1));
     let conditions =
-        Conditions { memory: holds(Resource::Memory), disk: holds(Resource::Disk), pids: holds(Resource::Pids) };
+        Conditions { memory: is_set(Resource::Memory), disk: is_set(Resource::Disk), pids: is_set(Resource::Pids) };
     // Memory comes first. For the same signal the hard threshold comes before the soft one.
     due.sort_by_key(|crossed| (crossed.threshold.signal, crossed.threshold.grace_ms.is_some()));
     (conditions, due.into_iter().next())
@@ -211,9 +216,10 @@ pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, Po
         pods.iter().filter(|(_, pod)| pod.priority < CRITICAL_PRIORITY).collect();
     candidates.sort_by_key(|(_, pod)| {
         let Use { used, requested } = of(pod);
-        // Pods cannot request files or process ids, so no pod exceeds its request for these.
-        let within = used <= requested && !matches!(signal.resource(), "inodes" | "pids");
-        (within, pod.priority, std::cmp::Reverse(i128::from(used) - i128::from(requested)), &pod.name)
+        // `false` sorts first, so pods above their request go first. Pods cannot request inodes or process ids, so for
+        // these only the priority and the use decide.
+        let is_within_request = used <= requested && !matches!(signal.resource(), "inodes" | "pids");
+        (is_within_request, pod.priority, std::cmp::Reverse(i128::from(used) - i128::from(requested)), &pod.name)
     });
     let (uid, pod) = candidates.first()?;
     let grace_ms = match crossed.threshold.grace_ms {
@@ -223,7 +229,7 @@ pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, Po
     Some(Eviction { uid: (*uid).clone(), message: message(crossed, pod), grace_ms })
 }
 
-/// The kubelet's words, because people search for them.
+/// The eviction's message. It has the kubelet's words, because people search for them.
 fn message(crossed: &CrossedThreshold, pod: &PodUse) -> String {
     let CrossedThreshold { threshold, value } = crossed;
     let resource = threshold.signal.resource();
@@ -391,9 +397,10 @@ mod tests {
             let eviction = Eviction { uid: Uid(uid.into()), message: String::new(), grace_ms };
             ending.note(&eviction, if uid == "slow" { 0 } else { 1000 });
         }
-        let mut at = |at_s: u64, there: &str| ending.is_awaited(at_s * 1000, |uid| there.contains(&uid.0));
-        assert!(at(2, "slow fast") && at(30, "fast"), "any of them");
-        assert!(!at(31, "fast"), "30 s beyond its grace are enough");
+        let mut is_awaited_at =
+            |at_s: u64, remaining: &str| ending.is_awaited(at_s * 1000, |uid| remaining.contains(&uid.0));
+        assert!(is_awaited_at(2, "slow fast") && is_awaited_at(30, "fast"), "any of them");
+        assert!(!is_awaited_at(31, "fast"), "30 s beyond its grace are enough");
         let mut slow = PendingEvictions::default();
         slow.note(&Eviction { uid: Uid("slow".into()), message: String::new(), grace_ms: 60_000 }, 0);
         assert!(slow.is_awaited(89_999, |_| true) && !slow.is_awaited(90_000, |_| true));

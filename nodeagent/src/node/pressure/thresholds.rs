@@ -128,17 +128,17 @@ impl FromStr for Limits {
 }
 
 fn parse_amount(text: &str) -> Result<Amount, String> {
-    let wrong = || format!("{text:?}: want a quantity such as 100Mi, or a share such as 10%");
+    let format_error = || format!("{text:?}: want a quantity such as 100Mi, or a share such as 10%");
     if let Some(share) = text.strip_suffix('%') {
-        let share: f64 = share.parse().map_err(|_| wrong())?;
+        let share: f64 = share.parse().map_err(|_| format_error())?;
         if !(0.0..=100.0).contains(&share) {
             return Err(format!("{text:?}: want 0% to 100%"));
         }
         // The result is between 0 and 100,000, so the conversion is safe.
         return Ok(Amount::MilliPercent((share * 1000.0).round() as u64));
     }
-    let quantity: Quantity = text.parse().map_err(|_| wrong())?;
-    u64::try_from(quantity.value_ceil()).map(Amount::Units).map_err(|_| wrong())
+    let quantity: Quantity = text.parse().map_err(|_| format_error())?;
+    u64::try_from(quantity.value_ceil()).map(Amount::Units).map_err(|_| format_error())
 }
 
 /// Grace periods as `SIGNAL=DURATION`, separated by commas: `memory.available=1m30s`.
@@ -166,18 +166,18 @@ impl FromStr for Graces {
 /// # Errors
 /// A description of the right format.
 pub fn parse_duration_ms(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?}: want a duration such as 30s, 1m30s or 500ms");
+    let format_error = || format!("{text:?}: want a duration such as 30s, 1m30s or 500ms");
     let (mut rest, mut total) = (text, 0_u64);
     if rest.is_empty() {
-        return Err(wrong());
+        return Err(format_error());
     }
     while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
+        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(format_error)?;
         let (number, tail) = rest.split_at(digits);
         let units: [(&str, u64); 4] = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000)];
-        let (name, unit) = units.into_iter().find(|(name, _)| tail.starts_with(name)).ok_or_else(wrong)?;
-        let number: u64 = number.parse().map_err(|_| wrong())?;
-        total = number.checked_mul(unit).and_then(|more| total.checked_add(more)).ok_or_else(wrong)?;
+        let (name, unit) = units.into_iter().find(|(name, _)| tail.starts_with(name)).ok_or_else(format_error)?;
+        let number: u64 = number.parse().map_err(|_| format_error())?;
+        total = number.checked_mul(unit).and_then(|more| total.checked_add(more)).ok_or_else(format_error)?;
         rest = tail.get(name.len()..).unwrap_or("");
     }
     Ok(total)

@@ -31,19 +31,21 @@ const MAX_BYTES: u64 = 1 << 20;
 pub fn read(volume: &Path, path: &str) -> Result<Option<BTreeMap<String, String>>, String> {
     let failed = |errno: Errno| format!("open it: {}", errno.desc());
     let dir = open(volume, OFlag::O_DIRECTORY | OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).map_err(failed)?;
-    let within = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS | ResolveFlag::RESOLVE_NO_XDEV;
-    let place = match open_within(&dir, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(within)) {
-        Ok(place) => File::from(place),
-        Err(Errno::ENOENT | Errno::ENOTDIR) => return Ok(None),
-        Err(Errno::EXDEV) => return Err("it leads out of the volume".to_owned()),
-        Err(errno) => return Err(failed(errno)),
-    };
+    let resolve_flags =
+        ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS | ResolveFlag::RESOLVE_NO_XDEV;
+    let path_fd =
+        match open_within(&dir, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve_flags)) {
+            Ok(path_fd) => File::from(path_fd),
+            Err(Errno::ENOENT | Errno::ENOTDIR) => return Ok(None),
+            Err(Errno::EXDEV) => return Err("it leads out of the volume".to_owned()),
+            Err(errno) => return Err(failed(errno)),
+        };
     let unreadable = |error: io::Error| format!("read it: {error}");
-    if !place.metadata().map_err(unreadable)?.is_file() {
+    if !path_fd.metadata().map_err(unreadable)?.is_file() {
         return Err("it is not a regular file".to_owned());
     }
     // Opens exactly the file that was checked. By now another file may have its name.
-    let path = format!("/proc/self/fd/{}", place.as_raw_fd());
+    let path = format!("/proc/self/fd/{}", path_fd.as_raw_fd());
     let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let file = File::from(open(path.as_str(), flags, Mode::empty()).map_err(failed)?);
     let mut bytes = Vec::new();
@@ -73,8 +75,8 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
         }
         let (name, value) = rest[..end].split_once('=').ok_or_else(|| format!("line {line}: want NAME='value'"))?;
         let name = name.trim_end_matches([' ', '\t']);
-        let good = |c: char| c.is_ascii_graphic() && !matches!(c, '\'' | '"' | '`' | '$' | '\\');
-        if name.is_empty() || !name.chars().all(good) {
+        let is_name_char = |c: char| c.is_ascii_graphic() && !matches!(c, '\'' | '"' | '`' | '$' | '\\');
+        if name.is_empty() || !name.chars().all(is_name_char) {
             return Err(format!("line {line}: want a name before =, found {name:?}"));
         }
         let value_at = end - value.trim_start_matches([' ', '\t']).len();

@@ -13,7 +13,7 @@ const GUARANTEED_OOM_SCORE_ADJ: i32 = -997;
 /// The priority class of pods that the node itself needs.
 const NODE_CRITICAL: &str = "system-node-critical";
 /// A memory limit below this is probably a mistake. Docker refuses it.
-const LEAST_MEMORY_BYTES: u64 = 6 << 20;
+const MIN_MEMORY_BYTES: u64 = 6 << 20;
 
 /// The container's `oom_score_adj`, by Kubernetes' rules (pkg/kubelet/qos/policy.go). It depends on the pod's quality
 /// of service. In a Burstable pod it also depends on the share of the node's memory that the container requests. A pod
@@ -27,8 +27,8 @@ pub fn oom_score_adj(spec: &PodSpec, container: &Container, node_memory_bytes: u
         QosClass::Guaranteed => GUARANTEED_OOM_SCORE_ADJ,
         QosClass::BestEffort => 1000,
         QosClass::Burstable => {
-            let asked_bytes = asked_memory_bytes(spec, container);
-            let share = u128::from(asked_bytes) * 1000 / u128::from(node_memory_bytes.max(1));
+            let request_bytes = effective_request_bytes(spec, container);
+            let share = u128::from(request_bytes) * 1000 / u128::from(node_memory_bytes.max(1));
             1000 - i32::try_from(share.clamp(1, 997)).unwrap_or(997)
         }
     }
@@ -37,23 +37,24 @@ pub fn oom_score_adj(spec: &PodSpec, container: &Container, node_memory_bytes: u
 /// The memory request that counts for a container's OOM score. For a sidecar it is at least the smallest request of the
 /// app containers, so that the kernel does not kill a sidecar before the apps that need it (KEP-753). Memory that the
 /// pod requests beyond its containers is divided among all containers (KEP-2837).
-fn asked_memory_bytes(spec: &PodSpec, container: &Container) -> u64 {
+fn effective_request_bytes(spec: &PodSpec, container: &Container) -> u64 {
     let request = |container: &Container| Resources::of(container.resources.as_ref()).memory_request_bytes.unwrap_or(0);
     let mut sidecars = spec.init_containers.iter().filter(|one| one.is_sidecar());
-    let least = match sidecars.any(|sidecar| sidecar.name == container.name) {
+    let min_request = match sidecars.any(|sidecar| sidecar.name == container.name) {
         true => spec.containers.iter().map(request).min().unwrap_or(0),
         false => 0,
     };
-    request(container).max(least).saturating_add(unclaimed_memory_bytes(spec))
+    request(container).max(min_request).saturating_add(surplus_share_bytes(spec))
 }
 
 /// The container's share of the memory that the pod requests beyond the requests of its containers.
-fn unclaimed_memory_bytes(spec: &PodSpec) -> u64 {
+fn surplus_share_bytes(spec: &PodSpec) -> u64 {
     let Some(of_pod) = Resources::of(spec.resources.as_deref()).memory_request_bytes else { return 0 };
-    let alone = PodSpec { resources: None, overhead: BTreeMap::new(), ..spec.clone() };
-    let claimed = pod_resources::pod_requests(&alone).unwrap_or_default().memory_bytes;
-    let sharers = spec.containers.len() + spec.init_containers.len();
-    of_pod.saturating_sub(u64::try_from(claimed).unwrap_or(0)) / u64::try_from(sharers).unwrap_or(1).max(1)
+    let containers_only = PodSpec { resources: None, overhead: BTreeMap::new(), ..spec.clone() };
+    let containers_request = pod_resources::pod_requests(&containers_only).unwrap_or_default().memory_bytes;
+    let container_count = spec.containers.len() + spec.init_containers.len();
+    of_pod.saturating_sub(u64::try_from(containers_request).unwrap_or(0))
+        / u64::try_from(container_count).unwrap_or(1).max(1)
 }
 
 /// Describes a memory limit, of the pod or of a container, that is too small for any process. `None` if there is no
@@ -72,14 +73,14 @@ pub fn tiny_memory_limit_of(container: &Container) -> Option<String> {
 
 /// Describes the memory limit if it is too small for any process. A common mistake is the suffix `m`: it means
 /// thousandths in a manifest, and mebibytes in Docker's tools.
-fn tiny_limit(whose: &str, resources: Option<&ResourceRequirements>) -> Option<String> {
-    let bytes = Resources::of(resources).memory_limit_bytes.filter(|bytes| (1..LEAST_MEMORY_BYTES).contains(bytes))?;
+fn tiny_limit(owner: &str, resources: Option<&ResourceRequirements>) -> Option<String> {
+    let bytes = Resources::of(resources).memory_limit_bytes.filter(|bytes| (1..MIN_MEMORY_BYTES).contains(bytes))?;
     let text = resources?.limits.get("memory")?;
     let hint = match text.strip_suffix('m') {
         Some(number) => format!("m stands for thousandths, and {number}Mi for mebibytes"),
-        None => format!("want {}Mi or more", LEAST_MEMORY_BYTES >> 20),
+        None => format!("want {}Mi or more", MIN_MEMORY_BYTES >> 20),
     };
-    Some(format!("resources.limits.memory of {whose} is {text:?}, which is {bytes} B: {hint}"))
+    Some(format!("resources.limits.memory of {owner} is {text:?}, which is {bytes} B: {hint}"))
 }
 
 #[cfg(test)]
@@ -112,8 +113,8 @@ mod tests {
             let shop = Container { name: "shop".to_owned(), resources: limits(own), ..Container::default() };
             let spec =
                 PodSpec { containers: vec![shop], resources: limits(of_pod).map(Box::new), ..PodSpec::default() };
-            let said = tiny_memory_limit(&spec).unwrap_or_default();
-            assert!(said.contains(wanted) && said.is_empty() == wanted.is_empty(), "{own} {of_pod}: {said}");
+            let message = tiny_memory_limit(&spec).unwrap_or_default();
+            assert!(message.contains(wanted) && message.is_empty() == wanted.is_empty(), "{own} {of_pod}: {message}");
         }
     }
 

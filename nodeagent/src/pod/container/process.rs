@@ -50,7 +50,7 @@ pub fn arguments(
     Ok(argv)
 }
 
-/// The user and the groups of the process. The container's settings count before the pod's, and these before the
+/// The user and the groups of the process. The container's settings override the pod's, and the pod's override the
 /// image's.
 ///
 /// # Errors
@@ -77,8 +77,8 @@ pub fn user(
     if pod.is_some_and(|pod| pod.supplemental_groups_policy == "Strict") {
         out.groups.clear();
     }
-    let more = pod.into_iter().flat_map(|pod| pod.supplemental_groups.iter().copied().chain(pod.fs_group));
-    for group in more.filter_map(|group| u32::try_from(group).ok()) {
+    let pod_groups = pod.into_iter().flat_map(|pod| pod.supplemental_groups.iter().copied().chain(pod.fs_group));
+    for group in pod_groups.filter_map(|group| u32::try_from(group).ok()) {
         if !out.groups.contains(&group) {
             out.groups.push(group);
         }
@@ -109,8 +109,8 @@ pub fn capabilities(context: Option<&SecurityContext>) -> Result<u64, ConfigErro
         return Ok(ALL_CAPABILITIES);
     }
     let Some(change) = context.and_then(|context| context.capabilities.as_ref()) else { return Ok(set) };
-    // ALL counts before single names. So "drop ALL, add CHOWN" gives only CHOWN, and "add ALL, drop MKNOD" gives all
-    // but MKNOD.
+    // ALL is applied first, then the single names. So "drop ALL, add CHOWN" gives only CHOWN, and "add ALL, drop MKNOD"
+    // gives all but MKNOD.
     let is_all = |name: &String| name.eq_ignore_ascii_case("ALL");
     if change.add.iter().any(is_all) {
         set = ALL_CAPABILITIES;

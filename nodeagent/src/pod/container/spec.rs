@@ -1,5 +1,8 @@
 //! Builds the specs of a sandbox and of a container's run for the pod's supervisor (podshim). Pure: a spec depends only
 //! on the pod, the image and the given facts.
+//!
+//! The sandbox is the set of namespaces that the pod's containers share. An idle process, the infra container
+//! (`pause`), keeps them alive. A run is one start of a container, and `attempt` is its number.
 
 use std::path::{Path, PathBuf};
 
@@ -134,7 +137,7 @@ pub fn sandbox(
         host_pid: spec.host_pid,
         share_pid: spec.share_process_namespace.unwrap_or(false) && !spec.host_pid,
         // The pod's own sysctls come last, because the last value counts.
-        sysctls: open_to_all(spec).into_iter().chain(own).collect(),
+        sysctls: default_sysctls(spec).into_iter().chain(own).collect(),
         limits: Some(Limits { pids_limit, ..Resources::of_pod(spec).parent_limits() }),
         oom_score_adj: PAUSE_OOM_SCORE_ADJ,
         users,
@@ -145,13 +148,13 @@ pub fn sandbox(
 /// Sysctls that let all users of the pod listen on ports below 1024 and send pings, as in Docker and containerd 2. This
 /// affects nobody else, because the pod has its own network. Capabilities are no alternative, because a process that is
 /// not root does not get them.
-fn open_to_all(spec: &PodSpec) -> Vec<Sysctl> {
+fn default_sysctls(spec: &PodSpec) -> Vec<Sysctl> {
     let sysctl = |name: &str, value: &str| Sysctl { name: name.to_owned(), value: value.to_owned() };
     let (ports, pings) =
         (sysctl("net.ipv4.ip_unprivileged_port_start", "0"), sysctl("net.ipv4.ping_group_range", "0 2147483647"));
     match (spec.host_network, spec.has_own_users()) {
         (true, _) => Vec::new(),
-        // The pod's user namespace does not have all groups of the range for pings.
+        // No sysctl for pings: its range includes group ids that the pod's user namespace does not have.
         (false, true) => vec![ports],
         (false, false) => vec![ports, pings],
     }
@@ -165,14 +168,14 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
     let Input { pod, container, .. } = *input;
     let context = container.security_context.as_deref();
     let spec = pod.spec();
-    supported(spec, container, context)?;
+    check_supported(spec, container, context)?;
     let environment = environment(pod, container, &input.image.env, input.facts)?;
     let user = user(context, spec.security_context.as_ref(), input.image_user)?;
-    within(input.users, &user)?;
+    check_ids_in_namespace(input.users, &user)?;
     let set = capabilities(context)?;
     let privileged = context.is_some_and(is_privileged);
     let unmasked = context.is_some_and(|context| context.proc_mount == "Unmasked");
-    let unless_open = |paths: &[&str]| -> Vec<String> {
+    let unless_unmasked = |paths: &[&str]| -> Vec<String> {
         if privileged || unmasked { Vec::new() } else { paths.iter().map(|path| (*path).to_owned()).collect() }
     };
     let resources = Resources::of(container.resources.as_ref());
@@ -198,7 +201,7 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
             bounding: set,
             permitted: set,
             effective: set,
-            // Inheritable capabilities would come back through file capabilities (CVE-2022-24769).
+            // Empty, because a program with file capabilities could regain inheritable ones (CVE-2022-24769).
             inheritable: 0,
             ambient: 0,
         }),
@@ -210,8 +213,8 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
         root: Some(Rootfs { devices: privileged, ..root(input, readonly_root) }),
         volumes: super::mounts::image_volumes(input.image, &mounts),
         mounts,
-        masked_paths: unless_open(&MASKED_PATHS),
-        readonly_paths: unless_open(&READONLY_PATHS),
+        masked_paths: unless_unmasked(&MASKED_PATHS),
+        readonly_paths: unless_unmasked(&READONLY_PATHS),
         log: Some(input.log.clone()),
         limits: Some(resources.limits()),
         seccomp_filter: input.seccomp_filter.clone(),
@@ -226,10 +229,14 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
 
 /// Refuses fields that this agent does not support. The API server already refuses them. If it lets one through, the
 /// container must not start without that field.
-fn supported(spec: &PodSpec, container: &Container, context: Option<&SecurityContext>) -> Result<(), ConfigError> {
+fn check_supported(
+    spec: &PodSpec,
+    container: &Container,
+    context: Option<&SecurityContext>,
+) -> Result<(), ConfigError> {
     let own_users = spec.has_own_users();
     let proc_mount = context.map_or("", |context| context.proc_mount.as_str());
-    let has = [
+    let unsupported_fields = [
         (!container.volume_devices.is_empty(), "volumeDevices"),
         (
             !(matches!(proc_mount, "" | "Default") || proc_mount == "Unmasked" && own_users),
@@ -240,12 +247,15 @@ fn supported(spec: &PodSpec, container: &Container, context: Option<&SecurityCon
             "an image volume with hostUsers: false",
         ),
     ];
-    has.iter().find(|(used, _)| *used).map_or(Ok(()), |(_, field)| Err(ConfigError::Unsupported((*field).to_owned())))
+    unsupported_fields
+        .iter()
+        .find(|(used, _)| *used)
+        .map_or(Ok(()), |(_, field)| Err(ConfigError::Unsupported((*field).to_owned())))
 }
 
 /// Checks that the pod's user namespace has the container's user and groups. No process in the namespace can have other
 /// ids.
-fn within(users: Option<IdRange>, user: &ResolvedUser) -> Result<(), ConfigError> {
+fn check_ids_in_namespace(users: Option<IdRange>, user: &ResolvedUser) -> Result<(), ConfigError> {
     let Some(users) = users else { return Ok(()) };
     let own = [("user", user.uid), ("group", user.gid)].into_iter();
     let mut all = own.chain(user.groups.iter().map(|group| ("supplementary group", *group)));

@@ -4,7 +4,8 @@ use super::{Job, StepError, StepOutput, container};
 use crate::pod::probe::perform::{Target, hook};
 use crate::pod::state::PodState;
 
-/// Runs a hook until it ends or its run is over.
+/// Runs a container's preStop hook if `pre_stop` is set, else its postStart hook. Returns when the hook ends, or when
+/// the container's run with the number `attempt` ends.
 pub(super) async fn run_hook(mut job: Job, name: &str, attempt: u32, pre_stop: bool) -> Result<StepOutput, StepError> {
     let container = container(&job, name)?.into_owned();
     let lifecycle = container.lifecycle.as_ref();
@@ -13,12 +14,13 @@ pub(super) async fn run_hook(mut job: Job, name: &str, attempt: u32, pre_stop: b
     let Some(handler) = handler.cloned() else { return Ok(StepOutput::Hooked(Ok(()))) };
     let address = if job.pod.spec().host_network { job.host.node.ip().to_string() } else { job.pod_ip.clone() };
     let target = Target { shim: job.shim.clone(), attempt, address, container };
-    let over = |state: &PodState| !state.runs.get(name).is_some_and(|run| run.attempt == attempt && run.running);
+    let has_run_ended =
+        |state: &PodState| !state.runs.get(name).is_some_and(|run| run.attempt == attempt && run.running);
     tokio::select! {
         // If the run ends first, this drops the hook.
         outcome = hook(&target, &handler) => Ok(StepOutput::Hooked(outcome)),
-        // Cancel safe: a run that is over stays over. An error means that the worker is gone, and this ends the hook
-        // too.
-        _ = job.state.wait_for(over) => Ok(StepOutput::Hooked(Ok(()))),
+        // Cancel safe: a run that has ended stays so. An error means that the task that runs the pod is gone, and this
+        // ends the hook too.
+        _ = job.state.wait_for(has_run_ended) => Ok(StepOutput::Hooked(Ok(()))),
     }
 }

@@ -13,7 +13,7 @@ use crate::image::{Digest, ImageRecord, Reference, secrets};
 use crate::manifest::key_of;
 
 /// The agent reports the progress of a pull that takes longer than this.
-const FIRST_PROGRESS: Duration = Duration::from_secs(2);
+const FIRST_PROGRESS_DELAY: Duration = Duration::from_secs(2);
 
 /// How the node got an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,17 +64,17 @@ pub(super) async fn obtain_image(
 ) -> Result<(ImageRecord, ImageOrigin), StepError> {
     let (images, puller) = (&job.host.images.store, &job.host.images.puller);
     let pull_error = |source| StepError::Pull { image: image.to_owned(), source };
-    let known = job.host.sources.known(&key_of(&job.pod).0);
-    let data_of = |name: &str| known.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
+    let namespace_objects = job.host.sources.known(&key_of(&job.pod).0);
+    let data_of = |name: &str| namespace_objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
     let (keys, problems) = secrets::credentials(&job.pod, data_of);
     for problem in problems {
         let reason = "FailedToRetrieveImagePullSecret";
         job.host.outbox.event(pod_event(&job.pod, &job.uid, Severity::Warning, reason, problem));
     }
-    let shows = |repository: &str| puller.credentials_for(repository, &keys);
+    let pod_credentials = |repository: &str| puller.credentials_for(repository, &keys);
     let may_use = |record: &ImageRecord| match Reference::parse(image).ok().filter(|_| Digest::parse(image).is_none()) {
-        Some(reference) => record.access.allows(&record.id, &reference.repository, shows),
-        None => record.access.allows_in_any_repository(&record.id, shows),
+        Some(reference) => record.access.allows(&record.id, &reference.repository, pod_credentials),
+        None => record.access.allows_in_any_repository(&record.id, pod_credentials),
     };
     match (policy, images.get_for_use(image)) {
         ("Never", None) => return Err(StepError::ImageAbsent { image: image.to_owned() }),
@@ -104,7 +104,7 @@ pub(super) async fn obtain_image(
     };
     let record = pulled.map_err(pull_error)?;
     job.host.images.note_loaded();
-    // `take` marks the image as used now. The image may have been on the node before, under another name, and unused
+    // `get_for_use` marks the image as used now. It may have been on the node before, under another name, and unused
     // for a long time.
     let record = images.get_for_use(record.id.as_str()).unwrap_or(record);
     Ok((record, ImageOrigin::Pulled { ms: boot_ms() - began_ms }))
@@ -113,7 +113,7 @@ pub(super) async fn obtain_image(
 /// Reports the progress of a long pull as events. The time between two events doubles, so that even a very long pull
 /// has few events.
 async fn report_progress(job: &Job, name: &str, image: &str, progress: &Progress) -> Infallible {
-    let mut pause = FIRST_PROGRESS;
+    let mut pause = FIRST_PROGRESS_DELAY;
     let began = Instant::now();
     loop {
         tokio::time::sleep(pause).await;

@@ -1,4 +1,7 @@
 //! Creates and ends the sandbox of a pod, and attaches its network.
+//!
+//! The sandbox is the set of namespaces that the pod's containers share. An idle process, the infra container
+//! (`pause`), keeps them alive. The pod's supervisor process (`shim`) creates the sandbox at the agent's request.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,26 +30,27 @@ pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput
     let users = job.host.security.hold_users(&job.pod, &job.uid)?;
     let spec = spec::sandbox(&job.pod, &names.uts, attempt, (shared_memory(job), users), job.host.settings.pids_limit);
     let shim = shim(job)?;
-    let ready = shim.take_network().filter(|_| users.is_none() && !spec.host_network).map(Arc::new);
+    let prepared_netns = shim.take_network().filter(|_| users.is_none() && !spec.host_network).map(Arc::new);
     let attach = async {
-        let ready = ready.clone()?;
+        let prepared_netns = prepared_netns.clone()?;
         // This does the work of the step `AttachNetwork`, so it has the same failpoints.
         failpoint("before:attach-network");
-        let attached = attach_network_to(job, ready).await;
+        let attached = attach_network_to(job, prepared_netns).await;
         failpoint("after:attach-network");
         Some(attached)
     };
     let (created, attached) = tokio::join!(shim.create_sandbox(spec), attach);
     let pause = created.map_err(|error| StepError::Shim(blame_limit(job, error)))?;
-    let (Some(ready), Some(Ok(network))) = (ready, attached) else {
+    let (Some(prepared_netns), Some(Ok(network))) = (prepared_netns, attached) else {
         // The pod has no network yet, perhaps because of an error here. If it needs one, the step `AttachNetwork`
         // follows and reports its own error.
         return Ok(StepOutput::Nothing);
     };
-    // The sandbox may use another network namespace, if an earlier request has created it. Then the step
-    // `AttachNetwork` follows. Or the infra container has already ended, which the supervisor reports as an event.
-    let used = netns_of(pause).is_ok_and(|netns| netns.is(&ready).unwrap_or(false));
-    Ok(if used { StepOutput::Network(network) } else { StepOutput::Nothing })
+    // The network counts as attached only if the sandbox really uses the prepared namespace. A sandbox that an earlier
+    // request has created may have another namespace, and then the step `AttachNetwork` follows. The check also fails
+    // if the infra container has already ended, which the supervisor reports as an event.
+    let uses_prepared_netns = netns_of(pause).is_ok_and(|netns| netns.is(&prepared_netns).unwrap_or(false));
+    Ok(if uses_prepared_netns { StepOutput::Network(network) } else { StepOutput::Nothing })
 }
 
 /// If the kernel has refused memory and the pod has a memory limit that is too small for any process, adds this limit
@@ -78,14 +82,14 @@ fn netns_of(pause: u32) -> Result<Netns, StepError> {
 async fn attach_network_to(job: &Job, netns: Arc<Netns>) -> Result<PodNetwork, StepError> {
     let uid = job.uid.0.clone();
     let network = job.host.network.for_pod(&uid).await.map_err(StepError::NodeNetwork)?;
-    let wishes = port_wishes(&job.pod).map_err(StepError::Config)?;
-    let attached = tokio::task::spawn_blocking(move || network.attach(&uid, &netns, &wishes)).await;
+    let mappings = port_mappings(&job.pod).map_err(StepError::Config)?;
+    let attached = tokio::task::spawn_blocking(move || network.attach(&uid, &netns, &mappings)).await;
     attached.map_err(|_| StepError::Interrupted)?.map_err(StepError::Network)
 }
 
 /// The ports of the node that the pod requests (`hostPort`).
-fn port_wishes(pod: &Pod) -> Result<Vec<PortMapping>, String> {
-    let wish = |port: &ContainerPort| {
+fn port_mappings(pod: &Pod) -> Result<Vec<PortMapping>, String> {
+    let mapping = |port: &ContainerPort| {
         let number = |number: i32| u16::try_from(number).map_err(|_| format!("port {number}: want 1 to 65535"));
         let host_ip = match port.host_ip.as_str() {
             "" | "0.0.0.0" | "::" => None,
@@ -96,7 +100,7 @@ fn port_wishes(pod: &Pod) -> Result<Vec<PortMapping>, String> {
         let protocol = Protocol::parse(&port.protocol).ok_or_else(|| format!("protocol {:?}", port.protocol))?;
         Ok(PortMapping { protocol, host_ip, host_port: number(port.host_port)?, port: number(port.container_port)? })
     };
-    pod.spec().host_ports().map(wish).collect()
+    pod.spec().host_ports().map(mapping).collect()
 }
 
 /// The pod's host names.

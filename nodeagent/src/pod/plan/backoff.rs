@@ -15,8 +15,8 @@ pub const DEFAULT_MAX_MS: u64 = 300_000;
 /// First and longest delay after a failed step.
 const STEP_RETRY_MS: (u64, u64) = (250, 30_000);
 
-/// The restart delay that follows `previous_ms`, for a container that ran for `ran_ms`. A run of at least twice the
-/// longest delay resets it (in Kubernetes: 10 minutes).
+/// The next restart delay of a container that ran for `ran_ms`, and whose last delay was `previous_ms`. A run of at
+/// least `2 * max_ms` (by default 10 minutes, as in Kubernetes) resets the delay to 0.
 #[must_use]
 pub fn next_delay_ms(previous_ms: Option<u64>, ran_ms: u64, max_ms: u64) -> u64 {
     match previous_ms {
@@ -63,7 +63,7 @@ pub fn note_started(observed: &mut ObservedContainer, attempt: u32, sandbox: u32
 }
 
 /// Notes in `observed` that the run `attempt` has ended or could not start. Returns `false` and changes nothing if that
-/// is already known.
+/// is already known. Also computes the delay before the container's next start.
 pub fn note_ended(
     observed: &mut ObservedContainer,
     (attempt, sandbox): (u32, u32),

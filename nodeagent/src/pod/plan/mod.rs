@@ -3,10 +3,14 @@
 //! plan.
 //!
 //! The planner is a pure function. The steps of one plan are independent of each other and may run at the same time.
-//! The worker plans again whenever a step ends or the observed state changes.
+//! The worker, the task that runs the pod, plans again whenever a step ends or the observed state changes.
 //!
 //! The planner never asks for a step that is still running. It starts a container only when the container's newest run
 //! is known to have ended, so there are never two instances of a container.
+//!
+//! A "run" is one start of a container. The "init list" is `initContainers`, with init containers and sidecars, and the
+//! "apps" are `containers`. The "sandbox" is the set of namespaces that they share. The "supervisor" (`Shim`) is the
+//! pod's own process that starts and watches them.
 
 pub mod backoff;
 pub mod model;
@@ -71,7 +75,7 @@ pub fn plan(spec: &PodSpecView, observed: &ObservedPod, now_ms: u64) -> Plan {
         // periods counts.
         let evicted = terminal.as_ref().and_then(|terminal| Some(terminal.since_ms.saturating_add(terminal.grace_ms?)));
         let deadline_ms = deletion.since_ms.saturating_add(deletion.grace_ms);
-        planner.end_pod(evicted.map_or(deadline_ms, |cut_ms| cut_ms.min(deadline_ms)), true);
+        planner.end_pod(evicted.map_or(deadline_ms, |eviction_ms| eviction_ms.min(deadline_ms)), true);
     } else if let Some(terminal) = &terminal {
         planner.end_pod(terminal.since_ms.saturating_add(terminal.grace_ms.unwrap_or(spec.grace_ms)), false);
     } else {
@@ -136,8 +140,8 @@ impl ObservedPod {
 impl Planner<'_> {
     /// Adds a step to the plan, unless it is running or has to wait after a failure.
     fn emit(&mut self, step: Step, why: &'static str) {
-        let known = self.out.steps.iter().any(|planned| planned.step == step);
-        if known || self.observed.in_flight.contains(&step) {
+        let is_planned = self.out.steps.iter().any(|planned| planned.step == step);
+        if is_planned || self.observed.in_flight.contains(&step) {
             return;
         }
         match self.observed.blocked.get(&step.without_grace()) {
@@ -191,11 +195,11 @@ impl Planner<'_> {
         }
         // With restartPolicy Never, the containers that died with their sandbox do not start again, so the pod has
         // failed. But an app container can have its own restart policy, which lets it start again.
-        let lost = self.observed.sandbox_attempt > 0
+        let is_sandbox_lost = self.observed.sandbox_attempt > 0
             && (self.observed.sandbox == SandboxState::Ended || self.observed.shim != Shim::Up)
             && self.observed.containers.values().any(|container| container.run.is_some());
-        let again = of_kind(Kind::App).any(|app| ended(app).is_some_and(|run| app.restarts(run)));
-        if lost && self.spec.restart == RestartPolicy::Never && !again && !self.anything_live() {
+        let any_app_restarts = of_kind(Kind::App).any(|app| ended(app).is_some_and(|run| app.restarts(run)));
+        if is_sandbox_lost && self.spec.restart == RestartPolicy::Never && !any_app_restarts && !self.anything_live() {
             return terminal(false, "", "the pod's sandbox ended and restartPolicy is Never");
         }
         None
@@ -210,7 +214,7 @@ impl Planner<'_> {
     }
 
     /// Cancels the running steps that fetch images which are not needed any more.
-    fn give_up(&mut self, is_unwanted: impl Fn(&Step) -> bool) {
+    fn cancel_fetches(&mut self, is_unwanted: impl Fn(&Step) -> bool) {
         let fetching = self.observed.in_flight.iter().filter(|step| step.fetches());
         self.out.given_up.extend(fetching.filter(|step| is_unwanted(step)).cloned());
     }
@@ -221,7 +225,7 @@ impl Planner<'_> {
 
     fn keep_running(&mut self) {
         let spec = self.spec;
-        self.give_up(|step| {
+        self.cancel_fetches(|step| {
             let Step::PrepareImage { name, image } = step else { return false };
             spec.container(name).is_none_or(|container| container.image != *image)
         });
@@ -233,11 +237,11 @@ impl Planner<'_> {
             Shim::Dead => self.clean_up("the pod's supervisor died"),
             Shim::Absent => {
                 self.emit(Step::SpawnShim, "the pod has no supervisor");
-                self.prepare();
+                self.prepare_volumes_and_images();
             }
             Shim::Up => {
-                self.prepare();
-                if !self.ends_round() && self.sandbox_ready() {
+                self.prepare_volumes_and_images();
+                if !self.ends_round() && self.ensure_sandbox() {
                     self.run_hooks_and_kills();
                     self.resize();
                     self.run_containers();
@@ -247,7 +251,7 @@ impl Planner<'_> {
     }
 
     /// Plans the steps for volumes and images. They need no sandbox, so they run while it is created.
-    fn prepare(&mut self) {
+    fn prepare_volumes_and_images(&mut self) {
         if !self.observed.volumes {
             self.emit(Step::PrepareVolumes, "volumes are missing");
         }
@@ -272,18 +276,18 @@ impl Planner<'_> {
         }
     }
 
-    fn is_current(&self, run: &model::Run) -> bool {
+    fn is_in_current_sandbox(&self, run: &model::Run) -> bool {
         run.sandbox == self.observed.sandbox_attempt
     }
 
     /// Plans the steps that create the sandbox. Returns whether containers can start in it.
-    fn sandbox_ready(&mut self) -> bool {
+    fn ensure_sandbox(&mut self) -> bool {
         let attempt = self.observed.sandbox_attempt;
         match self.observed.sandbox {
             SandboxState::Up => {}
             // The supervisor kills the containers of a dead sandbox. The next sandbox has to wait until they have
             // ended, and until no step works on the old one any more.
-            SandboxState::Ended if self.anything_live() || self.attaching() => return false,
+            SandboxState::Ended if self.anything_live() || self.is_setting_up_sandbox() => return false,
             SandboxState::Ended => {
                 self.emit(Step::CreateSandbox { attempt: attempt + 1 }, "the sandbox ended");
                 return false;
@@ -305,15 +309,14 @@ impl Planner<'_> {
 
     /// Whether a running step works on a sandbox. The step that creates the sandbox can also set up its network. So the
     /// step may still run when the sandbox has already ended.
-    fn attaching(&self) -> bool {
-        let attaching = |step: &Step| {
+    fn is_setting_up_sandbox(&self) -> bool {
+        let is_sandbox_step = |step: &Step| {
             matches!(step, Step::CreateSandbox { .. } | Step::AttachNetwork { .. } | Step::WriteEtcFiles { .. })
         };
-        self.observed.in_flight.iter().any(attaching)
+        self.observed.in_flight.iter().any(is_sandbox_step)
     }
 
-    /// Runs the postStart hooks that are due, and ends the containers whose run has a [pending
-    /// kill](model::PendingKill).
+    /// Plans the postStart hooks that are due, and the end of each run that has a [`model::PendingKill`].
     fn run_hooks_and_kills(&mut self) {
         for container in &self.spec.containers {
             let observed = self.observed.container(&container.name);
@@ -332,7 +335,7 @@ impl Planner<'_> {
     }
 
     /// Whether later containers have to wait because this one has not finished its postStart hook.
-    fn holds_back(&self, container: &ContainerSpecView) -> bool {
+    fn blocks_later_containers(&self, container: &ContainerSpecView) -> bool {
         if !container.gates.post_start {
             return false;
         }
@@ -355,29 +358,30 @@ impl Planner<'_> {
         let init_list: Vec<&ContainerSpecView> =
             self.spec.containers.iter().filter(|container| container.kind.is_of_init_list()).collect();
         for (index, container) in init_list.iter().enumerate() {
-            let later_ran = self.something_after_ran(&init_list[index + 1..]);
-            let goes_on = match container.kind {
+            let later_ran = self.has_later_container_run(&init_list[index + 1..]);
+            let next_may_start = match container.kind {
                 Kind::Sidecar => self.drive_sidecar(container) || later_ran,
                 // If a later container has run, this init container must have succeeded, even if its record is lost.
                 _ => later_ran || self.drive_init(container),
             };
-            if !goes_on {
+            if !next_may_start {
                 return;
             }
         }
         for app in self.spec.containers.iter().filter(|container| container.kind == Kind::App) {
             self.drive_app(app);
-            if self.holds_back(app) {
+            if self.blocks_later_containers(app) {
                 return;
             }
         }
     }
 
     /// Whether a later container of the init list, or an app, was started in this sandbox.
-    fn something_after_ran(&self, later: &[&ContainerSpecView]) -> bool {
+    fn has_later_container_run(&self, later: &[&ContainerSpecView]) -> bool {
         let ran = |container: &ContainerSpecView| {
             let observed = self.observed.container(&container.name);
-            self.observed.is_starting(&container.name) || observed.run.as_ref().is_some_and(|run| self.is_current(run))
+            self.observed.is_starting(&container.name)
+                || observed.run.as_ref().is_some_and(|run| self.is_in_current_sandbox(run))
         };
         later.iter().any(|container| ran(container))
             || self.spec.containers.iter().any(|container| container.kind == Kind::App && ran(container))
@@ -385,7 +389,7 @@ impl Planner<'_> {
 
     /// Starts the init container if needed. Returns whether it has succeeded.
     fn drive_init(&mut self, container: &ContainerSpecView) -> bool {
-        match self.observed.container(&container.name).run.as_ref().filter(|run| self.is_current(run)) {
+        match self.observed.container(&container.name).run.as_ref().filter(|run| self.is_in_current_sandbox(run)) {
             None => self.start(container, "it is its turn in the init list"),
             Some(run) => match run.ended() {
                 None => {}
@@ -401,7 +405,7 @@ impl Planner<'_> {
 
     /// Starts the sidecar if needed. Returns whether it has started up.
     fn drive_sidecar(&mut self, container: &ContainerSpecView) -> bool {
-        match self.observed.container(&container.name).run.as_ref().filter(|run| self.is_current(run)) {
+        match self.observed.container(&container.name).run.as_ref().filter(|run| self.is_in_current_sandbox(run)) {
             Some(run) if run.is_running() => {
                 return self.observed.container(&container.name).is_started(container.gates);
             }
@@ -418,7 +422,7 @@ impl Planner<'_> {
             Some((_, None)) => {}
             Some((run, Some(ended))) if container.restarts(ended) => {
                 let why = match run {
-                    run if self.is_current(run) => "it ended and its restart policy says so",
+                    run if self.is_in_current_sandbox(run) => "it ended and its restart policy says so",
                     run if sandbox_restart::is_over(run) => "the pod has begun anew",
                     _ => "the sandbox is new",
                 };

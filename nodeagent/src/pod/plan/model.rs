@@ -4,8 +4,9 @@
 //! Times for decisions are milliseconds of the boot clock (`*_ms`), which no clock adjustment changes. Times that are
 //! only shown to users are milliseconds since 1970 (`*_wall_ms`).
 //!
-//! The "init list" is the pod's `initContainers`: init containers and sidecars. An "attempt" is the number of a
-//! container's run, or of a sandbox.
+//! The "init list" is the pod's `initContainers`: init containers and sidecars. A "run" is one start of a container.
+//! The "sandbox" is the set of namespaces that the containers share. An "attempt" is the number of a run, or of a
+//! sandbox. The "supervisor" ([`Shim`]) is the pod's own process that starts and watches its containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -236,8 +237,8 @@ pub struct Ended {
     pub started_wall_ms: u64,
     /// When the run ended.
     pub finished_wall_ms: u64,
-    /// The container starts again, whatever its policy says about the exit code. Set if the run ended because of
-    /// another image, other resources or a probe, or because the whole pod restarts.
+    /// The container starts again, whatever its policy says about the exit code. Set if the run ended because its image
+    /// or resources changed, a probe failed, or the whole pod restarts.
     #[serde(default)]
     pub restart: bool,
 }
@@ -311,7 +312,7 @@ pub struct ObservedContainer {
     pub previous: Option<Ended>,
     /// The earliest time for the next start.
     pub retry_ms: u64,
-    /// The delay that led to `retry_ms`, for the message.
+    /// The length of the present restart delay, for the CrashLoopBackOff message.
     pub backoff_ms: u64,
     /// The state from which the next delay is computed.
     pub backoff: Backoff,
@@ -325,7 +326,7 @@ pub struct ObservedContainer {
     pub pending_kill: Option<PendingKill>,
     /// CPU and memory of the newest run, or of the start that is in progress. `None` if an older agent started it.
     pub applied: Option<Resources>,
-    /// The reference of that run's image. Empty if an older agent started it.
+    /// The reference of the image from which the newest run was started. Empty if an older agent started the run.
     pub started_from: String,
 }
 
@@ -415,7 +416,7 @@ pub struct ObservedPod {
     pub containers: BTreeMap<String, Box<ObservedContainer>>,
     /// The running steps.
     pub in_flight: BTreeSet<Step>,
-    /// Failed steps, [without their grace](Step::without_grace), with the time of the next attempt.
+    /// The time at which each failed step may be tried again. The keys come from [`Step::without_grace`].
     pub blocked: BTreeMap<Step, u64>,
     /// Set when the pod has reached a terminal phase.
     pub terminal: Option<Terminal>,

@@ -42,7 +42,9 @@ struct World {
     spec: PodSpecView,
     observed: ObservedPod,
     processes: Vec<Process>,
+    /// Whether the process that holds the sandbox's namespaces is alive.
     pause: bool,
+    /// Whether the pod's supervisor process is alive.
     shim: bool,
     /// Init containers that exited with 0, with the number of their sandbox.
     init_done: Vec<(u32, String)>,
@@ -286,7 +288,7 @@ impl World {
         }
     }
 
-    fn happen(&mut self, deleting: bool) {
+    fn apply_random_event(&mut self, deleting: bool) {
         if !self.observed.in_flight.is_empty() && !self.random.one_in(4) {
             let index = self.random.below(self.observed.in_flight.len());
             let step = self.observed.in_flight.iter().nth(index).expect("in range").clone();
@@ -304,8 +306,8 @@ impl World {
             }
             2 if !self.processes.is_empty() => {
                 let index = self.random.below(self.processes.len());
-                let stubborn = deleting && self.random.one_in(2);
-                if !stubborn {
+                let ignores_signal = deleting && self.random.one_in(2);
+                if !ignores_signal {
                     let code = if self.random.one_in(3) { 1 } else { 0 };
                     self.end_process(index, code);
                 }
@@ -347,7 +349,7 @@ fn whatever_happens_order_holds_and_deletion_ends_with_nothing() {
         let length = 20 + world.random.below(150);
         for _ in 0..length {
             world.plan();
-            world.happen(false);
+            world.apply_random_event(false);
         }
         let grace_ms = [0, 2_000, 30_000][world.random.below(3)];
         world.spec.deletion = Some(Deletion { since_ms: world.now_ms, grace_ms });
@@ -361,10 +363,10 @@ fn whatever_happens_order_holds_and_deletion_ends_with_nothing() {
             if finished {
                 break;
             }
-            world.happen(true);
+            world.apply_random_event(true);
         }
-        let nothing = world.processes.is_empty() && !world.pause && !world.shim && !world.observed.dir;
-        if !finished || !nothing {
+        let is_nothing_left = world.processes.is_empty() && !world.pause && !world.shim && !world.observed.dir;
+        if !finished || !is_nothing_left {
             world.fail(seed, "the deletion did not end with nothing");
         }
     }

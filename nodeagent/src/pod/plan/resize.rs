@@ -19,11 +19,11 @@ pub enum Change {
 /// How the newest run of a container gets its wanted resources. Nothing changes if its present resources are unknown.
 #[must_use]
 pub fn change(container: &ContainerSpecView, observed: &ObservedContainer) -> Change {
-    let Some(has) = observed.applied else { return Change::None };
-    let wants = container.resources;
+    let Some(current) = observed.applied else { return Change::None };
+    let desired = container.resources;
     let cpu = |all: Resources| (all.cpu_request_milli, all.cpu_limit_milli);
     let memory = |all: Resources| (all.memory_request_bytes, all.memory_limit_bytes);
-    let (cpu_differs, memory_differs) = (cpu(has) != cpu(wants), memory(has) != memory(wants));
+    let (cpu_differs, memory_differs) = (cpu(current) != cpu(desired), memory(current) != memory(desired));
     let policy = container.resize;
     if (cpu_differs && policy.cpu_restarts) || (memory_differs && policy.memory_restarts) {
         Change::Restart
@@ -37,21 +37,21 @@ pub fn change(container: &ContainerSpecView, observed: &ObservedContainer) -> Ch
 /// Whether the limits of the pod's own cgroup have to change.
 #[must_use]
 pub fn pod_differs(spec: &PodSpecView, observed: &ObservedPod) -> bool {
-    observed.sandbox == SandboxState::Up && observed.pod_applied.is_some_and(|has| has != spec.resources)
+    observed.sandbox == SandboxState::Up && observed.pod_applied.is_some_and(|current| current != spec.resources)
 }
 
-/// Whether the container has to wait with its start until the pod has a higher memory limit. Otherwise the kernel would
-/// kill it at the pod's old limit, which is below its own new one.
+/// Whether the container's start has to wait until the pod's memory limit has been raised. For example, a container
+/// grows to 2 GiB while the pod's cgroup still has 1 GiB: the kernel would kill the container at 1 GiB.
 ///
-/// A container that needs no higher limit of the pod does not wait, because it may never be possible to change that
-/// limit.
+/// A container that fits into the pod's present limit does not wait, because the change of that limit may never
+/// succeed.
 #[must_use]
 pub fn waits_for_room(container: &ContainerSpecView, spec: &PodSpecView, observed: &ObservedPod) -> bool {
     let limit = |all: Resources| all.memory_limit_bytes;
-    let Some(has) = observed.pod_applied.and_then(limit) else { return false };
+    let Some(current) = observed.pod_applied.and_then(limit) else { return false };
     let is_changed = observed.container(&container.name).applied != Some(container.resources);
-    let grows = limit(spec.resources).is_none_or(|wanted| wanted > has);
-    is_changed && grows && limit(container.resources).is_some_and(|own| own > has)
+    let grows = limit(spec.resources).is_none_or(|wanted| wanted > current);
+    is_changed && grows && limit(container.resources).is_some_and(|container_limit| container_limit > current)
 }
 
 /// Whether a change of the pod's resources is not complete yet.

@@ -3,7 +3,7 @@
 use super::model::{ContainerSpecView, Kind, ObservedContainer, Run};
 use super::resize::{Change, change};
 
-/// A change that a running container cannot take over.
+/// A change that cannot be applied to a running container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartReason {
     /// The container has another image.

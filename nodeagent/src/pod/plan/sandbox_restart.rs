@@ -1,5 +1,6 @@
 //! Restarts all containers of a pod in the same sandbox: the action RestartAllContainers of restartPolicyRules
-//! (KEP-5532).
+//! (KEP-5532). The sandbox is the set of namespaces that the containers share. Each run (start) of a container records
+//! the number of its sandbox.
 //!
 //! The agent first kills all containers at once, without preStop hooks and without a grace period. Then a new "round"
 //! begins: the runs of the old round no longer count as runs in this sandbox. So the planner runs the whole init list
@@ -48,7 +49,7 @@ pub fn begin(spec: &PodSpecView, observed: &mut ObservedPod) {
         let Some(observed) = observed.containers.get_mut(&container.name) else { continue };
         if let Some(Run { sandbox, state: RunState::Ended(ended), .. }) = &mut observed.run {
             *sandbox = NO_SANDBOX;
-            // With `restart`, even a container starts again that has succeeded and whose policy is `Never`.
+            // This makes the container start again even if it has succeeded and its policy is `Never`.
             ended.restart = true;
         }
     }

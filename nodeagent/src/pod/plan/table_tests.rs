@@ -115,8 +115,8 @@ fn millis(text: &str) -> u64 {
     text.trim_end_matches('s').parse::<u64>().unwrap_or_else(|error| panic!("{text}: {error}")) * 1000
 }
 
-/// Parses a `observed` line. `observed ready` stands for a pod with sandbox 1 and everything that a start needs.
-/// Further words change that state.
+/// Parses a `seen` line, which describes the observed state. `seen ready` stands for a pod with sandbox 1 and
+/// everything that a start needs. Further words change that state.
 fn parse_seen(observed: &mut ObservedPod, spec: &PodSpecView, words: &[&str]) {
     for word in words {
         match word.split_once('=').unwrap_or((word, "")) {
@@ -226,7 +226,7 @@ fn parse_run(observed: &mut ObservedPod, words: &[&str]) {
                 run.state = RunState::Ended(Ended { reason, message, ..ended(128) });
             }
             ("attempt", attempt) => run.attempt = attempt.parse().expect("attempt"),
-            // The run belongs to an earlier round.
+            // The run is from before a restart of all containers (see `sandbox_restart`).
             ("over", _) => {
                 run.sandbox = 0;
                 if let RunState::Ended(ended) = &mut run.state {

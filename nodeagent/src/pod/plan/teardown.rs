@@ -1,4 +1,6 @@
 //! Plans the end of a pod: first its containers, then the sandbox, the network and the data.
+//!
+//! The sandbox is the set of namespaces that the containers share. `Shim` is the pod's supervisor process.
 
 use super::model::{ContainerSpecView, Kind, SandboxState, Shim, Step};
 use super::{MINIMUM_GRACE_MS, Planner};
@@ -7,10 +9,10 @@ impl Planner<'_> {
     /// Plans the next steps to end the pod. `deadline_ms` is the end of its grace period. With `remove`, the pod's logs
     /// and its record are removed too, so that nothing of the pod is left.
     pub(super) fn end_pod(&mut self, deadline_ms: u64, remove: bool) {
-        self.give_up(|_| true);
+        self.cancel_fetches(|_| true);
         // Running steps that create something end within milliseconds. The sandbox ends only after them, so that
         // everything they create is removed too.
-        let starting = self.observed.in_flight.iter().any(Step::makes_something);
+        let is_creating = self.observed.in_flight.iter().any(Step::makes_something);
         if self.observed.shim == Shim::Dead {
             self.clean_up("the pod ends and its supervisor died");
             return;
@@ -18,7 +20,7 @@ impl Planner<'_> {
         if self.observed.shim == Shim::Up && self.observed.sandbox == SandboxState::Up {
             self.end_containers(deadline_ms);
         }
-        if starting || self.anything_live() {
+        if is_creating || self.anything_live() {
             return;
         }
         if self.observed.shim == Shim::Up {
@@ -57,7 +59,7 @@ impl Planner<'_> {
         }
         // The preStop hooks of all sidecars run at the same time, but the stop signals come one by one.
         for sidecar in &sidecars {
-            self.pre_stop_first(sidecar, deadline_ms);
+            self.plan_pre_stop(sidecar, deadline_ms);
         }
         if let Some(last) = sidecars.iter().rfind(|sidecar| self.observed.is_live(&sidecar.name)) {
             self.wake_at(deadline_ms);
@@ -69,7 +71,7 @@ impl Planner<'_> {
 
     /// Plans the preStop hook if the container has one. Returns whether the stop signal has to wait for it. It waits at
     /// most until the grace period is over. Without a grace period no hook runs.
-    fn pre_stop_first(&mut self, container: &ContainerSpecView, deadline_ms: u64) -> bool {
+    fn plan_pre_stop(&mut self, container: &ContainerSpecView, deadline_ms: u64) -> bool {
         let observed = self.observed.container(&container.name);
         let Some(run) = observed.run.as_ref().filter(|run| run.is_running()) else { return false };
         if !container.gates.pre_stop
@@ -85,13 +87,14 @@ impl Planner<'_> {
         true
     }
 
-    /// Plans the stop signal for the container, unless it already has a deadline that is no later.
+    /// Plans the stop signal for the container, after its preStop hook. A container that already got the signal gets it
+    /// again only if that brings its SIGKILL forward.
     pub(super) fn kill(&mut self, container: &ContainerSpecView, deadline_ms: u64, why: &'static str) {
         let observed = self.observed.container(&container.name);
         if !observed.run.as_ref().is_some_and(super::model::Run::is_running) {
             return;
         }
-        if self.pre_stop_first(container, deadline_ms) {
+        if self.plan_pre_stop(container, deadline_ms) {
             return;
         }
         let grace_ms = deadline_ms.saturating_sub(self.now_ms).max(MINIMUM_GRACE_MS);
@@ -99,8 +102,8 @@ impl Planner<'_> {
             return;
         }
         let name = &container.name;
-        let killing = |step: &Step| matches!(step, Step::KillContainer { name: other, .. } if other == name);
-        if self.observed.in_flight.iter().any(killing) {
+        let kills_container = |step: &Step| matches!(step, Step::KillContainer { name: other, .. } if other == name);
+        if self.observed.in_flight.iter().any(kills_container) {
             return;
         }
         self.emit(Step::KillContainer { name: name.clone(), grace_ms }, why);

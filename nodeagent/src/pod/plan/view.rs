@@ -1,4 +1,7 @@
 //! Derives the pod's status from its observed state: phase, conditions and container states, as in Kubernetes.
+//!
+//! The "init list" is `initContainers`, with init containers and sidecars, and the "apps" are `containers`. A "run" is
+//! one start of a container. The "sandbox" is the set of namespaces that the containers share.
 
 use super::model::{
     ContainerSpecView, Ended, Image, Kind, ObservedContainer, ObservedPod, PodSpecView, Resources, Run, RunState,
@@ -110,7 +113,8 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     let ending = spec.deletion.is_some() || terminal.is_some();
     let mut containers: Vec<ContainerView> =
         spec.containers.iter().map(|container| container_view(spec, container, observed, (ending, now_ms))).collect();
-    // Processes of a dead supervisor may run until the agent has cleaned up.
+    // If the pod's supervisor process has died, containers may run on until the agent has cleaned up. So they count as
+    // live.
     let live = observed.shim == Shim::Dead || spec.containers.iter().any(|container| observed.is_live(&container.name));
     let phase = match terminal {
         // The phase becomes terminal only when no process of the pod is left. Until then, the pod still uses resources
@@ -139,7 +143,7 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
         containers.retain(|container| !matches!(container.state, StateView::Waiting { .. }));
     } else if let Some(evicted) = terminal.filter(|terminal| terminal.reason == super::EVICTED) {
         let message = evicted.message.clone();
-        conditions.push(ConditionView { message, ..truth("DisruptionTarget", "TerminationByKubelet") });
+        conditions.push(ConditionView { message, ..true_condition("DisruptionTarget", "TerminationByKubelet") });
     }
     PodView { phase, reason, message, conditions, containers }
 }
@@ -174,7 +178,7 @@ fn container_view(
             };
         }
         Some(run @ Run { state: RunState::Ended(ended), .. }) => {
-            match waiting_again(spec, container, state, (run, ended, observed), now_ms) {
+            match state_between_runs(spec, container, state, (run, ended, observed), now_ms) {
                 Some(waiting) if observed.runs_again(container, run) && !ending => {
                     view.state = waiting;
                     view.last = Some(ended.clone());
@@ -185,7 +189,7 @@ fn container_view(
                 }
             }
         }
-        None => view.state = waiting_first(spec, container, state, observed),
+        None => view.state = state_before_first_run(spec, container, state, observed),
     }
     view
 }
@@ -195,18 +199,18 @@ fn waiting(reason: &str, message: &str) -> StateView {
 }
 
 /// Whether the run belongs to an earlier sandbox.
-fn outdated(run: &Run, observed: &ObservedPod) -> bool {
+fn is_of_earlier_sandbox(run: &Run, observed: &ObservedPod) -> bool {
     run.sandbox < observed.sandbox_attempt
 }
 
 /// The waiting state of a container that has never run.
-fn waiting_first(
+fn state_before_first_run(
     spec: &PodSpecView,
     container: &ContainerSpecView,
     state: &ObservedContainer,
     observed: &ObservedPod,
 ) -> StateView {
-    if init_list_open_before(spec, container, observed) {
+    if waits_for_init_list(spec, container, observed) {
         return waiting("PodInitializing", "");
     }
     match (&state.image, &observed.volume_image) {
@@ -221,7 +225,7 @@ fn waiting_first(
 
 /// The waiting state of a container between two runs. `None` if the container is about to start again. Its status then
 /// still shows how the last run ended.
-fn waiting_again(
+fn state_between_runs(
     spec: &PodSpecView,
     container: &ContainerSpecView,
     state: &ObservedContainer,
@@ -232,7 +236,7 @@ fn waiting_again(
         return Some(waiting(reason, message));
     }
     // The back-off stays visible while the agent looks for the image after the delay.
-    if state.retry_ms > now_ms || (state.backoff_ms > 0 && !outdated(run, observed)) {
+    if state.retry_ms > now_ms || (state.backoff_ms > 0 && !is_of_earlier_sandbox(run, observed)) {
         if ended.reason == "StartError" {
             return Some(waiting("RunContainerError", &ended.message));
         }
@@ -240,11 +244,11 @@ fn waiting_again(
         let message = format!("back-off {delay_s}s restarting failed container={name} pod={pod}");
         return Some(waiting("CrashLoopBackOff", &message));
     }
-    outdated(run, observed).then(|| waiting("PodInitializing", ""))
+    is_of_earlier_sandbox(run, observed).then(|| waiting("PodInitializing", ""))
 }
 
 /// Whether an earlier container of the init list still has to succeed or start up in this sandbox.
-fn init_list_open_before(spec: &PodSpecView, container: &ContainerSpecView, observed: &ObservedPod) -> bool {
+fn waits_for_init_list(spec: &PodSpecView, container: &ContainerSpecView, observed: &ObservedPod) -> bool {
     let mut before = spec.containers.iter().take_while(|other| other.name != container.name);
     container.kind != Kind::Debug && before.any(|other| other.kind.is_of_init_list() && !init_done(other, observed))
 }
@@ -260,7 +264,7 @@ fn init_done(container: &ContainerSpecView, observed: &ObservedPod) -> bool {
 
 /// The numbers of containers in each state. The phase follows from them.
 #[derive(Default)]
-struct Tally {
+struct StateCounts {
     pending_init: usize,
     pending_sidecar: usize,
     waiting: usize,
@@ -273,7 +277,7 @@ struct Tally {
 /// Computes the phase from the container states, like getPhase in Kubernetes. With `is_terminal`, no container starts
 /// any more.
 fn phase(spec: &PodSpecView, containers: &[ContainerView], is_terminal: bool) -> Phase {
-    let mut tally = Tally::default();
+    let mut counts = StateCounts::default();
     for (view, container) in containers.iter().zip(&spec.containers) {
         match container.kind {
             Kind::Init => {
@@ -283,7 +287,7 @@ fn phase(spec: &PodSpecView, containers: &[ContainerView], is_terminal: bool) ->
                     _ => None,
                 };
                 match end {
-                    None => tally.pending_init += 1,
+                    None => counts.pending_init += 1,
                     Some(ended) if ended.exit_code != 0 && !container.restarts(ended) => {
                         return Phase::Failed;
                     }
@@ -292,17 +296,17 @@ fn phase(spec: &PodSpecView, containers: &[ContainerView], is_terminal: bool) ->
             }
             Kind::Sidecar => match (&view.state, &view.last) {
                 (StateView::Running { .. }, _) => {
-                    tally.running += 1;
-                    tally.pending_sidecar += usize::from(!view.started);
+                    counts.running += 1;
+                    counts.pending_sidecar += usize::from(!view.started);
                 }
-                (StateView::Waiting { .. }, None) => tally.pending_sidecar += 1,
+                (StateView::Waiting { .. }, None) => counts.pending_sidecar += 1,
                 _ => {}
             },
-            Kind::App => tally_app(&mut tally, container, view),
+            Kind::App => count_app(&mut counts, container, view),
             Kind::Debug => {}
         }
     }
-    decide(&tally, apps_have_started(containers), is_terminal)
+    phase_from_counts(&counts, apps_have_started(containers), is_terminal)
 }
 
 /// Whether any app container has ever run.
@@ -312,42 +316,47 @@ fn apps_have_started(containers: &[ContainerView]) -> bool {
         .any(|view| view.kind == Kind::App && !matches!((&view.state, &view.last), (StateView::Waiting { .. }, None)))
 }
 
-fn tally_app(tally: &mut Tally, container: &ContainerSpecView, view: &ContainerView) {
+fn count_app(counts: &mut StateCounts, container: &ContainerSpecView, view: &ContainerView) {
     let end = match (&view.state, &view.last) {
         (StateView::Running { .. }, _) => {
-            tally.running += 1;
+            counts.running += 1;
             return;
         }
         (StateView::Terminated(ended), _) => ended,
         (StateView::Waiting { .. }, Some(last)) => last,
         (StateView::Waiting { .. }, None) => {
-            tally.waiting += 1;
+            counts.waiting += 1;
             return;
         }
     };
-    tally.stopped += 1;
-    tally.succeeded += usize::from(end.exit_code == 0);
-    tally.restarting += usize::from(container.restarts(end));
+    counts.stopped += 1;
+    counts.succeeded += usize::from(end.exit_code == 0);
+    counts.restarting += usize::from(container.restarts(end));
 }
 
-fn decide(tally: &Tally, apps_have_started: bool, is_terminal: bool) -> Phase {
-    let open = tally.pending_init > 0 || (tally.pending_sidecar > 0 && !apps_have_started) || tally.waiting > 0;
-    if is_terminal && tally.running == 0 && tally.stopped > 0 {
-        return if tally.succeeded == tally.stopped && tally.waiting == 0 { Phase::Succeeded } else { Phase::Failed };
+fn phase_from_counts(counts: &StateCounts, apps_have_started: bool, is_terminal: bool) -> Phase {
+    let is_pending =
+        counts.pending_init > 0 || (counts.pending_sidecar > 0 && !apps_have_started) || counts.waiting > 0;
+    if is_terminal && counts.running == 0 && counts.stopped > 0 {
+        return if counts.succeeded == counts.stopped && counts.waiting == 0 {
+            Phase::Succeeded
+        } else {
+            Phase::Failed
+        };
     }
-    if is_terminal && tally.running == 0 {
+    if is_terminal && counts.running == 0 {
         return Phase::Failed;
     }
-    if open {
+    if is_pending {
         return Phase::Pending;
     }
-    if tally.running > 0 {
+    if counts.running > 0 {
         return Phase::Running;
     }
-    match (tally.stopped, tally.restarting) {
+    match (counts.stopped, counts.restarting) {
         (0, _) => Phase::Pending,
         (_, 1..) => Phase::Running,
-        (stopped, 0) if stopped == tally.succeeded => Phase::Succeeded,
+        (stopped, 0) if stopped == counts.succeeded => Phase::Succeeded,
         _ => Phase::Failed,
     }
 }
@@ -358,7 +367,7 @@ fn conditions(
     phase: Phase,
     containers: &[ContainerView],
 ) -> Vec<ConditionView> {
-    let done = match phase {
+    let terminal_reason = match phase {
         Phase::Succeeded => Some("PodCompleted"),
         Phase::Failed => Some("PodFailed"),
         _ => None,
@@ -369,7 +378,7 @@ fn conditions(
         && !observed.in_flight.contains(&Step::StopSandbox);
     let apps_ran = spec.containers.iter().filter(|container| container.kind == Kind::App).any(|container| {
         // Only runs in the present sandbox count. In a new sandbox the whole init list runs again before any app.
-        observed.container(&container.name).run.as_ref().is_some_and(|run| !outdated(run, observed))
+        observed.container(&container.name).run.as_ref().is_some_and(|run| !is_of_earlier_sandbox(run, observed))
     });
     let incomplete: Vec<&str> = spec
         .containers
@@ -384,33 +393,33 @@ fn conditions(
         .map(|view| view.name.as_str())
         .collect();
     let initialized = if phase == Phase::Succeeded || incomplete.is_empty() {
-        truth("Initialized", if phase == Phase::Succeeded { "PodCompleted" } else { "" })
+        true_condition("Initialized", if phase == Phase::Succeeded { "PodCompleted" } else { "" })
     } else {
-        falsehood("Initialized", "ContainersNotInitialized", listed("incomplete", &incomplete))
+        false_condition("Initialized", "ContainersNotInitialized", containers_message("incomplete", &incomplete))
     };
-    let unready_because = |kind| match done {
-        Some(reason) => falsehood(kind, reason, String::new()),
-        None if unready.is_empty() && sandbox => truth(kind, ""),
-        None => falsehood(kind, "ContainersNotReady", listed("unready", &unready)),
+    let readiness_condition = |kind| match terminal_reason {
+        Some(reason) => false_condition(kind, reason, String::new()),
+        None if unready.is_empty() && sandbox => true_condition(kind, ""),
+        None => false_condition(kind, "ContainersNotReady", containers_message("unready", &unready)),
     };
     let mut all = vec![
         if sandbox {
-            truth("PodReadyToStartContainers", "")
+            true_condition("PodReadyToStartContainers", "")
         } else {
-            falsehood("PodReadyToStartContainers", "", String::new())
+            false_condition("PodReadyToStartContainers", "", String::new())
         },
         initialized,
-        unready_because("Ready"),
-        unready_because("ContainersReady"),
+        readiness_condition("Ready"),
+        readiness_condition("ContainersReady"),
     ];
-    if done.is_none()
+    if terminal_reason.is_none()
         && spec.deletion.is_none()
         && let Some(cause) = super::sandbox_restart::cause(spec, observed)
     {
         let (reason, message) = ("ContainerExited", super::sandbox_restart::message(cause));
         all.push(ConditionView { kind: super::sandbox_restart::RESTARTING, status: true, reason, message });
     }
-    if done.is_none() && spec.deletion.is_none() && super::resize::is_in_progress(spec, observed) {
+    if terminal_reason.is_none() && spec.deletion.is_none() && super::resize::is_in_progress(spec, observed) {
         let reason = if observed.resize_error.is_empty() { "" } else { "Error" };
         let message = observed.resize_error.clone();
         all.push(ConditionView { kind: minipod_proto::resize::IN_PROGRESS, status: true, reason, message });
@@ -418,14 +427,14 @@ fn conditions(
     all
 }
 
-fn truth(kind: &'static str, reason: &'static str) -> ConditionView {
+fn true_condition(kind: &'static str, reason: &'static str) -> ConditionView {
     ConditionView { kind, status: true, reason, message: String::new() }
 }
 
-fn falsehood(kind: &'static str, reason: &'static str, message: String) -> ConditionView {
+fn false_condition(kind: &'static str, reason: &'static str, message: String) -> ConditionView {
     ConditionView { kind, status: false, reason, message }
 }
 
-fn listed(what: &str, names: &[&str]) -> String {
+fn containers_message(what: &str, names: &[&str]) -> String {
     format!("containers with {what} status: [{}]", names.join(" "))
 }

@@ -1,5 +1,6 @@
 //! Decides when the probes of a container run, and which effect their results have on the container. This module is
-//! pure. [`perform`] runs a probe.
+//! pure. [`perform`] runs a probe. A container's "run" lasts from one start to its end, and each run has its own probe
+//! state.
 
 mod http;
 pub mod perform;
@@ -74,10 +75,10 @@ struct ProbeState {
     grace_ms: Option<u64>,
     next_ms: u64,
     in_flight: bool,
-    /// The newest result, and how many times in a row it occurred.
+    /// Whether the newest result was a success, and how many times in a row this result occurred.
     streak: Option<(bool, u32)>,
     /// How many times in a row the probe could not run.
-    unknown: u32,
+    unknown_streak: u32,
     /// The probe has done its work for this run of the container, and does not run again.
     is_done: bool,
 }
@@ -115,7 +116,8 @@ impl Probes {
         (!probes.is_empty()).then_some(Self { attempt, probes, startup_passed })
     }
 
-    /// The probes to run now. Each is due again only after [`Self::take`] has received its outcome.
+    /// Returns the probes to run now, and marks them as running. Each is due again only after [`Self::take`] has
+    /// received its outcome.
     pub fn due(&mut self, gate: Gate, now_ms: u64) -> Vec<Kind> {
         let startup_passed = self.startup_passed;
         let mut due = Vec::new();
@@ -141,25 +143,25 @@ impl Probes {
     pub fn take(&mut self, kind: Kind, outcome: &Outcome) -> (Option<Verdict>, u32) {
         let Some(probe) = self.probes.iter_mut().find(|probe| probe.kind == kind) else { return (None, 0) };
         probe.in_flight = false;
-        let good = match outcome {
+        let is_success = match outcome {
             Outcome::Success(_) => true,
             Outcome::Failure(_) => false,
             Outcome::Unknown(_) => {
-                probe.unknown = probe.unknown.saturating_add(1);
-                return (None, probe.unknown);
+                probe.unknown_streak = probe.unknown_streak.saturating_add(1);
+                return (None, probe.unknown_streak);
             }
         };
-        probe.unknown = 0;
+        probe.unknown_streak = 0;
         let count = match probe.streak {
-            Some((same, count)) if same == good => count.saturating_add(1),
+            Some((same, count)) if same == is_success => count.saturating_add(1),
             _ => 1,
         };
-        probe.streak = Some((good, count));
-        let threshold = if good { probe.thresholds.0 } else { probe.thresholds.1 };
+        probe.streak = Some((is_success, count));
+        let threshold = if is_success { probe.thresholds.0 } else { probe.thresholds.1 };
         if count < threshold || probe.is_done {
             return (None, count);
         }
-        let verdict = match (kind, good) {
+        let verdict = match (kind, is_success) {
             (Kind::Readiness, ready) => Verdict::Ready(ready),
             (Kind::Liveness, true) => return (None, count),
             (Kind::Startup, true) => {
@@ -177,28 +179,29 @@ impl Probes {
 
 impl ProbeState {
     fn new(kind: Kind, probe: &Probe, started_ms: u64) -> Self {
-        let or = |value: i32, default: u32| u32::try_from(value).ok().filter(|value| *value > 0).unwrap_or(default);
-        let delay_ms = u64::from(or(probe.initial_delay_seconds, 0)) * 1000;
+        let positive_or =
+            |value: i32, default: u32| u32::try_from(value).ok().filter(|value| *value > 0).unwrap_or(default);
+        let delay_ms = u64::from(positive_or(probe.initial_delay_seconds, 0)) * 1000;
         Self {
             kind,
-            period_ms: u64::from(or(probe.period_seconds, 10)) * 1000,
-            thresholds: (or(probe.success_threshold, 1), or(probe.failure_threshold, 3)),
+            period_ms: u64::from(positive_or(probe.period_seconds, 10)) * 1000,
+            thresholds: (positive_or(probe.success_threshold, 1), positive_or(probe.failure_threshold, 3)),
             grace_ms: probe.termination_grace_period_seconds.map(crate::manifest::grace_ms),
             next_ms: started_ms + delay_ms,
             in_flight: false,
             streak: None,
-            unknown: 0,
+            unknown_streak: 0,
             is_done: false,
         }
     }
 
     fn may_run(&self, startup_passed: bool, gate: Gate) -> bool {
-        let its_turn = match self.kind {
+        let is_enabled = match self.kind {
             Kind::Startup => !startup_passed && !gate.ending,
             Kind::Liveness => startup_passed && !gate.ending,
             Kind::Readiness => startup_passed,
         };
-        its_turn && gate.post_started && !self.in_flight && !self.is_done
+        is_enabled && gate.post_started && !self.in_flight && !self.is_done
     }
 }
 

@@ -14,7 +14,7 @@ fn number(text: &str) -> i32 {
 fn run_case(input: &str) -> String {
     let mut container = Container::default();
     let mut outcomes: BTreeMap<Kind, Vec<char>> = BTreeMap::new();
-    let (mut until_s, mut ending_s, mut posted_s, mut passed) = (60, u64::MAX, 0, false);
+    let (mut until_s, mut ending_s, mut post_started_s, mut passed) = (60, u64::MAX, 0, false);
     for line in input.lines().skip(1) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let kind = match words[0] {
@@ -30,7 +30,7 @@ fn run_case(input: &str) -> String {
                 continue;
             }
             "posted" => {
-                posted_s = words[1].parse().expect("seconds");
+                post_started_s = words[1].parse().expect("seconds");
                 continue;
             }
             "passed" => {
@@ -58,9 +58,9 @@ fn run_case(input: &str) -> String {
         }
     }
     let mut probes = Probes::of(&container, 0, 0, passed).expect("a probe");
-    let (mut out, mut condemned) = (String::new(), false);
+    let (mut out, mut is_kill_pending) = (String::new(), false);
     for now_s in 0..=until_s {
-        let gate = Gate { post_started: now_s >= posted_s, ending: condemned || now_s >= ending_s };
+        let gate = Gate { post_started: now_s >= post_started_s, ending: is_kill_pending || now_s >= ending_s };
         for kind in probes.due(gate, now_s * 1000) {
             let left = outcomes.get_mut(&kind).expect("outcomes");
             let sign = if left.len() > 1 { left.pop().expect("one") } else { left[0] };
@@ -73,7 +73,7 @@ fn run_case(input: &str) -> String {
             let (verdict, count) = probes.take(kind, &outcome);
             let _ = write!(out, "{now_s} {} {sign}{count}", kind.as_str());
             if let Some(verdict) = verdict {
-                condemned |= matches!(verdict, Verdict::Kill { .. });
+                is_kill_pending |= matches!(verdict, Verdict::Kill { .. });
                 let _ = write!(out, " {verdict:?}");
             }
             out.push('\n');

@@ -1,5 +1,8 @@
 //! Tests that the agent sends an older supervisor only requests that this supervisor supports. The supervisor would
 //! ignore unknown parts of a request, and so carry it out wrongly.
+//!
+//! A supervisor is the process that runs one pod's containers. It survives an upgrade of the agent. Its "feature level"
+//! is a number that grows with each new feature of the protocol.
 
 use std::sync::Mutex;
 
@@ -12,55 +15,55 @@ use tokio::net::UnixListener;
 use super::*;
 use crate::pod::plan::model::SandboxState;
 
-/// A fake supervisor. When the agent connects, it reports the version of its abilities. It stores and refuses all
-/// further requests.
-struct Old {
+/// A fake supervisor. When the agent connects, it reports its feature level. It stores and refuses all further
+/// requests.
+struct FakeSupervisor {
     dir: tempfile::TempDir,
-    asked: Arc<Mutex<Vec<RequestKind>>>,
+    requests: Arc<Mutex<Vec<RequestKind>>>,
 }
 
-impl Old {
-    fn begin(abilities: u32) -> Self {
+impl FakeSupervisor {
+    fn begin(feature_level: u32) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let listener = UnixListener::bind(dir.path().join(protocol::files::SOCKET)).expect("bind");
-        let asked: Arc<Mutex<Vec<RequestKind>>> = Arc::default();
-        let kept = asked.clone();
+        let requests: Arc<Mutex<Vec<RequestKind>>> = Arc::default();
+        let shared_requests = requests.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(Self::serve(stream, abilities, kept.clone()));
+                tokio::spawn(Self::serve(stream, feature_level, shared_requests.clone()));
             }
         });
-        Self { dir, asked }
+        Self { dir, requests }
     }
 
-    async fn serve(mut stream: UnixStream, abilities: u32, asked: Arc<Mutex<Vec<RequestKind>>>) {
+    async fn serve(mut stream: UnixStream, feature_level: u32, requests: Arc<Mutex<Vec<RequestKind>>>) {
         let mut bytes = Vec::new();
         while stream.read_buf(&mut bytes).await.is_ok_and(|got| got > 0) {
-            while let Some(Request { id, kind: ask }) = take_frame(&mut bytes).expect("a frame") {
-                let ask = ask.expect("a request that it knows");
-                let say = if matches!(ask, RequestKind::Subscribe(_)) {
-                    ResponseKind::State(State { version: abilities, ..State::default() })
+            while let Some(Request { id, kind: request }) = take_frame(&mut bytes).expect("a frame") {
+                let request = request.expect("a request that it knows");
+                let response = if matches!(request, RequestKind::Subscribe(_)) {
+                    ResponseKind::State(State { version: feature_level, ..State::default() })
                 } else {
-                    asked.lock().expect("lock").push(ask);
+                    requests.lock().expect("lock").push(request);
                     ResponseKind::Refused(Refused { step: "reached".to_owned(), ..Refused::default() })
                 };
                 let mut frame = Vec::new();
-                put_frame(&Response { id, kind: Some(say) }, &mut frame).expect("short");
+                put_frame(&Response { id, kind: Some(response) }, &mut frame).expect("short");
                 stream.write_all(&frame).await.expect("answered");
             }
         }
     }
 }
 
-/// Sends the request `what`, and returns the error.
-async fn ask(shim: &Shim, what: &str) -> ShimError {
+/// Sends the request `feature`, and returns the error.
+async fn error_of(shim: &Shim, feature: &str) -> ShimError {
     let sandbox = SandboxSpec::default();
     let container = ContainerSpec { name: "app".to_owned(), ..ContainerSpec::default() };
     let argv = ["true".to_owned()];
     let (plain, terminal) = (ExecStreams { stdin: false, terminal: None }, Some(Window::default()));
     let mount = Mount { sub_path: "a".to_owned(), ..Mount::default() };
     let users = Some(IdRange { first: 65_536, count: 65_536 });
-    let said = match what {
+    let failure = match feature {
         "sandbox" => shim.create_sandbox(sandbox).await.err(),
         "hostUsers: false" => shim.create_sandbox(SandboxSpec { users, ..sandbox }).await.err(),
         "/dev/shm" => shim.create_sandbox(SandboxSpec { shared_memory: "mode=1777".to_owned(), ..sandbox }).await.err(),
@@ -78,13 +81,12 @@ async fn ask(shim: &Shim, what: &str) -> ShimError {
         "stop" => shim.stop().await.err(),
         other => panic!("{other}"),
     };
-    said.unwrap_or_else(|| panic!("{what}: it refuses everything"))
+    failure.unwrap_or_else(|| panic!("{feature}: it refuses everything"))
 }
 
 #[tokio::test]
 async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
-    // Each request, and the first version of abilities that supports it. 0 stands for supervisors that do not report a
-    // version.
+    // Each request, and the first feature level that supports it. 0 stands for supervisors that report no level.
     const SINCE: [(&str, u32); 15] = [
         ("sandbox", 0),
         ("container", 0),
@@ -104,25 +106,25 @@ async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
     ];
     let newest = SINCE.iter().map(|(_, since)| *since).max();
     assert_eq!(newest, Some(FEATURE_LEVEL), "a new ability needs a line here");
-    for abilities in 0..=FEATURE_LEVEL {
-        let old = Old::begin(abilities);
+    for feature_level in 0..=FEATURE_LEVEL {
+        let supervisor = FakeSupervisor::begin(feature_level);
         let (shim, state, _events) =
-            Shim::connect(old.dir.path().join(protocol::files::SOCKET)).await.expect("it answers");
+            Shim::connect(supervisor.dir.path().join(protocol::files::SOCKET)).await.expect("it answers");
         assert_eq!(state.sandbox, SandboxState::None);
-        assert_eq!(shim.knows_apparmor(), abilities >= 7);
-        for (what, since) in SINCE {
-            old.asked.lock().expect("lock").clear();
-            let error = ask(&shim, what).await;
-            let reached = old.asked.lock().expect("lock").len();
-            let case = format!("{what} of one that can {abilities}: {error}");
-            if abilities >= since {
+        assert_eq!(shim.knows_apparmor(), feature_level >= 7);
+        for (feature, since) in SINCE {
+            supervisor.requests.lock().expect("lock").clear();
+            let error = error_of(&shim, feature).await;
+            let reached = supervisor.requests.lock().expect("lock").len();
+            let case = format!("{feature} of one that can {feature_level}: {error}");
+            if feature_level >= since {
                 assert!(matches!(error, ShimError::Refused(_)) && reached == 1, "{case}");
             } else {
                 // The error names the field as in the manifest, and says what to do. The supervisor does not get the
                 // request.
                 let text = error.to_string();
                 assert!(matches!(error, ShimError::TooOld { .. }) && reached == 0, "{case}");
-                assert!(text.contains(what) && text.contains("delete the pod"), "{case}");
+                assert!(text.contains(feature) && text.contains("delete the pod"), "{case}");
             }
         }
     }

@@ -1,5 +1,6 @@
-//! The task that owns the connection to a supervisor. It sends requests and acknowledgements, and receives answers and
-//! events.
+//! The task that owns the connection to a supervisor, the process that runs one pod's containers. The task sends
+//! requests, and receives answers and events. It also acknowledges events by their sequence number, so that the
+//! supervisor can delete them.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use super::{Call, ShimError, ShimEvent, event_of};
 /// How long the agent delays an acknowledgement.
 const ACK_DELAY: Duration = Duration::from_millis(100);
 
-/// Starts the task. It ends when the supervisor closes the connection, or when the last handle or the receiver of
-/// events is dropped. Then the channel of events closes.
+/// Starts the task. It ends when the supervisor closes the connection, when the last [`super::Shim`] handle is dropped,
+/// or when the receiver of `events` is dropped. Then `events` closes.
 pub(super) fn serve(
     stream: UnixStream,
     calls: mpsc::Receiver<Box<Call>>,
@@ -36,6 +37,7 @@ pub(super) fn serve(
 
 struct Task {
     writer: tokio::net::unix::OwnedWriteHalf,
+    /// The channels for the answers to pending requests, by request id.
     waiting: HashMap<u64, oneshot::Sender<ResponseKind>>,
     next_id: u64,
 }
@@ -48,16 +50,15 @@ impl Task {
         mut acks: watch::Receiver<u64>,
         events: mpsc::Sender<Box<ShimEvent>>,
     ) -> Result<(), ShimError> {
-        // The time of the next acknowledgement. Because of the delay, one acknowledgement covers several events. The
-        // supervisor writes each acknowledgement to disk, and when events arrive, it is often busy with the start of a
-        // pod.
+        // The time of the next acknowledgement. It is delayed so that it covers several events. This saves the
+        // supervisor disk writes, one per acknowledgement, at a time when it is often busy with the start of a pod.
         let mut ack_due = None;
         loop {
             tokio::select! {
                 // Cancel safe: bytes that were read stay in `frames`.
                 response = frames.next() => match response? {
                     Some(response) => {
-                        if let Some(event) = self.take(response)
+                        if let Some(event) = self.dispatch(response)
                             && events.send(Box::new(event)).await.is_err()
                         {
                             return Ok(());
@@ -91,7 +92,7 @@ impl Task {
         let id = self.next_id();
         self.waiting.retain(|_, answer| !answer.is_closed());
         self.waiting.insert(id, call.answer);
-        match self.write(&Request { id, kind: Some(call.ask) }).await {
+        match self.write(&Request { id, kind: Some(call.request) }).await {
             // Nothing was sent, so only this request fails.
             Err(ShimError::Frame(error)) => {
                 let refused =
@@ -109,12 +110,13 @@ impl Task {
         self.writer.write_all(&bytes).await.map_err(|error| ShimError::Gone(error.to_string()))
     }
 
-    fn take(&mut self, response: Response) -> Option<ShimEvent> {
+    /// Passes an answer to the caller that waits for it. Returns the response only if it is an event.
+    fn dispatch(&mut self, response: Response) -> Option<ShimEvent> {
         match response.kind? {
             ResponseKind::Event(event) => event_of(event),
-            say => {
+            reply => {
                 // An error means that the caller no longer waits.
-                let _ = self.waiting.remove(&response.id)?.send(say);
+                let _ = self.waiting.remove(&response.id)?.send(reply);
                 None
             }
         }

@@ -1,4 +1,4 @@
-//! The errors of requests to a supervisor.
+//! The errors of requests to a supervisor (podshim), the process that runs one pod's containers.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Runs a program in a container, or attaches to the container's first process. Each uses a separate connection to the
-//! supervisor.
+//! Runs a program in a container (exec), or attaches to the container's first process. Each exec or attach has its own
+//! connection to the supervisor, the process that runs the pod's containers.
 
 use std::path::Path;
 
@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::ShimError;
 use super::connection::Frames;
 
-/// Maximum number of pieces of input that wait for the connection. Each has at most 64 KiB, the content of a tunnel
-/// frame. If a program does not read its input, the queue becomes full, and the program's user has to wait.
+/// Maximum number of pieces of input that wait for the connection. Each has at most 64 KiB, the size of one message
+/// from the user. If a program does not read its input, the queue becomes full, and the user has to wait.
 const INPUT_QUEUE: usize = 4;
 
 /// The streams of a program.
@@ -76,12 +76,12 @@ pub struct ExecInputs {
 }
 
 impl ExecProcess {
-    /// Opens a connection and sends `ask`, which is an exec or an attach.
-    pub(super) async fn begin(socket: &Path, ask: RequestKind) -> Result<Self, ShimError> {
+    /// Opens a connection and sends `request`, which is an exec or an attach.
+    pub(super) async fn begin(socket: &Path, request: RequestKind) -> Result<Self, ShimError> {
         let gone = |error: std::io::Error| ShimError::Gone(error.to_string());
         let (reader, mut writer) = UnixStream::connect(socket).await.map_err(gone)?.into_split();
         let mut bytes = Vec::new();
-        put_frame(&Request { id: 1, kind: Some(ask) }, &mut bytes)?;
+        put_frame(&Request { id: 1, kind: Some(request) }, &mut bytes)?;
         writer.write_all(&bytes).await.map_err(gone)?;
         let mut frames = Frames::new(reader);
         let answer = frames.next().await?.and_then(|response| response.kind);
@@ -89,7 +89,7 @@ impl ExecProcess {
             Some(ResponseKind::ExecOutput(protocol::ExecOutput { output: Some(Output::Started(_)) })) => {
                 let (sender, receiver) = mpsc::channel(INPUT_QUEUE);
                 let (reader, reader_gone) = oneshot::channel();
-                tokio::spawn(feed(writer, receiver, reader_gone));
+                tokio::spawn(write_inputs(writer, receiver, reader_gone));
                 Ok(Self { outputs: ExecOutputs { frames, _reader: reader }, inputs: ExecInputs { sender } })
             }
             Some(ResponseKind::Refused(refused)) => Err(ShimError::Refused(refused)),
@@ -146,7 +146,7 @@ impl ExecInputs {
 
 /// Writes input to the connection until there is no more. The connection stays open afterwards, and ends when the
 /// reading half is dropped.
-async fn feed(
+async fn write_inputs(
     mut writer: OwnedWriteHalf,
     mut inputs: mpsc::Receiver<ExecInput>,
     mut reader_gone: oneshot::Receiver<()>,
@@ -154,9 +154,9 @@ async fn feed(
     while let Some(input) = inputs.recv().await {
         let mut bytes = Vec::new();
         let mut put = |input| {
-            let ask = RequestKind::ExecInput(WireInput { input: Some(input) });
-            // The pieces are much smaller than the largest frame.
-            let _ = put_frame(&Request { id: 1, kind: Some(ask) }, &mut bytes);
+            let request = RequestKind::ExecInput(WireInput { input: Some(input) });
+            // This cannot fail: the pieces are much smaller than the largest frame.
+            let _ = put_frame(&Request { id: 1, kind: Some(request) }, &mut bytes);
         };
         match input {
             ExecInput::Stdin(data) => data.chunks(MAX_DATA_BYTES).for_each(|piece| put(Input::Stdin(piece.to_vec()))),

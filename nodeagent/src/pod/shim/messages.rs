@@ -1,4 +1,7 @@
 //! The events and the state that a supervisor reports. Converts them from the protocol's messages.
+//!
+//! A supervisor is the process that runs one pod's containers. A "run" is one start of a container. The "sandbox" is
+//! the set of namespaces that the containers share, which an idle process, the "infra container", keeps alive.
 
 use minipod_podshim::protocol::{self, EventKind, SandboxPhase};
 
@@ -118,8 +121,8 @@ fn run_of(run: protocol::Run) -> Option<(String, Run)> {
 fn ended_of(ended: &protocol::Ended) -> Ended {
     let reason = match ended.exit_code {
         0 => "Completed",
-        // With any other exit code the program ended by itself, and the kernel has killed another process of the
-        // container.
+        // `oom` says that the kernel has killed some process of the container. Only the exit code 137 (SIGKILL) shows
+        // that it was the main process.
         137 if ended.oom => "OOMKilled",
         _ => "Error",
     };

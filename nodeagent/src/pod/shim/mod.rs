@@ -4,6 +4,12 @@
 //! A task for each supervisor owns the connection to it (`connection.rs`), and [`Shim`] is a handle for this
 //! connection. A program that exec starts has a separate connection (`exec.rs`). So a user who reads its output slowly
 //! delays nothing else.
+//!
+//! A supervisor survives an upgrade of the agent, so it can be older than the agent. It reports a feature level, and
+//! the agent sends no request that needs a higher level.
+//!
+//! The "sandbox" is the set of namespaces that the pod's containers share. An idle process, the "infra container",
+//! keeps them alive. The "spare" is a supervisor that the agent has started in advance, for the next pod.
 
 mod connection;
 mod error;
@@ -43,9 +49,9 @@ const CALL_QUEUE: usize = 16;
 /// connection, and the supervisor keeps further events.
 const EVENT_QUEUE: usize = 64;
 /// How long the supervisor may take for a request that does not end processes.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the supervisor may take to end a pod. Processes can hang in the kernel, and disks can be slow.
-const STOP_PATIENCE: Duration = Duration::from_secs(120);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The data that is needed to start a pod's supervisor.
 #[derive(Debug, Clone)]
@@ -74,16 +80,17 @@ struct Inner {
     /// The channel for requests to the task that owns the connection. The items are boxed to save memory: each pod has
     /// such a channel, and a new channel already allocates room for 32 items.
     calls: mpsc::Sender<Box<Call>>,
+    /// The sequence number of the newest event that the agent has saved.
     acknowledged: watch::Sender<u64>,
     /// The [`protocol::FEATURE_LEVEL`] that the supervisor has reported. 0 before that.
-    abilities: AtomicU32,
+    feature_level: AtomicU32,
     /// See [`Shim::take_network`].
     network: Mutex<Option<Netns>>,
 }
 
 /// A request, and the channel for its answer.
 struct Call {
-    ask: RequestKind,
+    request: RequestKind,
     answer: oneshot::Sender<ResponseKind>,
 }
 
@@ -95,18 +102,19 @@ impl fmt::Debug for Shim {
 
 /// The first value of [`protocol::FEATURE_LEVEL`] that supports `Mount::sub_path`.
 const SUB_PATH_SINCE: u32 = 2;
-/// The first value that supports `Exec::terminal`.
+/// The first level that supports `Exec::terminal`.
 const TERMINALS_SINCE: u32 = 3;
-/// The first value that supports terminals of containers, `stdinOnce`, `ContainerSpec::pid_of` and `RequestKind::Attach`.
+/// The first level that supports terminals of containers, `stdinOnce`, `ContainerSpec::pid_of` and
+/// `RequestKind::Attach`.
 const ATTACH_SINCE: u32 = 4;
-/// The first value that supports `RequestKind::Resize`.
+/// The first level that supports `RequestKind::Resize`.
 const RESIZE_SINCE: u32 = 5;
-/// The first value that supports `SandboxSpec::users`.
+/// The first level that supports `SandboxSpec::users`.
 const USERS_SINCE: u32 = 6;
-/// The first value that supports `SandboxSpec::shared_memory`.
+/// The first level that supports `SandboxSpec::shared_memory`.
 const SHARED_MEMORY_SINCE: u32 = 7;
 
-/// The first value that supports `ContainerSpec::apparmor_profile`.
+/// The first level that supports `ContainerSpec::apparmor_profile`.
 const APPARMOR_SINCE: u32 = 7;
 
 /// The result of the search for a pod's supervisor.
@@ -127,12 +135,12 @@ impl Shim {
     /// # Errors
     /// When it cannot be started or does not answer.
     pub async fn spawn(launch: &Launch) -> Result<(Self, mpsc::Receiver<Box<ShimEvent>>), ShimError> {
-        let known = spawn::error_log(launch).len();
+        let log_offset = spawn::error_log(launch).len();
         let network = spawn::ensure(launch).await?;
         crate::pod::failpoints::failpoint("spawn-shim:before-connect");
         let (shim, _, events) = match Self::connect(launch.dir.join(protocol::files::SOCKET)).await {
             Ok(connected) => connected,
-            Err(error) => return Err(spawn::reason_of_end(launch, known, error).await),
+            Err(error) => return Err(spawn::reason_of_end(launch, log_offset, error).await),
         };
         *shim.network() = network;
         Ok((shim, events))
@@ -152,7 +160,7 @@ impl Shim {
                 },
                 Err(error) => error.to_string(),
             };
-            if began.elapsed() > ANSWER_PATIENCE {
+            if began.elapsed() > ANSWER_TIMEOUT {
                 tracing::error!(dir = %paths.run.display(), error, "a pod's supervisor lives and does not answer");
                 return FoundShim::Dead;
             }
@@ -174,12 +182,12 @@ impl Shim {
             launch_socket: socket,
             calls,
             acknowledged,
-            abilities: AtomicU32::new(0),
+            feature_level: AtomicU32::new(0),
             network: Mutex::default(),
         }));
-        let state = match shim.ask("answer", RequestKind::Subscribe(Empty {}), ANSWER_PATIENCE).await? {
+        let state = match shim.request("answer", RequestKind::Subscribe(Empty {}), ANSWER_TIMEOUT).await? {
             ResponseKind::State(state) => {
-                shim.0.abilities.store(state.version, Ordering::Relaxed);
+                shim.0.feature_level.store(state.version, Ordering::Relaxed);
                 state_of(state)
             }
             _ => return Err(ShimError::Unexpected { operation: "subscribe" }),
@@ -204,27 +212,32 @@ impl Shim {
         self.0.id
     }
 
-    async fn ask(
+    async fn request(
         &self,
         operation: &'static str,
-        ask: RequestKind,
+        request: RequestKind,
         patience: Duration,
     ) -> Result<ResponseKind, ShimError> {
-        let (answer, answered) = oneshot::channel();
-        let asked = async {
+        let (answer, answer_receiver) = oneshot::channel();
+        let round_trip = async {
             let gone = || ShimError::Gone(String::new());
-            self.0.calls.send(Box::new(Call { ask, answer })).await.map_err(|_| gone())?;
-            answered.await.map_err(|_| gone())
+            self.0.calls.send(Box::new(Call { request, answer })).await.map_err(|_| gone())?;
+            answer_receiver.await.map_err(|_| gone())
         };
-        match timeout(patience, asked).await {
+        match timeout(patience, round_trip).await {
             Ok(Ok(ResponseKind::Refused(refused))) => Err(ShimError::Refused(refused)),
             Ok(answer) => answer,
             Err(_) => Err(ShimError::Silent { operation, patience }),
         }
     }
 
-    async fn ask_done(&self, operation: &'static str, ask: RequestKind, patience: Duration) -> Result<(), ShimError> {
-        match self.ask(operation, ask, patience).await? {
+    async fn request_without_result(
+        &self,
+        operation: &'static str,
+        request: RequestKind,
+        patience: Duration,
+    ) -> Result<(), ShimError> {
+        match self.request(operation, request, patience).await? {
             ResponseKind::Done(_) => Ok(()),
             _ => Err(ShimError::Unexpected { operation }),
         }
@@ -235,7 +248,7 @@ impl Shim {
     /// # Errors
     /// When the supervisor does not answer.
     pub async fn state(&self) -> Result<ShimState, ShimError> {
-        match self.ask("tell its state", RequestKind::State(Empty {}), ANSWER_PATIENCE).await? {
+        match self.request("tell its state", RequestKind::State(Empty {}), ANSWER_TIMEOUT).await? {
             ResponseKind::State(state) => Ok(state_of(state)),
             _ => Err(ShimError::Unexpected { operation: "state" }),
         }
@@ -248,12 +261,12 @@ impl Shim {
     /// See [`ShimError`].
     pub async fn create_sandbox(&self, spec: SandboxSpec) -> Result<u32, ShimError> {
         if spec.users.is_some() {
-            self.must_know(USERS_SINCE, "hostUsers: false")?;
+            self.require_level(USERS_SINCE, "hostUsers: false")?;
         }
         if !spec.shared_memory.is_empty() {
-            self.must_know(SHARED_MEMORY_SINCE, "the pod's /dev/shm")?;
+            self.require_level(SHARED_MEMORY_SINCE, "the pod's /dev/shm")?;
         }
-        match self.ask("create the sandbox", RequestKind::CreateSandbox(spec), ANSWER_PATIENCE).await? {
+        match self.request("create the sandbox", RequestKind::CreateSandbox(spec), ANSWER_TIMEOUT).await? {
             ResponseKind::SandboxStarted(started) => Ok(started.pause_pid),
             _ => Err(ShimError::Unexpected { operation: "create sandbox" }),
         }
@@ -266,21 +279,21 @@ impl Shim {
     /// See [`ShimError::is_containers_fault`].
     pub async fn start(&self, spec: ContainerSpec) -> Result<protocol::Started, ShimError> {
         if spec.mounts.iter().any(|mount| !mount.sub_path.is_empty()) {
-            self.must_know(SUB_PATH_SINCE, "volumeMounts.subPath")?;
+            self.require_level(SUB_PATH_SINCE, "volumeMounts.subPath")?;
         }
-        for (asked, field) in [
+        for (is_used, field) in [
             (spec.terminal.is_some(), "tty"),
             (spec.stdin_once, "stdinOnce"),
             (!spec.pid_of.is_empty(), "targetContainerName"),
         ] {
-            if asked {
-                self.must_know(ATTACH_SINCE, field)?;
+            if is_used {
+                self.require_level(ATTACH_SINCE, field)?;
             }
         }
         if !spec.apparmor_profile.is_empty() {
-            self.must_know(APPARMOR_SINCE, "AppArmor profiles")?;
+            self.require_level(APPARMOR_SINCE, "AppArmor profiles")?;
         }
-        match self.ask("start the container", RequestKind::Start(Box::new(spec)), ANSWER_PATIENCE).await? {
+        match self.request("start the container", RequestKind::Start(Box::new(spec)), ANSWER_TIMEOUT).await? {
             ResponseKind::Started(started) => Ok(started),
             _ => Err(ShimError::Unexpected { operation: "start" }),
         }
@@ -293,7 +306,7 @@ impl Shim {
     /// When the supervisor does not answer.
     pub async fn kill(&self, name: &str, attempt: u32, signal: i32, grace_ms: u64) -> Result<(), ShimError> {
         let kill = Kill { name: name.to_owned(), attempt, signal, grace_ms };
-        self.ask_done("kill the container", RequestKind::Kill(kill), ANSWER_PATIENCE).await
+        self.request_without_result("kill the container", RequestKind::Kill(kill), ANSWER_TIMEOUT).await
     }
 
     /// Changes the limits of the pod and of runs of its containers.
@@ -301,8 +314,8 @@ impl Shim {
     /// # Errors
     /// [`ShimError::Refused`] when more memory is in use than a new limit allows. Then no limit has changed.
     pub async fn resize(&self, resize: protocol::Resize) -> Result<(), ShimError> {
-        self.must_know(RESIZE_SINCE, "resizes")?;
-        self.ask_done("resize the pod", RequestKind::Resize(resize), ANSWER_PATIENCE).await
+        self.require_level(RESIZE_SINCE, "resizes")?;
+        self.request_without_result("resize the pod", RequestKind::Resize(resize), ANSWER_TIMEOUT).await
     }
 
     /// Kills all processes of the pod, removes the pod's cgroups and ends the supervisor. If the supervisor has already
@@ -311,27 +324,27 @@ impl Shim {
     /// # Errors
     /// When a process or a cgroup of the pod remains.
     pub async fn stop(&self) -> Result<(), ShimError> {
-        let asked = self.ask_done("stop", RequestKind::Stop(Empty {}), STOP_PATIENCE).await;
-        match asked {
-            Err(ShimError::Gone(_)) if self.ended_in_order() => Ok(()),
+        let result = self.request_without_result("stop", RequestKind::Stop(Empty {}), STOP_TIMEOUT).await;
+        match result {
+            Err(ShimError::Gone(_)) if self.has_exited_cleanly() => Ok(()),
             answer => answer,
         }
     }
 
-    fn ended_in_order(&self) -> bool {
+    fn has_exited_cleanly(&self) -> bool {
         let dir = self.0.launch_socket.parent();
         dir.is_some_and(|dir| cleanup::presence(dir).is_ok_and(|presence| presence == Presence::Never))
     }
 
-    fn must_know(&self, since: u32, field: &'static str) -> Result<(), ShimError> {
-        let known = self.0.abilities.load(Ordering::Relaxed);
-        if known < since { Err(ShimError::TooOld { field }) } else { Ok(()) }
+    fn require_level(&self, since: u32, field: &'static str) -> Result<(), ShimError> {
+        let level = self.0.feature_level.load(Ordering::Relaxed);
+        if level < since { Err(ShimError::TooOld { field }) } else { Ok(()) }
     }
 
     /// Whether the supervisor supports AppArmor profiles.
     #[must_use]
     pub fn knows_apparmor(&self) -> bool {
-        self.must_know(APPARMOR_SINCE, "AppArmor profiles").is_ok()
+        self.require_level(APPARMOR_SINCE, "AppArmor profiles").is_ok()
     }
 
     /// Runs a program in a container.
@@ -348,7 +361,7 @@ impl Shim {
     ) -> Result<ExecProcess, ShimError> {
         let ExecStreams { stdin, terminal } = streams;
         if terminal.is_some() {
-            self.must_know(TERMINALS_SINCE, "terminals")?;
+            self.require_level(TERMINALS_SINCE, "terminals")?;
         }
         let (name, argv) = (name.to_owned(), argv.to_vec());
         self.begin_exec(protocol::Exec { name, attempt, argv, stdin, terminal, ..protocol::Exec::default() }).await
@@ -365,13 +378,15 @@ impl Shim {
     }
 
     async fn begin_exec(&self, exec: protocol::Exec) -> Result<ExecProcess, ShimError> {
-        let began = timeout(ANSWER_PATIENCE, ExecProcess::begin(&self.0.launch_socket, RequestKind::Exec(exec))).await;
-        began.map_err(|_| ShimError::Silent { operation: "run the program", patience: ANSWER_PATIENCE })?
+        let began = timeout(ANSWER_TIMEOUT, ExecProcess::begin(&self.0.launch_socket, RequestKind::Exec(exec))).await;
+        began.map_err(|_| ShimError::Silent { operation: "run the program", patience: ANSWER_TIMEOUT })?
     }
 
-    /// Connects to the streams of a container's first process: to its output from now on, and to its input if the input
-    /// is open. Dropping the result does not end the process. With `from_start` there is also the earlier output, if
-    /// the supervisor still keeps it for a first client.
+    /// Connects to the output of a container's first process, and to its input if that is open. Dropping the result
+    /// does not end the process.
+    ///
+    /// The output begins now. With `from_start` it includes the earlier output, if the supervisor still keeps that for
+    /// the first client that attaches.
     ///
     /// # Errors
     /// [`ShimError::Refused`] when the container does not run. [`ShimError::TooOld`] when the supervisor does not
@@ -383,12 +398,12 @@ impl Shim {
         streams: ExecStreams,
         from_start: bool,
     ) -> Result<ExecProcess, ShimError> {
-        self.must_know(ATTACH_SINCE, "attaching to containers")?;
+        self.require_level(ATTACH_SINCE, "attaching to containers")?;
         let ExecStreams { stdin, terminal } = streams;
         let attach = protocol::Attach { name: name.to_owned(), attempt, stdin, window: terminal, from_start };
         let began =
-            timeout(ANSWER_PATIENCE, ExecProcess::begin(&self.0.launch_socket, RequestKind::Attach(attach))).await;
-        began.map_err(|_| ShimError::Silent { operation: "attach to the container", patience: ANSWER_PATIENCE })?
+            timeout(ANSWER_TIMEOUT, ExecProcess::begin(&self.0.launch_socket, RequestKind::Attach(attach))).await;
+        began.map_err(|_| ShimError::Silent { operation: "attach to the container", patience: ANSWER_TIMEOUT })?
     }
 
     /// Tells the supervisor that the agent has saved all events up to this one. The supervisor can then delete them.
@@ -401,8 +416,9 @@ impl Shim {
     }
 }
 
-/// The events of a dead supervisor that the agent does not know yet, so that the agent can report the true exit codes.
-/// They include the ends of runs whose output was not complete, which the supervisor had not reported yet.
+/// Reads the events that a dead supervisor has left on disk, so that the agent can report the true exit codes. A
+/// supervisor reports a container's end only when its output is complete, so this also reads the ends that were not
+/// reported yet.
 #[must_use]
 pub fn unread_events(paths: &PodPaths) -> Vec<ShimEvent> {
     let events = cleanup::saved_events(&paths.run).into_iter().filter_map(event_of);

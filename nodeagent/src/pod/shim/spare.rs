@@ -1,5 +1,5 @@
-//! Keeps a spare supervisor ready for the next pod. The start of a supervisor takes a large part of the time that a pod
-//! needs to start, so the agent starts one in advance.
+//! Keeps a spare supervisor ready for the next pod. A supervisor is the process that runs one pod's containers. Its
+//! start takes a large part of the time that a pod needs to start, so the agent starts one in advance.
 //!
 //! There is at most one spare, and the agent starts a new one only when it is creating nothing else. When many pods
 //! start at the same time, one of them gets the spare, and for each of the others the agent starts a new supervisor. A
@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use crate::net::Netns;
 
 /// How long a new spare may take until it is ready.
-const READY_PATIENCE: Duration = Duration::from_secs(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Length of the longest uid for which a spare's command line has room. The uid occurs twice in the command line: in
 /// the path of the pod's directory, and as an argument.
 const UID_BYTES: usize = 64;
@@ -54,7 +54,7 @@ pub struct Spare {
 
 /// The spare has become a pod's supervisor.
 #[derive(Debug)]
-pub(super) struct CalledSpare {
+pub(super) struct AssignedSpare {
     /// The network namespace that is ready for the pod's first sandbox. The sandbox does not use it if the pod uses the
     /// node's network or has its own user namespace.
     pub network: Option<Netns>,
@@ -71,12 +71,12 @@ impl Spare {
     }
 
     /// Makes the spare the supervisor of a pod. `None` if there is no spare, or if it cannot be used.
-    pub(super) fn call(&self, arguments: &[String], files: ShimFiles<'_>) -> Option<CalledSpare> {
+    pub(super) fn assign(&self, arguments: &[String], files: ShimFiles<'_>) -> Option<AssignedSpare> {
         let bytes = assignment::encode(arguments)?;
         self.wanted.notify_one();
         let ready = self.lock().take()?;
         match fd_passing::send(&ready.socket, &bytes, &[files.listener, files.lock, files.error_log]) {
-            Ok(()) => Some(CalledSpare { network: ready.network }),
+            Ok(()) => Some(AssignedSpare { network: ready.network }),
             Err(errno) => {
                 tracing::warn!(%errno, "the spare supervisor has ended");
                 None
@@ -100,34 +100,34 @@ impl Spare {
 
 /// Starts a spare, and waits until it is ready.
 async fn start(podshim: &Program, pods: &Path) -> std::io::Result<ReadySpare> {
-    let (ours, its) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
-    // When a pod takes the spare, the spare replaces its command line with that of the pod's supervisor. These blanks
-    // make room for the longest one.
-    let room = pods.as_os_str().len() + 2 * UID_BYTES + 256;
+    let (agent_end, spare_end) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
+    // When a pod takes the spare, the spare overwrites its own command line with the pod's arguments. An argument of
+    // blanks reserves the space for the longest such command line.
+    let padding_bytes = pods.as_os_str().len() + 2 * UID_BYTES + 256;
     let child = tokio::process::Command::new(podshim.executable())
         .arg0(podshim.name())
         .arg(SPARE)
-        .arg(" ".repeat(room))
+        .arg(" ".repeat(padding_bytes))
         .env_clear()
-        .stdin(Stdio::from(its))
+        .stdin(Stdio::from(spare_end))
         .stdout(Stdio::null())
         .stderr(Stdio::inherit())
         .spawn()?;
     let pid = child.id();
     // The runtime reaps the process when it ends. Dropping the handle does not kill it.
     drop(child);
-    let waits = tokio::task::spawn_blocking(move || {
-        let network = wait_until_ready(&ours)?;
-        Ok::<_, std::io::Error>(ReadySpare { socket: ours, network })
+    let wait_task = tokio::task::spawn_blocking(move || {
+        let network = wait_until_ready(&agent_end)?;
+        Ok::<_, std::io::Error>(ReadySpare { socket: agent_end, network })
     });
-    let ready = waits.await.map_err(std::io::Error::other)??;
+    let ready = wait_task.await.map_err(std::io::Error::other)??;
     tracing::debug!(pid, "a spare supervisor waits");
     Ok(ready)
 }
 
 fn wait_until_ready(socket: &OwnedFd) -> std::io::Result<Option<Netns>> {
-    let patience = PollTimeout::try_from(READY_PATIENCE).unwrap_or(PollTimeout::MAX);
-    if poll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLIN)], patience)? == 0 {
+    let timeout = PollTimeout::try_from(READY_TIMEOUT).unwrap_or(PollTimeout::MAX);
+    if poll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLIN)], timeout)? == 0 {
         return Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "it does not say that it waits"));
     }
     let mut byte = [0];

@@ -1,8 +1,10 @@
-//! Starts a pod's supervisor in such a way that the agent can always find it.
+//! Starts a pod's supervisor, the process that runs its containers, in such a way that the agent can always find it: a
+//! locked lock file means that the supervisor is alive.
 //!
-//! The agent itself locks the pod's lock file and binds the pod's socket, and then passes both to the supervisor. A
-//! spare supervisor gets them in a message, a new one as its stdout and stdin. So the lock is held without a gap until
-//! the supervisor dies. The agent can connect at once, and the connection waits in the socket's backlog.
+//! The agent itself locks the pod's lock file and binds the pod's socket, and then passes both to the supervisor. A new
+//! supervisor gets them as its stdout and stdin. A "spare", which was started in advance, gets them in a message. So
+//! the lock is held without a gap until the supervisor dies. The agent can connect at once, and the connection waits in
+//! the socket's backlog.
 //!
 //! If a spare dies before it has read the message, the kernel closes both files. The pod then has no supervisor.
 
@@ -36,8 +38,8 @@ pub(super) async fn ensure(launch: &Launch) -> Result<Option<Netns>, ShimError> 
     let path = launch.dir.join(files::LOCK);
     let open = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
     let file = open.map_err(file_error("create", &path))?;
-    // The lock belongs to the open file, and not to this descriptor. It ends when the last descriptor of the file is
-    // closed.
+    // The lock ends only when the last descriptor of the open file is closed. So the supervisor's copy keeps it after
+    // this function has closed `file`.
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Ok(None),
@@ -47,9 +49,9 @@ pub(super) async fn ensure(launch: &Launch) -> Result<Option<Netns>, ShimError> 
     let log = launch.dir.join(ERROR_LOG);
     let error_log = OpenOptions::new().create(true).append(true).open(&log).map_err(file_error("create", &log))?;
     let arguments = arguments_of(launch);
-    let handed = ShimFiles { listener: listener.as_fd(), lock: file.as_fd(), error_log: error_log.as_fd() };
-    if let Some(called) = launch.spare.call(&arguments, handed) {
-        return Ok(called.network);
+    let shim_files = ShimFiles { listener: listener.as_fd(), lock: file.as_fd(), error_log: error_log.as_fd() };
+    if let Some(assigned) = launch.spare.assign(&arguments, shim_files) {
+        return Ok(assigned.network);
     }
     // Uses only options that posix_spawn supports. With other options, such as another working directory, Rust would
     // fork, and that copies the agent's page tables.
@@ -72,16 +74,16 @@ pub(super) fn error_log(launch: &Launch) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The reason why a new supervisor has ended: its last error message, after the first `known` bytes. If there is none,
-/// the reason is `error`.
-pub(super) async fn reason_of_end(launch: &Launch, known: usize, error: ShimError) -> ShimError {
+/// The reason why a new supervisor has ended: the last line of the error log, or `error` if it wrote none. The log
+/// before `log_offset` is from earlier supervisors.
+pub(super) async fn reason_of_end(launch: &Launch, log_offset: usize, error: ShimError) -> ShimError {
     if !matches!(error, ShimError::Gone(_)) {
         return error;
     }
     tokio::time::sleep(LAST_ERROR_PAUSE).await;
     let all = error_log(launch);
-    let said = all.get(known..).and_then(|new| new.lines().next_back());
-    said.map_or(error, |why| ShimError::Gone(why.to_owned()))
+    let last_line = all.get(log_offset..).and_then(|new| new.lines().next_back());
+    last_line.map_or(error, |why| ShimError::Gone(why.to_owned()))
 }
 
 /// A supervisor's command line.
@@ -101,13 +103,13 @@ fn listen_at(path: &Path) -> Result<OwnedFd, FileError> {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(file_error("remove", path)(error)),
         _ => {}
     }
-    let make = || {
+    let bind_and_listen = || {
         let fd = socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
         bind(fd.as_raw_fd(), &UnixAddr::new(path)?)?;
         listen(&fd, Backlog::new(BACKLOG)?)?;
         Ok(fd)
     };
-    make().map_err(|errno: Errno| file_error("listen at", path)(errno.into()))
+    bind_and_listen().map_err(|errno: Errno| file_error("listen at", path)(errno.into()))
 }
 
 #[cfg(test)]

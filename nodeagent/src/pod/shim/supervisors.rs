@@ -1,4 +1,5 @@
-//! Starts the supervisors of all pods, and keeps a spare one ready.
+//! Starts the supervisors of all pods. A supervisor is the process that runs one pod's containers. One "spare"
+//! supervisor is started in advance, for the next pod.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::manifest::Uid;
 use crate::pod::step_permits::StepPermits;
 
 /// Pause after a pod has taken the spare supervisor, and between two checks whether the agent may start the next one.
-const SPARE_REST: Duration = Duration::from_millis(100);
+const SPARE_DELAY: Duration = Duration::from_millis(100);
 
 /// The data that the supervisors of all pods have in common, and the spare supervisor.
 #[derive(Debug)]
@@ -46,15 +47,16 @@ impl Supervisors {
     /// Keeps a spare supervisor ready, so that the next pod starts faster. `pods` is the directory with the run
     /// directories of all pods. Never returns.
     ///
-    /// The agent starts a new spare only while no step creates anything. Otherwise the spare would take processor time
-    /// from a pod that is starting. Steps that end a pod do not count, because they can take minutes.
+    /// The agent starts a new spare only while it creates nothing for any pod. Otherwise the spare would take processor
+    /// time from a pod that is starting. Pods that are ending do not delay the spare, because their end can take
+    /// minutes.
     pub async fn keep_spare(&self, pods: &Path, steps: &StepPermits) {
         loop {
             if !steps.is_creating() {
                 self.spare.fill(&self.podshim, pods).await;
                 self.spare.wanted().await;
             }
-            tokio::time::sleep(SPARE_REST).await;
+            tokio::time::sleep(SPARE_DELAY).await;
         }
     }
 }

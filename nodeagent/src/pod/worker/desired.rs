@@ -1,4 +1,5 @@
-//! Handles changes of the desired pod, and adapts the worker's state to them.
+//! Adapts the state of the worker, the task that runs one pod, when the desired pod changes: after a new version from
+//! the API server, a deletion or an eviction.
 
 use minipod_proto::v1::Pod;
 
@@ -15,7 +16,8 @@ use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::security::sysctls;
 
 impl Worker {
-    pub(super) fn take_desired(&mut self) {
+    /// Reads the newest desired pod, and updates the planner's input `self.spec` from it.
+    pub(super) fn apply_desired(&mut self) {
         let mut desired = self.desired.borrow_and_update().clone();
         desired.pod = granted(desired.pod, Some(&self.pod));
         let changed = !same_but_status(&self.pod, &desired.pod);
@@ -28,14 +30,14 @@ impl Worker {
         }
         self.compare_reported();
         let (now_ms, now_wall_ms) = (boot_ms(), wall_ms());
-        self.take_end((now_ms, now_wall_ms));
+        self.adopt_terminal_phase((now_ms, now_wall_ms));
         let old = std::mem::replace(&mut self.spec, pod_spec_view(&self.pod));
         self.forget_old_images(&old);
         if has_other_resources(&old, &self.spec) {
             // The error belongs to the former change of resources.
             self.observed.resize_error.clear();
         }
-        self.spec.deletion = sooner(old.deletion, deletion_of(&self.pod, desired.is_deleted, now_ms));
+        self.spec.deletion = earlier_deletion(old.deletion, deletion_of(&self.pod, desired.is_deleted, now_ms));
         if desired.evicted.is_some() && old.evicted.is_none() && self.observed.terminal.is_none() {
             let message = desired.evicted.as_ref().map(|evicted| evicted.message.clone()).unwrap_or_default();
             self.pod_event(Severity::Warning, EVICTED, message);
@@ -70,7 +72,7 @@ impl Worker {
 
     /// Ends the pod if somebody else has set a terminal phase in the API server. Such a phase is final, and for the
     /// scheduler the pod's resources are already free.
-    fn take_end(&mut self, now: (u64, u64)) {
+    fn adopt_terminal_phase(&mut self, now: (u64, u64)) {
         if self.observed.terminal.is_some() || !self.pod.is_terminal() {
             return;
         }
@@ -133,7 +135,7 @@ fn deletion_of(pod: &Pod, is_deleted: bool, now_ms: u64) -> Option<Deletion> {
 }
 
 /// Chooses the deletion that ends earlier. A later request can end the pod sooner, but never later.
-fn sooner(old: Option<Deletion>, new: Option<Deletion>) -> Option<Deletion> {
+fn earlier_deletion(old: Option<Deletion>, new: Option<Deletion>) -> Option<Deletion> {
     let ends_ms = |deletion: Deletion| deletion.since_ms.saturating_add(deletion.grace_ms);
     match (old, new) {
         (Some(old), Some(new)) if ends_ms(new) < ends_ms(old) => Some(new),

@@ -4,6 +4,8 @@
 //! The worker owns the whole state of its pod. Steps run as separate tasks and return their outcome to the worker. So
 //! the state needs no lock, and the same step never runs twice at the same time. [`crate::pod::plan`] decides which
 //! steps to take, and [`crate::pod::execute`] performs them.
+//!
+//! The pod's containers are children of a separate process, the supervisor (`Shim`), which sends events to the worker.
 
 mod desired;
 mod outcomes;
@@ -39,7 +41,7 @@ use crate::pod::shim::{Shim, ShimEvent};
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::pod::state::{LatestRun, PodState};
 use outcomes::Failures;
-use probing::{Probed, RunningProbes};
+use probing::{ProbeResult, RunningProbes};
 use reporting::Reports;
 use retry_inputs::RetryInputs;
 use steps::RunningSteps;
@@ -60,10 +62,12 @@ struct Worker {
     pod: Arc<Pod>,
     /// The planner's view of `pod`.
     spec: PodSpecView,
+    /// The parts of the pod that exist on this node, and their states.
     observed: ObservedPod,
+    /// The facts that are saved on disk, to survive a restart of the agent.
     record: Record,
-    /// The bytes that were last written for `record`, to skip a write without changes. They take a tenth of the memory
-    /// of a second [`Record`].
+    /// The bytes that were last written for `record`, to skip a write without changes. A copy of the [`Record`] would
+    /// serve too, but takes ten times the memory.
     saved_bytes: Box<[u8]>,
     /// The images that were prepared, by container.
     images: BTreeMap<String, Box<ImageRecord>>,
@@ -88,7 +92,7 @@ enum Event {
     Desired,
     Step(Step, Result<StepOutput, StepError>),
     Shim(Option<Box<ShimEvent>>),
-    Probe(Probed),
+    Probe(ProbeResult),
     StartInputs,
     Time,
     AgentEnds,
@@ -134,7 +138,7 @@ impl Worker {
             retry_inputs: BTreeMap::new(),
             start_inputs: host.start_inputs.subscribe(),
             probes: RunningProbes::default(),
-            reports: Reports { arrived: Some(Instant::now()), ..Reports::default() },
+            reports: Reports { arrived_at: Some(Instant::now()), ..Reports::default() },
             state,
             host,
         }
@@ -151,7 +155,7 @@ impl Worker {
     }
 
     /// Updates the state that other tasks can see.
-    fn show_state(&self, status: &PodView) {
+    fn publish_state(&self, status: &PodView) {
         let waits = |name: &str| {
             status.containers.iter().any(|view| view.name == name && matches!(view.state, StateView::Waiting { .. }))
         };
@@ -201,7 +205,7 @@ impl Worker {
         self.observed.logs = self.host.paths.logs_of(&self.pod, &self.uid).exists();
         self.observed.network_held = self.observed.dir || self.observed.data || self.observed.logs;
         if self.observed.dir {
-            self.reports.arrived = None;
+            self.reports.arrived_at = None;
             self.record = Record::load(&paths.run);
             self.record.restore(&mut self.observed, boot_ms());
             self.observed.data &= !self.record.data_removed;
@@ -209,9 +213,9 @@ impl Worker {
             self.find_supervisor().await;
         } else {
             record::adopt_from_api(&self.pod, &mut self.observed, (boot_ms(), wall_ms()));
-            self.reports.is_done_elsewhere = self.observed.terminal.is_some();
-            // The first step writes this record into the pod's directory. Without it, an agent that dies right after
-            // that step would count the restarts from 0 again.
+            self.reports.was_terminal_on_arrival = self.observed.terminal.is_some();
+            // Puts the restart counts from the API server into the record, which the first step saves. Otherwise, if
+            // the agent died right after that step, the next agent would count the restarts from 0.
             self.record.note(&self.observed);
             // The worker checks this only once, when the pod arrives. So the node keeps the pod even if it comes under
             // pressure while the pod's images are pulled.
@@ -222,7 +226,7 @@ impl Worker {
             self.record.start_wall_ms =
                 stored.and_then(|time| u64::try_from(time.unix_ms()).ok()).filter(|ms| *ms > 0).unwrap_or_else(wall_ms);
         }
-        self.take_desired();
+        self.apply_desired();
     }
 
     /// The worker's loop. Returns `true` when nothing of the pod is left, and `false` when the agent ends.
@@ -233,18 +237,18 @@ impl Worker {
             self.end_needless_backoffs();
             let plan = self.plan(now_ms);
             self.report(&plan);
-            self.show_state(&plan.view);
+            self.publish_state(&plan.view);
             if plan.finished {
                 return true;
             }
-            self.give_up(&plan.given_up);
+            self.cancel_fetches(&plan.given_up);
             self.begin_steps(&plan, now_ms);
             let probe_at_ms = self.begin_probes();
             let event = self.wait([plan.wake_at_ms, probe_at_ms].into_iter().flatten().min()).await;
             if !self.handle(event).await {
                 return false;
             }
-            self.handle_what_is_ready().await;
+            self.handle_ready_events().await;
         }
     }
 
@@ -284,7 +288,7 @@ impl Worker {
                 None => std::future::pending().await,
             }
         };
-        let lacks_something = self.observed.blocked.contains_key(&Step::PrepareVolumes)
+        let waits_for_inputs = self.observed.blocked.contains_key(&Step::PrepareVolumes)
             || self.observed.containers.values().any(|observed| matches!(observed.image, Image::Failed { .. }));
         tokio::select! {
             changed = self.desired.changed() => changed.map_or(Event::AgentEnds, |()| Event::Desired),
@@ -294,9 +298,9 @@ impl Worker {
                 // steps that are still running.
                 Err(_) => Event::AgentEnds,
             },
-            Some(Ok(probed)) = self.probes.tasks.join_next() => Event::Probe(probed),
+            Some(Ok(result)) = self.probes.tasks.join_next() => Event::Probe(result),
             event = self.supervisor.next_event() => Event::Shim(event),
-            Ok(()) = self.start_inputs.changed(), if lacks_something => Event::StartInputs,
+            Ok(()) = self.start_inputs.changed(), if waits_for_inputs => Event::StartInputs,
             () = sleep => Event::Time,
         }
     }
@@ -305,11 +309,11 @@ impl Worker {
     async fn handle(&mut self, event: Event) -> bool {
         match event {
             Event::AgentEnds => return false,
-            Event::Desired => self.take_desired(),
-            Event::Step(step, outcome) => self.take_outcome(step, outcome).await,
-            Event::Shim(Some(event)) => self.take_event(*event),
-            Event::Shim(None) => self.lost_supervisor().await,
-            Event::Probe(probed) => self.take_probed(&probed),
+            Event::Desired => self.apply_desired(),
+            Event::Step(step, outcome) => self.handle_outcome(step, outcome).await,
+            Event::Shim(Some(event)) => self.handle_shim_event(*event),
+            Event::Shim(None) => self.handle_lost_connection().await,
+            Event::Probe(result) => self.handle_probe_result(&result),
             // The next round of `Self::work` checks what has changed.
             Event::StartInputs | Event::Time => {}
         }
@@ -317,12 +321,12 @@ impl Worker {
     }
 
     /// Handles all events that have already arrived, so that one plan covers them.
-    async fn handle_what_is_ready(&mut self) {
+    async fn handle_ready_events(&mut self) {
         loop {
             if let Some(Ok((step, outcome))) = self.steps.tasks.try_join_next() {
-                self.take_outcome(step, outcome).await;
+                self.handle_outcome(step, outcome).await;
             } else if let Some(event) = self.supervisor.ready_event() {
-                self.take_event(*event);
+                self.handle_shim_event(*event);
             } else {
                 return;
             }
@@ -330,7 +334,7 @@ impl Worker {
     }
 
     /// Whether the pod is ending or has ended, so that none of its containers starts again.
-    fn ends(&self) -> bool {
+    fn is_ending(&self) -> bool {
         self.spec.deletion.is_some() || self.observed.terminal.is_some()
     }
 

@@ -1,4 +1,7 @@
 //! Applies the outcomes of steps, and the starts and ends of containers, to the pod's state.
+//!
+//! A step is one action for the pod, such as creating its sandbox (the namespaces that its containers share). The
+//! supervisor is the process that runs the pod's containers. A run is one start of a container.
 
 use std::collections::BTreeMap;
 
@@ -18,29 +21,29 @@ use crate::pod::shim::ShimError;
 /// Numbers of consecutive failures, from which the delays before the next attempts follow.
 #[derive(Default)]
 pub(super) struct Failures {
-    /// Of each step. Keys are [without their grace](Step::without_grace).
+    /// Failures of each step. The keys come from [`Step::without_grace`].
     pub steps: BTreeMap<Step, u32>,
-    /// Of the attempts to get a container's image.
+    /// Failed attempts to get an image, by container.
     pub images: BTreeMap<String, u32>,
-    /// Of the attempts to get an image of the pod's volumes.
+    /// Failed attempts to get an image of the pod's volumes.
     pub volume_images: u32,
     /// The number of consecutive sandboxes that ended before a container ran in them.
     pub sandboxes: u32,
 }
 
 impl Worker {
-    pub(super) async fn take_outcome(&mut self, step: Step, outcome: Result<StepOutput, StepError>) {
-        // The supervisor died instead of ending as requested. `Self::lost_supervisor` ignored the lost connection,
-        // because this step was still running.
+    pub(super) async fn handle_outcome(&mut self, step: Step, outcome: Result<StepOutput, StepError>) {
+        // Whether the supervisor died during `StopSandbox`. A lost connection is expected during that step, so the
+        // worker has ignored it and has to handle it now.
         let died = step == Step::StopSandbox && outcome.is_err() && self.supervisor.events.is_none();
-        // A supervisor that does not answer would block the pod's end forever. `Self::lost_supervisor` tries to connect
-        // again, and treats the supervisor as dead if it still does not answer.
-        let hangs = self.ends()
+        // A supervisor that does not answer would block the pod's end forever. So the worker connects again, and treats
+        // the supervisor as dead if it still does not answer.
+        let hangs = self.is_ending()
             && self.observed.shim == ShimState::Up
             && matches!(outcome, Err(StepError::Shim(ShimError::Silent { .. })));
         self.apply_outcome(step, outcome);
         if died || hangs {
-            self.lost_supervisor().await;
+            self.handle_lost_connection().await;
         }
     }
 
@@ -57,14 +60,14 @@ impl Worker {
             Ok(output) => {
                 self.failures.steps.remove(&step.without_grace());
                 self.forget_retry_inputs(&step);
-                self.take_output(&step, output);
+                self.apply_output(&step, output);
             }
             Err(StepError::GivenUp) => {}
-            Err(error) => self.take_failure(step, &error),
+            Err(error) => self.handle_failure(step, &error),
         }
     }
 
-    fn take_output(&mut self, step: &Step, output: StepOutput) {
+    fn apply_output(&mut self, step: &Step, output: StepOutput) {
         match (step, output) {
             (Step::EnsurePodDir, _) => {
                 (self.observed.dir, self.observed.data, self.observed.logs) = (true, true, true);
@@ -74,13 +77,13 @@ impl Worker {
                 self.supervisor = Supervisor { shim: Some(shim), events: Some(events) };
             }
             (Step::CreateSandbox { attempt }, output) => {
-                self.take_sandbox(*attempt);
+                self.record_sandbox(*attempt);
                 if let StepOutput::Network(network) = output {
-                    self.take_network(*attempt, &network);
+                    self.record_network(*attempt, &network);
                 }
             }
             (Step::AttachNetwork { attempt }, StepOutput::Network(network)) => {
-                self.take_network(*attempt, &network);
+                self.record_network(*attempt, &network);
             }
             (Step::WriteEtcFiles { attempt }, _) => self.observed.etc_attempt = *attempt,
             (Step::PrepareVolumes, output) => {
@@ -90,10 +93,12 @@ impl Worker {
                     self.record.volume_images = images;
                 }
             }
-            (Step::PrepareImage { name, .. }, StepOutput::Image(image, origin)) => self.take_image(name, image, origin),
+            (Step::PrepareImage { name, .. }, StepOutput::Image(image, origin)) => {
+                self.record_image(name, image, origin)
+            }
             (Step::StartContainer { name, attempt }, StepOutput::Started { sandbox, wall_ms, process }) => {
                 self.record.containers.entry(name.clone()).or_default().process = Some(process);
-                self.take_started(name, *attempt, sandbox, wall_ms);
+                self.record_run_start(name, *attempt, sandbox, wall_ms);
             }
             (Step::StopSandbox | Step::CleanUpShim, _) => {
                 (self.observed.shim, self.observed.sandbox) = (ShimState::Absent, SandboxState::None);
@@ -105,15 +110,15 @@ impl Worker {
                 (self.observed.dir, self.observed.data, self.observed.logs) = (false, false, false);
             }
             (Step::KillContainer { .. }, _) => {}
-            (Step::Resize { .. }, StepOutput::Resized { pod, runs }) => self.take_resized(pod, runs),
-            (step, StepOutput::Hooked(outcome)) => self.take_hooked(step, outcome),
+            (Step::Resize { .. }, StepOutput::Resized { pod, runs }) => self.record_resize(pod, runs),
+            (step, StepOutput::Hooked(outcome)) => self.handle_hook_result(step, outcome),
             (step, _) => tracing::error!(?step, "a step answered something else than it is for"),
         }
         self.save();
     }
 
     /// Notes that a sandbox was created, unless the event of its end came first.
-    fn take_sandbox(&mut self, attempt: u32) {
+    fn record_sandbox(&mut self, attempt: u32) {
         if attempt <= self.observed.sandbox_attempt {
             return;
         }
@@ -124,7 +129,7 @@ impl Worker {
         }
     }
 
-    fn take_resized(&mut self, pod: Resources, runs: Vec<(String, u32, Resources)>) {
+    fn record_resize(&mut self, pod: Resources, runs: Vec<(String, u32, Resources)>) {
         self.observed.pod_applied = Some(pod);
         self.observed.resize_error.clear();
         for (name, attempt, resources) in runs {
@@ -139,7 +144,7 @@ impl Worker {
         }
     }
 
-    fn take_image(&mut self, name: &str, image: Box<ImageRecord>, origin: ImageOrigin) {
+    fn record_image(&mut self, name: &str, image: Box<ImageRecord>, origin: ImageOrigin) {
         self.failures.images.remove(name);
         let reference = self.image_of(name);
         let message = origin.message(&reference, &image);
@@ -151,7 +156,7 @@ impl Worker {
         self.container_event(name, Severity::Normal, "Pulled", message);
     }
 
-    pub(super) fn take_started(&mut self, name: &str, attempt: u32, sandbox: u32, started_wall_ms: u64) {
+    pub(super) fn record_run_start(&mut self, name: &str, attempt: u32, sandbox: u32, started_wall_ms: u64) {
         let observed = self.observed.containers.entry(name.to_owned()).or_default();
         if note_started(observed, attempt, sandbox, started_wall_ms) {
             self.container_event(name, Severity::Normal, "Created", format!("Created container: {name}"));
@@ -159,11 +164,11 @@ impl Worker {
         }
     }
 
-    pub(super) fn take_ended(&mut self, name: &str, (attempt, sandbox): (u32, u32), mut ended: Ended) {
-        let ends = self.ends();
+    pub(super) fn record_run_end(&mut self, name: &str, (attempt, sandbox): (u32, u32), mut ended: Ended) {
+        let is_ending = self.is_ending();
         let observed = self.observed.containers.entry(name.to_owned()).or_default();
-        let is_known = !ends && observed.run.as_ref().is_some_and(|run| run.attempt == attempt);
-        let spec = self.spec.container(name).filter(|_| is_known);
+        let is_newest_run = !is_ending && observed.run.as_ref().is_some_and(|run| run.attempt == attempt);
+        let spec = self.spec.container(name).filter(|_| is_newest_run);
         // Whether the run no longer fits the container's image or resources. Then the container starts again, even if
         // this agent has not ended the run: an earlier agent may have ended it because of the change.
         let changed = spec.is_some_and(|container| restart_reason(container, observed).is_some());
@@ -179,17 +184,18 @@ impl Worker {
         if changed {
             forget(observed);
         }
-        if observed.backoff_ms > 0 && !ends {
+        if observed.backoff_ms > 0 && !is_ending {
             let message = format!("Back-off restarting failed container {name} in pod {}", self.spec.display_name);
             let ended = self.observed.container(name).run.as_ref().and_then(Run::ended);
-            let again = self.spec.container(name).zip(ended).is_some_and(|(spec, ended)| spec.restarts(ended));
-            if again {
+            let will_restart = self.spec.container(name).zip(ended).is_some_and(|(spec, ended)| spec.restarts(ended));
+            if will_restart {
                 self.container_event(name, Severity::Warning, "BackOff", message);
             }
         }
     }
 
-    fn take_failure(&mut self, step: Step, error: &StepError) {
+    /// Records a failed step, reports it as an event, and sets the time of the next attempt.
+    fn handle_failure(&mut self, step: Step, error: &StepError) {
         let text = crate::report::chain(error);
         tracing::warn!(pod = %self.spec.display_name, ?step, error = %text, "step failed");
         let now_ms = boot_ms();
@@ -200,11 +206,11 @@ impl Worker {
             *failures += 1;
             let retry_ms = now_ms + image_delay_ms(*failures);
             let (reason, message) = waiting_for_image(reason, *failures, &text);
-            let known =
+            let is_repeated =
                 matches!(&self.observed.container(name).image, Image::Failed { message: old, .. } if *old == message);
             self.observed.containers.entry(name.clone()).or_default().image =
                 Image::Failed { reason: reason.to_owned(), message: message.clone(), retry_ms };
-            if !known {
+            if !is_repeated {
                 self.container_event(name, Severity::Warning, "Failed", format!("Error: {message}"));
             }
             return;
@@ -214,7 +220,7 @@ impl Worker {
             let reason = "StartError".to_owned();
             let ended = Ended { exit_code: 128, reason, message: text.clone(), finished_wall_ms, ..Ended::default() };
             self.container_event(name, Severity::Warning, "Failed", format!("Error: {text}"));
-            self.take_ended(name, (*attempt, self.observed.sandbox_attempt), ended);
+            self.record_run_end(name, (*attempt, self.observed.sandbox_attempt), ended);
             self.save();
             return;
         }
@@ -265,7 +271,7 @@ impl Worker {
         self.failures.volume_images = 0;
     }
 
-    fn take_network(&mut self, attempt: u32, network: &PodNetwork) {
+    fn record_network(&mut self, attempt: u32, network: &PodNetwork) {
         self.observed.network_attempt = attempt;
         self.record.pod_ip = network.ip.to_string();
     }

@@ -1,5 +1,5 @@
 //! Runs the probes of the pod's containers, and handles the results of probes and hooks. If a run has to end because of
-//! them, it gets a [`PendingKill`], and the planner then ends it.
+//! them, it gets a [`PendingKill`], and the planner then ends it. A run is one start of a container.
 
 use std::collections::BTreeMap;
 
@@ -20,11 +20,11 @@ pub(super) struct RunningProbes {
     /// The probes of the newest run of each container.
     pub containers: BTreeMap<String, Probes>,
     /// The probes that run now: at most one of each kind per container.
-    pub tasks: JoinSet<Probed>,
+    pub tasks: JoinSet<ProbeResult>,
 }
 
 /// The result of a probe of a container's run.
-pub(super) struct Probed {
+pub(super) struct ProbeResult {
     pub name: String,
     pub attempt: u32,
     pub kind: Kind,
@@ -35,7 +35,7 @@ impl Worker {
     /// Starts the probes that are due. Returns when the next one is due.
     pub(super) fn begin_probes(&mut self) -> Option<u64> {
         let now_ms = boot_ms();
-        let ends = self.ends();
+        let is_ending = self.is_ending();
         let mut wake_at_ms = None;
         for spec in self.spec.containers.clone() {
             let observed = self.observed.container(&spec.name);
@@ -54,7 +54,7 @@ impl Worker {
             let Some(probes) = self.probes.containers.get_mut(&spec.name) else { continue };
             let gate = Gate {
                 post_started: observed.health.post_started || !spec.gates.post_start,
-                ending: ends || observed.pending_kill.is_some(),
+                ending: is_ending || observed.pending_kill.is_some(),
             };
             for kind in probes.due(gate, now_ms) {
                 let Some(probe) = kind.of(container).cloned() else { continue };
@@ -66,7 +66,7 @@ impl Worker {
                 };
                 self.probes.tasks.spawn(async move {
                     let outcome = perform_probe(&target, &probe).await;
-                    Probed { name: target.container.name, attempt: target.attempt, kind, outcome }
+                    ProbeResult { name: target.container.name, attempt: target.attempt, kind, outcome }
                 });
             }
             wake_at_ms = [wake_at_ms, probes.wake_at_ms(gate)].into_iter().flatten().min();
@@ -74,14 +74,14 @@ impl Worker {
         wake_at_ms
     }
 
-    pub(super) fn take_probed(&mut self, probed: &Probed) {
-        let Probed { name, attempt, kind, outcome } = probed;
+    pub(super) fn handle_probe_result(&mut self, result: &ProbeResult) {
+        let ProbeResult { name, attempt, kind, outcome } = result;
         let probes = self.probes.containers.get_mut(name).filter(|probes| probes.attempt == *attempt);
         let Some(probes) = probes else { return };
         let (verdict, count) = probes.take(*kind, outcome);
         let kind = kind.as_str();
-        // A probe that always fails must not create events without end. So only the first three equal results in a row
-        // and those at powers of two get an event.
+        // A probe that always fails must not create events without end. So in a series of equal results, only numbers
+        // 1, 2, 3, 4, 8, 16 and so on get an event.
         let has_event = count <= 3 || count.is_power_of_two();
         match outcome {
             Outcome::Failure(why) if has_event => {
@@ -104,21 +104,21 @@ impl Worker {
                 let why = format!("Container {name} failed {} probe", kind.to_lowercase());
                 self.end_run(name, why, grace_ms);
             }
-            Some(Verdict::Started) => self.health(name).startup_passed = true,
-            Some(Verdict::Ready(ready)) => self.health(name).ready = ready,
+            Some(Verdict::Started) => self.health_mut(name).startup_passed = true,
+            Some(Verdict::Ready(ready)) => self.health_mut(name).ready = ready,
             None => return,
         }
         self.save();
     }
 
-    fn health(&mut self, name: &str) -> &mut Health {
+    fn health_mut(&mut self, name: &str) -> &mut Health {
         &mut self.observed.containers.entry(name.to_owned()).or_default().health
     }
 
     /// Lets the planner end the container's newest run. If `grace_ms` is `None`, the run has the pod's grace period.
     fn end_run(&mut self, name: &str, why: String, grace_ms: Option<u64>) {
         // If the pod is already ending, the run ends with it.
-        let Some(spec) = self.spec.container(name).filter(|_| !self.ends()) else { return };
+        let Some(spec) = self.spec.container(name).filter(|_| !self.is_ending()) else { return };
         let restarts =
             spec.restart != RestartPolicy::Never || restart_reason(spec, self.observed.container(name)).is_some();
         let deadline_ms = boot_ms().saturating_add(grace_ms.unwrap_or(self.spec.grace_ms));
@@ -130,7 +130,7 @@ impl Worker {
 
     /// Ends the runs that need a restart to get their new image or new resources.
     pub(super) fn end_outdated_runs(&mut self) {
-        if self.ends() {
+        if self.is_ending() {
             return;
         }
         let due = self.spec.containers.iter().filter_map(|container| {
@@ -143,7 +143,7 @@ impl Worker {
         }
     }
 
-    pub(super) fn take_hooked(&mut self, step: &Step, outcome: Result<(), String>) {
+    pub(super) fn handle_hook_result(&mut self, step: &Step, outcome: Result<(), String>) {
         let (Step::PostStart { name, attempt } | Step::PreStop { name, attempt }) = step else { return };
         let Some(observed) = self.observed.containers.get_mut(name) else { return };
         if !observed.run.as_ref().is_some_and(|run| run.attempt == *attempt && run.is_running()) {

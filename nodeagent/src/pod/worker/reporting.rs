@@ -1,4 +1,8 @@
 //! Reports the pod's status and events to the API server, and decides when a report is due.
+//!
+//! The worker, the task that runs the pod, reports important changes at once, such as a new phase. It delays "minor"
+//! changes, which nobody waits for. It sends a "correction" if somebody else has overwritten the status in the API
+//! server.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -19,9 +23,9 @@ use crate::pod::status::{ContainerFacts, StatusFacts, pod_status};
 
 /// How long the worker delays a report of changes that nobody waits for, so that one report covers several changes.
 const MINOR_REPORT_DELAY_MS: u64 = 50;
-/// For this long after a report, the API server may still send an older status of the pod. It is also the shortest time
-/// between two corrections of a status that somebody overwrites.
-const REPORT_SETTLES_MS: u64 = 1_000;
+/// The shortest time between a report and a correction. Within this time, a different status from the API server may
+/// just be older than the report. It also limits the rate of corrections.
+const CORRECTION_DELAY_MS: u64 = 1_000;
 
 /// The worker's reports to the API server.
 #[derive(Default)]
@@ -40,9 +44,9 @@ pub(super) struct Reports {
     pub is_from_server: bool,
     /// Whether the pod's status in the API server already had a terminal phase when the pod arrived on this node. In
     /// that case the worker does not change the status.
-    pub is_done_elsewhere: bool,
+    pub was_terminal_on_arrival: bool,
     /// When the pod arrived. `None` once it runs, and for a pod that was on the node before this agent started.
-    pub arrived: Option<Instant>,
+    pub arrived_at: Option<Instant>,
 }
 
 impl Reports {
@@ -53,16 +57,17 @@ impl Reports {
 }
 
 impl Worker {
+    /// Reports the pod's status now, schedules a later report, or does nothing if no report is needed.
     pub(super) fn report(&mut self, plan: &Plan) {
         let now_ms = boot_ms();
-        // While a report is on its way, the API server's status is out of date. The worker compares again when the API
-        // server sends the new status.
-        let corrects = self.reports.correction_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some()
+        // No correction while a report is unacknowledged, because the API server's status is then out of date.
+        // `compare_reported` runs again when the API server sends the new status.
+        let is_correction_due = self.reports.correction_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some()
             && !self.host.outbox.has_report(&self.uid);
         if plan.view.phase == Phase::Running
-            && let Some(arrived) = self.reports.arrived.take()
+            && let Some(arrived_at) = self.reports.arrived_at.take()
         {
-            let took = arrived.elapsed();
+            let took = arrived_at.elapsed();
             self.host.metrics.pod_start.observe(took);
             tracing::debug!(pod = %self.spec.display_name, took_us = took.as_micros(), "the pod runs");
         }
@@ -73,19 +78,19 @@ impl Worker {
             return;
         }
         if !self.reports.is_from_server && !plan.finished {
-            // Until the API server sends its first snapshot, the worker knows the pod only from the agent's own files.
-            // These lack the conditions that others have set in the meantime, and the times of the last transitions. So
-            // the worker reports nothing yet.
+            // Until the API server sends the pod, the worker knows it only from the agent's own files. These lack the
+            // conditions that others have set in the meantime, and the times of the last transitions. So the worker
+            // reports nothing yet.
             return;
         }
         let status = self.status(plan);
         let due = self.reports.minor_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
         match &self.reports.last {
             _ if plan.finished => {}
-            _ if self.reports.is_done_elsewhere => return,
-            _ if corrects => {}
-            // The API server already has the status of this finished pod. A node that runs jobs has thousands of such
-            // pods when its agent starts.
+            _ if self.reports.was_terminal_on_arrival => return,
+            _ if is_correction_due => {}
+            // No report, because the API server already has the status of this finished pod. A node that runs jobs
+            // would otherwise send thousands of reports when its agent starts.
             None if self.observed.terminal.is_some() && is_stored(&self.pod, &status) => {
                 self.reports.last = Some(status);
                 return;
@@ -122,7 +127,7 @@ impl Worker {
 
     /// The pod's present status.
     fn status(&self, plan: &Plan) -> PodStatus {
-        if self.reports.is_done_elsewhere {
+        if self.reports.was_terminal_on_arrival {
             return self.pod.status.clone().unwrap_or_default();
         }
         let facts = StatusFacts {
@@ -140,19 +145,19 @@ impl Worker {
     /// when the API server considered the node lost, or when somebody has written a field that only the node may set.
     pub(super) fn compare_reported(&mut self) {
         let overwritten = self.reports.last.as_ref().is_some_and(|reported| is_overwritten(&self.pod, reported));
-        self.reports.correction_at_ms = overwritten.then(|| self.reports.last_at_ms + REPORT_SETTLES_MS);
+        self.reports.correction_at_ms = overwritten.then(|| self.reports.last_at_ms + CORRECTION_DELAY_MS);
     }
 
     /// Whether the report can wait for [`MINOR_REPORT_DELAY_MS`], because nobody waits for the change or because a more
     /// useful report follows soon. Such a report follows for a new pod, and for a pod of which some containers are
     /// still starting.
     fn is_minor(&self, reported: Option<&PodStatus>, status: &PodStatus) -> bool {
-        let begins = reported.is_none_or(|reported| reported.phase == "Pending");
+        let was_pending = reported.is_none_or(|reported| reported.phase == "Pending");
         let starting = || self.observed.in_flight.iter().any(|step| matches!(step, Step::StartContainer { .. }));
         match reported {
-            None if status.phase == "Pending" => self.reports.arrived.is_some(),
-            Some(reported) if !matters(reported, status) => true,
-            _ => begins && status.phase == "Running" && starting(),
+            None if status.phase == "Pending" => self.reports.arrived_at.is_some(),
+            Some(reported) if !is_urgent_change(reported, status) => true,
+            _ => was_pending && status.phase == "Running" && starting(),
         }
     }
 
@@ -191,7 +196,7 @@ fn conditions_of_node(status: &PodStatus) -> BTreeSet<(&str, &str, &str)> {
 }
 
 /// Whether somebody may wait for this change: of the phase, of the readiness, or because all containers restart.
-fn matters(old: &PodStatus, new: &PodStatus) -> bool {
+fn is_urgent_change(old: &PodStatus, new: &PodStatus) -> bool {
     let status_of = |status: &PodStatus, kind: &str| {
         status.conditions.iter().find(|condition| condition.r#type == kind).map(|condition| condition.status.clone())
     };

@@ -16,8 +16,7 @@ use crate::pod::plan::model::{Image, Step};
 /// The inputs of one attempt to start a container or to create the pod's volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RetryInputs {
-    /// The ids of the images on this node, in the order of the references. `None` for an image that the node does not
-    /// have.
+    /// The id of each image that the attempt needs. `None` for an image that the node does not have.
     images: Vec<Option<Digest>>,
     /// The objects that the pod refers to, such as ConfigMaps and Secrets.
     sources: KnownObjects,
@@ -75,14 +74,14 @@ impl Worker {
             name => vec![self.image_of(name)],
         };
         let images = images.iter().map(|image| Some(self.host.images.store.get(image)?.id)).collect();
-        let named = references(&self.pod);
-        if named.is_empty() {
+        let pod_references = references(&self.pod);
+        if pod_references.is_empty() {
             return RetryInputs { images, ..RetryInputs::default() };
         }
         let mut sources = self.host.sources.known(&key_of(&self.pod).0);
-        sources.retain(|reference, _| named.contains(reference));
+        sources.retain(|reference, _| pod_references.contains(reference));
         let mut credentials = sources.clone();
-        credentials.retain(|reference, _| opens_registries(self.pod.spec(), reference));
+        credentials.retain(|reference, _| is_pull_secret(self.pod.spec(), reference));
         RetryInputs { images, sources, credentials }
     }
 
@@ -114,7 +113,7 @@ impl Worker {
     }
 }
 
-fn opens_registries(spec: &PodSpec, reference: &Reference) -> bool {
+fn is_pull_secret(spec: &PodSpec, reference: &Reference) -> bool {
     matches!(reference, Reference::Secret(name) if spec.image_pull_secrets.iter().any(|secret| secret.name == *name))
 }
 
@@ -127,7 +126,7 @@ mod tests {
     use super::*;
     use crate::api::sources::Content;
     use crate::pod::execute::StepError;
-    use crate::pod::worker::tests::{NAMESPACE, Scene};
+    use crate::pod::worker::tests::{Fixture, NAMESPACE};
 
     #[test]
     fn only_what_was_missing_ends_a_back_off() {
@@ -138,9 +137,9 @@ mod tests {
         };
         let image = |text: &str| vec![Digest::parse(&format!("sha256:{}", text.repeat(64)))];
         let before = RetryInputs { images: image("a"), sources: known("1"), credentials: known("1") };
-        let told_again = RetryInputs { sources: known("1"), ..before.clone() };
-        let read = RetryInputs { sources: known("2"), ..before.clone() };
-        let opened = RetryInputs { sources: known("2"), credentials: known("2"), ..before.clone() };
+        let resent = RetryInputs { sources: known("1"), ..before.clone() };
+        let new_value = RetryInputs { sources: known("2"), ..before.clone() };
+        let new_credentials = RetryInputs { sources: known("2"), credentials: known("2"), ..before.clone() };
         let loaded = RetryInputs { images: image("b"), ..before.clone() };
         let cases = [
             // For each reason, whether to try again: after a new session has sent the same objects again, after a
@@ -153,7 +152,7 @@ mod tests {
             ("", [false, true, true, true]),
         ];
         for (reason, expected) in cases {
-            let got = [&told_again, &read, &opened, &loaded].map(|now| before.differ(now, reason));
+            let got = [&resent, &new_value, &new_credentials, &loaded].map(|now| before.differ(now, reason));
             assert_eq!(got, expected, "{reason}");
         }
     }
@@ -163,17 +162,17 @@ mod tests {
         let source = SecretKeySelector { name: "late".into(), key: "k".into(), optional: None };
         let value_from = Some(EnvVarSource { secret_key_ref: Some(source), ..EnvVarSource::default() });
         let env = vec![EnvVar { name: "K".into(), value_from, ..EnvVar::default() }];
-        let mut scene = Scene::new(|pod| pod.spec_mut().containers[0].env = env);
-        let (host, worker) = (&scene.host, &mut scene.worker);
+        let mut fixture = Fixture::new(|pod| pod.spec_mut().containers[0].env = env);
+        let (host, worker) = (&fixture.host, &mut fixture.worker);
         let start = Step::StartContainer { name: "app".into(), attempt: 0 };
         let mut waits = Vec::new();
-        for comes in [false, true] {
+        for secret_arrives in [false, true] {
             worker.note_retry_inputs(&start);
-            if comes {
+            if secret_arrives {
                 let metadata = ObjectMeta { name: "late".into(), namespace: NAMESPACE.into(), ..ObjectMeta::default() };
                 host.sources.secret(&Secret { metadata: Some(metadata), ..Secret::default() });
             }
-            worker.take_outcome(start.clone(), Err(StepError::Config("secret \"late\" not found".into()))).await;
+            worker.handle_outcome(start.clone(), Err(StepError::Config("secret \"late\" not found".into()))).await;
             worker.end_needless_backoffs();
             let Image::Failed { retry_ms, .. } = worker.observed.container("app").image else { panic!("it failed") };
             waits.push(retry_ms > 0);

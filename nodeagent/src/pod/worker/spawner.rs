@@ -1,4 +1,4 @@
-//! Starts the workers of pods.
+//! Starts the workers of pods. A worker is the task that starts, watches and ends one pod.
 
 use std::sync::{Arc, Weak};
 
@@ -14,7 +14,7 @@ use crate::pod::pods::{Desired, Pods, Spawn};
 pub struct WorkerSpawner {
     /// The parts of the agent that workers use.
     pub host: Arc<PodHost>,
-    /// The set that owns this value. So the reference is weak: with a strong one, neither would ever be freed.
+    /// The node's pods. The reference is weak because [`Pods`] owns this spawner, and a cycle would never be freed.
     pub pods: Weak<Pods>,
 }
 

@@ -1,4 +1,5 @@
-//! Starts the steps of a plan as tasks.
+//! Starts the steps of a plan as tasks. A step is one action for the pod, such as pulling an image or starting a
+//! container.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,15 +17,15 @@ use crate::pod::plan::model::Step;
 /// The steps that run.
 #[derive(Default)]
 pub(super) struct RunningSteps {
-    /// Each returns its step with the outcome.
+    /// One task per step. It returns the step with its outcome.
     pub tasks: JoinSet<(Step, Result<StepOutput, StepError>)>,
-    /// Cancels the steps that fetch images.
+    /// For each running step that fetches images, the signal that cancels it.
     pub fetching: BTreeMap<Step, Arc<Notify>>,
 }
 
 impl Worker {
     /// Cancels steps that fetch images which are not needed any more.
-    pub(super) fn give_up(&self, steps: &[Step]) {
+    pub(super) fn cancel_fetches(&self, steps: &[Step]) {
         for given_up in steps.iter().filter_map(|step| self.steps.fetching.get(step)) {
             given_up.notify_one();
         }
@@ -53,8 +54,8 @@ impl Worker {
                     let observed = self.observed.containers.entry(name.clone()).or_default();
                     observed.applied = spec.map(|container| container.resources);
                     observed.started_from = spec.map(|container| container.image.clone()).unwrap_or_default();
-                    // Saved before the container starts, because the supervisor does not know these values. The agent
-                    // may die before it hears of the start.
+                    // Saved before the container starts. If the agent dies during the start, the next agent cannot get
+                    // these values from the pod's supervisor process.
                     self.save();
                 }
                 // One event for each change of resources, even if it takes several attempts.
@@ -72,6 +73,7 @@ impl Worker {
         }
     }
 
+    /// Collects the data that the step's task needs. For a step that fetches images, also registers its cancel signal.
     pub(super) fn job(&mut self, step: &Step) -> Job {
         let container = match step {
             Step::PrepareImage { name, .. }

@@ -1,5 +1,8 @@
 //! Handles the events of the pod's supervisor. Connects to it again when the connection is lost, and cleans up the
 //! pod's state when the supervisor has died.
+//!
+//! The supervisor (`Shim`) is the process that runs the pod's containers. It also creates the sandbox, the set of
+//! namespaces that they share. Sandboxes are numbered from 1.
 
 use tokio::sync::mpsc;
 
@@ -38,16 +41,16 @@ impl Supervisor {
 }
 
 impl Worker {
-    pub(super) fn take_event(&mut self, event: ShimEvent) {
+    pub(super) fn handle_shim_event(&mut self, event: ShimEvent) {
         match event.kind {
             ShimEventKind::Started { name, attempt, sandbox, wall_ms } => {
-                self.take_started(&name, attempt, sandbox, wall_ms);
+                self.record_run_start(&name, attempt, sandbox, wall_ms);
             }
             ShimEventKind::Ended { name, attempt, sandbox, mut ended } => {
                 self.add_termination_message(&name, attempt, &mut ended);
-                self.take_ended(&name, (attempt, sandbox), ended);
+                self.record_run_end(&name, (attempt, sandbox), ended);
             }
-            ShimEventKind::SandboxEnded { sandbox, message } => self.take_sandbox_ended(sandbox, message),
+            ShimEventKind::SandboxEnded { sandbox, message } => self.record_sandbox_end(sandbox, message),
         }
         self.save();
         // The event is in the saved record, so the supervisor can drop it.
@@ -60,12 +63,12 @@ impl Worker {
     ///
     /// If no container has run in the sandbox, the next sandbox will probably fail too. So the next one has to wait,
     /// and the delay grows with each such failure.
-    fn take_sandbox_ended(&mut self, sandbox: u32, message: String) {
+    fn record_sandbox_end(&mut self, sandbox: u32, message: String) {
         if sandbox < self.observed.sandbox_attempt {
             return;
         }
         (self.observed.sandbox, self.observed.sandbox_attempt) = (SandboxState::Ended, sandbox);
-        if self.ends() {
+        if self.is_ending() {
             return;
         }
         tracing::warn!(pod = %self.spec.display_name, sandbox, error = message, "a sandbox ended");
@@ -113,7 +116,7 @@ impl Worker {
     }
 
     /// Handles the end of the connection to the supervisor. Connects again if the supervisor is still alive.
-    pub(super) async fn lost_supervisor(&mut self) {
+    pub(super) async fn handle_lost_connection(&mut self) {
         self.supervisor.events = None;
         // The supervisor is expected to end.
         if self.observed.in_flight.contains(&Step::StopSandbox) {
@@ -132,15 +135,15 @@ impl Worker {
                 self.observed.sandbox = state.sandbox;
                 self.observed.sandbox_attempt = self.observed.sandbox_attempt.max(state.sandbox_attempt);
                 for (name, run) in state.runs {
-                    self.take_started(&name, run.attempt, run.sandbox, run.started_wall_ms);
+                    self.record_run_start(&name, run.attempt, run.sandbox, run.started_wall_ms);
                     if let RunState::Ended(mut ended) = run.state {
                         self.add_termination_message(&name, run.attempt, &mut ended);
-                        self.take_ended(&name, (run.attempt, run.sandbox), ended);
+                        self.record_run_end(&name, (run.attempt, run.sandbox), ended);
                     }
                 }
                 self.supervisor = Supervisor { shim: Some(shim), events: Some(events) };
             }
-            FoundShim::Dead => self.supervisor_died(),
+            FoundShim::Dead => self.handle_supervisor_death(),
             FoundShim::Never => {
                 self.observed.shim = ShimState::Absent;
                 // An earlier agent may have cleaned up after the supervisor, and died before it saved that the
@@ -150,9 +153,9 @@ impl Worker {
         }
     }
 
-    fn supervisor_died(&mut self) {
+    fn handle_supervisor_death(&mut self) {
         for event in unread_events(&self.host.paths.pod(&self.uid)) {
-            self.take_event(event);
+            self.handle_shim_event(event);
         }
         let message = "the pod's supervisor died; its containers are killed";
         self.pod_event(Severity::Warning, "SandboxLost", message.to_owned());
@@ -181,7 +184,7 @@ impl Worker {
                 finished_wall_ms: wall_ms(),
                 restart: false,
             };
-            self.take_ended(&name, (attempt, sandbox), ended);
+            self.record_run_end(&name, (attempt, sandbox), ended);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Tests how a worker reacts to events. No step is really performed.
+//! Tests how a worker, the task that runs one pod, reacts to events. No step is really performed.
 
 use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::{
@@ -15,14 +15,14 @@ use crate::pod::shim::{ShimError, ShimEventKind};
 pub(super) const NAMESPACE: &str = "default";
 
 /// A pod with the container `app`, and its worker.
-pub(super) struct Scene {
+pub(super) struct Fixture {
     pub(super) host: Arc<PodHost>,
     pub(super) worker: Worker,
     desired: watch::Sender<Desired>,
     _dir: tempfile::TempDir,
 }
 
-impl Scene {
+impl Fixture {
     pub(super) fn new(change: impl FnOnce(&mut Pod)) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let host = host_in(dir.path());
@@ -42,25 +42,26 @@ impl Scene {
 
     /// A pod whose supervisor has just started.
     fn with_supervisor() -> Self {
-        let mut scene = Self::new(|_| {});
-        let observed = &mut scene.worker.observed;
+        let mut fixture = Self::new(|_| {});
+        let observed = &mut fixture.worker.observed;
         (observed.dir, observed.volumes, observed.shim) = (true, true, ShimState::Up);
-        scene
+        fixture
     }
 
     async fn make_sandbox(&mut self, attempt: u32) {
-        self.worker.take_outcome(Step::CreateSandbox { attempt }, Ok(StepOutput::Nothing)).await;
+        self.worker.handle_outcome(Step::CreateSandbox { attempt }, Ok(StepOutput::Nothing)).await;
     }
 
     fn end_sandbox(&mut self, sandbox: u32) {
         let message = "set sysctl net.x: Invalid argument".to_owned();
-        self.worker.take_event(ShimEvent { sequence: None, kind: ShimEventKind::SandboxEnded { sandbox, message } });
+        self.worker
+            .handle_shim_event(ShimEvent { sequence: None, kind: ShimEventKind::SandboxEnded { sandbox, message } });
     }
 
     /// Changes the pod in the API server and sends it to the worker.
-    fn put(&mut self, change: impl FnOnce(&mut Pod)) {
+    fn update_pod(&mut self, change: impl FnOnce(&mut Pod)) {
         self.desired.send_modify(|desired| change(Arc::make_mut(&mut desired.pod)));
-        self.worker.take_desired();
+        self.worker.apply_desired();
     }
 
     /// The steps that the planner wants at `now_ms`.
@@ -99,37 +100,37 @@ impl Scene {
 
 #[tokio::test]
 async fn sandboxes_in_which_nothing_runs_are_made_ever_less_often() {
-    let mut scene = Scene::with_supervisor();
+    let mut fixture = Fixture::with_supervisor();
     for (attempt, wait_ms) in (1..).zip([250, 500, 1_000, 2_000]) {
         let began_ms = boot_ms();
-        scene.make_sandbox(attempt).await;
-        scene.end_sandbox(attempt);
+        fixture.make_sandbox(attempt).await;
+        fixture.end_sandbox(attempt);
         let next = Step::CreateSandbox { attempt: attempt + 1 };
-        assert!(!scene.steps(began_ms + wait_ms - 1).contains(&next), "{next:?} is too early");
-        assert!(scene.steps(boot_ms() + wait_ms).contains(&next), "{next:?} is too late");
+        assert!(!fixture.steps(began_ms + wait_ms - 1).contains(&next), "{next:?} is too early");
+        assert!(fixture.steps(boot_ms() + wait_ms).contains(&next), "{next:?} is too late");
     }
     // If a container ran in the sandbox, the next sandbox is created at once.
-    scene.make_sandbox(5).await;
-    scene.worker.take_started("app", 0, 5, 1);
-    scene.worker.take_ended("app", (0, 5), Ended { exit_code: 137, ..Ended::default() });
-    scene.end_sandbox(5);
-    assert!(scene.steps(boot_ms()).contains(&Step::CreateSandbox { attempt: 6 }));
+    fixture.make_sandbox(5).await;
+    fixture.worker.record_run_start("app", 0, 5, 1);
+    fixture.worker.record_run_end("app", (0, 5), Ended { exit_code: 137, ..Ended::default() });
+    fixture.end_sandbox(5);
+    assert!(fixture.steps(boot_ms()).contains(&Step::CreateSandbox { attempt: 6 }));
     let failed = "FailedCreatePodSandBox";
-    assert_eq!(scene.events().await, [failed, failed, failed, "Created", "Started"]);
+    assert_eq!(fixture.events().await, [failed, failed, failed, "Created", "Started"]);
 }
 
 #[tokio::test]
 async fn a_sandbox_has_ended_also_when_that_is_heard_before_it_was_made() {
     for ends_first in [false, true] {
-        let mut scene = Scene::with_supervisor();
+        let mut fixture = Fixture::with_supervisor();
         if ends_first {
-            scene.end_sandbox(1);
-            scene.make_sandbox(1).await;
+            fixture.end_sandbox(1);
+            fixture.make_sandbox(1).await;
         } else {
-            scene.make_sandbox(1).await;
-            scene.end_sandbox(1);
+            fixture.make_sandbox(1).await;
+            fixture.end_sandbox(1);
         }
-        let observed = &scene.worker.observed;
+        let observed = &fixture.worker.observed;
         assert_eq!(
             (observed.sandbox, observed.sandbox_attempt),
             (SandboxState::Ended, 1),
@@ -140,23 +141,23 @@ async fn a_sandbox_has_ended_also_when_that_is_heard_before_it_was_made() {
 
 #[tokio::test]
 async fn who_cannot_be_told_to_end_is_told_again_ever_less_often() {
-    let mut scene = Scene::with_supervisor();
-    scene.make_sandbox(1).await;
-    scene.worker.take_started("app", 0, 1, 1);
-    scene.put(|pod| pod.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default()));
-    let tells = |scene: &Scene, now_ms| {
-        let steps = scene.steps(now_ms);
+    let mut fixture = Fixture::with_supervisor();
+    fixture.make_sandbox(1).await;
+    fixture.worker.record_run_start("app", 0, 1, 1);
+    fixture.update_pod(|pod| pod.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default()));
+    let plans_kill = |fixture: &Fixture, now_ms| {
+        let steps = fixture.steps(now_ms);
         steps.iter().any(|step| matches!(step, Step::KillContainer { .. }))
     };
-    assert!(tells(&scene, boot_ms()));
+    assert!(plans_kill(&fixture, boot_ms()));
     for (grace_ms, wait_ms) in [(30_000, 250), (29_700, 500), (29_100, 1_000)] {
         let began_ms = boot_ms();
         let kill = Step::KillContainer { name: "app".to_owned(), grace_ms };
-        scene.worker.take_outcome(kill, Err(StepError::NoShim)).await;
-        assert!(!tells(&scene, began_ms + wait_ms - 1), "{wait_ms} ms are to pass");
-        assert!(tells(&scene, boot_ms() + wait_ms), "{wait_ms} ms are enough");
+        fixture.worker.handle_outcome(kill, Err(StepError::NoShim)).await;
+        assert!(!plans_kill(&fixture, began_ms + wait_ms - 1), "{wait_ms} ms are to pass");
+        assert!(plans_kill(&fixture, boot_ms() + wait_ms), "{wait_ms} ms are enough");
     }
-    assert_eq!(scene.events().await, ["Created", "Started", "FailedKillPod", "FailedKillPod"]);
+    assert_eq!(fixture.events().await, ["Created", "Started", "FailedKillPod", "FailedKillPod"]);
 }
 
 #[tokio::test]
@@ -164,195 +165,195 @@ async fn who_is_ended_by_a_probe_runs_again_however_well_it_ends() {
     for (policy, by_probe, is_over) in
         [("OnFailure", true, false), ("OnFailure", false, true), ("Always", true, false), ("Never", true, true)]
     {
-        let mut scene = Scene::new(|pod| pod.spec_mut().restart_policy = policy.to_owned());
-        let worker = &mut scene.worker;
-        worker.take_started("app", 0, 1, 1);
+        let mut fixture = Fixture::new(|pod| pod.spec_mut().restart_policy = policy.to_owned());
+        let worker = &mut fixture.worker;
+        worker.record_run_start("app", 0, 1, 1);
         let app = worker.observed.containers.get_mut("app").expect("it has started");
         app.pending_kill = by_probe.then(|| PendingKill { why: String::new(), deadline_ms: 0 });
-        worker.take_ended("app", (0, 1), Ended::default());
+        worker.record_run_end("app", (0, 1), Ended::default());
         assert_eq!(worker.plan(boot_ms()).terminal.is_some(), is_over, "{policy}, ended by a probe: {by_probe}");
     }
 }
 
 #[tokio::test]
 async fn a_pod_that_somebody_declares_failed_is_ended() {
-    let mut scene = Scene::with_supervisor();
-    scene.make_sandbox(1).await;
-    scene.worker.take_started("app", 0, 1, 1);
-    scene.put(|pod| {
+    let mut fixture = Fixture::with_supervisor();
+    fixture.make_sandbox(1).await;
+    fixture.worker.record_run_start("app", 0, 1, 1);
+    fixture.update_pod(|pod| {
         let status = pod.status_mut();
         (status.phase, status.reason) = ("Failed".to_owned(), "Unwanted".to_owned());
     });
-    let terminal = scene.worker.observed.terminal.clone().expect("it is over");
+    let terminal = fixture.worker.observed.terminal.clone().expect("it is over");
     assert_eq!((terminal.succeeded, terminal.reason.as_str()), (false, "Unwanted"));
-    let kill = Step::KillContainer { name: "app".to_owned(), grace_ms: scene.worker.spec.grace_ms };
-    assert_eq!(scene.steps(terminal.since_ms), [kill]);
+    let kill = Step::KillContainer { name: "app".to_owned(), grace_ms: fixture.worker.spec.grace_ms };
+    assert_eq!(fixture.steps(terminal.since_ms), [kill]);
 }
 
 #[tokio::test]
 async fn what_others_write_in_the_nodes_place_is_put_right() {
-    let mut scene = Scene::new(|_| {});
-    scene.worker.reports.arrived = None;
-    scene.put(|_| {});
-    let first = scene.report().expect("a report");
-    scene.put(|pod| pod.status = Some(first.clone()));
-    assert_eq!(scene.report(), None, "it is as it was told");
+    let mut fixture = Fixture::new(|_| {});
+    fixture.worker.reports.arrived_at = None;
+    fixture.update_pod(|_| {});
+    let first = fixture.report().expect("a report");
+    fixture.update_pod(|pod| pod.status = Some(first.clone()));
+    assert_eq!(fixture.report(), None, "it is as it was told");
     let overwrite = |pod: &mut Pod| {
         pod.status_mut().set_condition("Ready", "True", "Wished", "", Time::default());
     };
     // In the future, so that the test also passes on a slow machine.
-    scene.worker.reports.last_at_ms = boot_ms() + 60_000;
-    scene.put(overwrite);
-    assert_eq!(scene.report(), None, "that may be from before the report");
-    scene.worker.reports.last_at_ms = 0;
-    scene.put(overwrite);
-    let again = scene.report().expect("another report");
+    fixture.worker.reports.last_at_ms = boot_ms() + 60_000;
+    fixture.update_pod(overwrite);
+    assert_eq!(fixture.report(), None, "that may be from before the report");
+    fixture.worker.reports.last_at_ms = 0;
+    fixture.update_pod(overwrite);
+    let again = fixture.report().expect("another report");
     let ready = |status: &PodStatus| status.conditions.iter().find(|one| one.r#type == "Ready").cloned();
     assert_eq!(ready(&again).map(|ready| ready.status), Some("False".to_owned()));
-    assert_eq!(scene.report(), None, "once is enough");
+    assert_eq!(fixture.report(), None, "once is enough");
 }
 
 #[tokio::test]
 async fn of_a_pod_that_is_gone_nothing_is_told_or_waits_to_be() {
-    let mut scene = Scene::new(|_| {});
-    scene.worker.reports.minor_at_ms = Some(0);
-    scene.desired.send_modify(|desired| desired.is_deleted = true);
-    scene.worker.take_desired();
-    assert_eq!(scene.report(), None);
-    assert_eq!(scene.worker.reports.minor_at_ms, None, "it would wake the worker again and again");
+    let mut fixture = Fixture::new(|_| {});
+    fixture.worker.reports.minor_at_ms = Some(0);
+    fixture.desired.send_modify(|desired| desired.is_deleted = true);
+    fixture.worker.apply_desired();
+    assert_eq!(fixture.report(), None);
+    assert_eq!(fixture.worker.reports.minor_at_ms, None, "it would wake the worker again and again");
 }
 
 #[tokio::test]
 async fn what_probes_say_again_and_again_is_told_ever_less_often() {
-    let mut scene = Scene::new(|pod| pod.spec_mut().containers[0].readiness_probe = Some(Box::default()));
-    let container = scene.worker.pod.spec().containers[0].clone();
+    let mut fixture = Fixture::new(|pod| pod.spec_mut().containers[0].readiness_probe = Some(Box::default()));
+    let container = fixture.worker.pod.spec().containers[0].clone();
     let probes = Probes::of(&container, 0, 0, true).expect("a probe");
-    scene.worker.probes.containers.insert("app".to_owned(), probes);
+    fixture.worker.probes.containers.insert("app".to_owned(), probes);
     for outcome in [Outcome::Success("it redirects".to_owned()), Outcome::Failure(String::new())] {
         for _ in 0..8 {
             let (name, kind, outcome) = ("app".to_owned(), Kind::Readiness, outcome.clone());
-            scene.worker.take_probed(&Probed { name, attempt: 0, kind, outcome });
+            fixture.worker.handle_probe_result(&ProbeResult { name, attempt: 0, kind, outcome });
         }
     }
     // For each kind of result: the first three, the fourth and the eighth.
-    assert_eq!(scene.events().await, [["ProbeWarning"; 5], ["Unhealthy"; 5]].concat());
+    assert_eq!(fixture.events().await, [["ProbeWarning"; 5], ["Unhealthy"; 5]].concat());
 }
 
 #[tokio::test]
 async fn a_clock_that_is_set_moves_no_deadline() {
     let seconds = |seconds: i64| move |pod: &mut Pod| pod.spec_mut().active_deadline_seconds = Some(seconds);
-    let mut scene = Scene::new(seconds(7_200));
-    scene.worker.record.start_wall_ms = wall_ms();
-    scene.put(|_| {});
-    let deadline_ms = scene.worker.spec.deadline_ms;
+    let mut fixture = Fixture::new(seconds(7_200));
+    fixture.worker.record.start_wall_ms = wall_ms();
+    fixture.update_pod(|_| {});
+    let deadline_ms = fixture.worker.spec.deadline_ms;
     assert!(deadline_ms.is_some_and(|at_ms| at_ms > boot_ms()));
     // As if the clock had been set an hour ahead: the pod then seems to have started an hour earlier.
-    scene.worker.record.start_wall_ms -= 3_600_000;
-    scene.put(|_| {});
-    assert_eq!(scene.worker.spec.deadline_ms, deadline_ms);
-    scene.put(seconds(3_600));
-    assert!(scene.worker.spec.deadline_ms < deadline_ms, "another deadline is reckoned anew");
+    fixture.worker.record.start_wall_ms -= 3_600_000;
+    fixture.update_pod(|_| {});
+    assert_eq!(fixture.worker.spec.deadline_ms, deadline_ms);
+    fixture.update_pod(seconds(3_600));
+    assert!(fixture.worker.spec.deadline_ms < deadline_ms, "another deadline is reckoned anew");
 }
 
 #[tokio::test]
 async fn what_a_run_is_made_of_is_kept_before_it_begins() {
-    let mut scene = Scene::new(|pod| pod.spec_mut().containers[0].image = "a:1".to_owned());
-    scene.worker.observed.dir = true;
+    let mut fixture = Fixture::new(|pod| pod.spec_mut().containers[0].image = "a:1".to_owned());
+    fixture.worker.observed.dir = true;
     let steps = vec![Planned { step: Step::StartContainer { name: "app".to_owned(), attempt: 0 }, why: "" }];
-    scene.worker.begin_steps(&Plan { steps, ..Plan::default() }, boot_ms());
-    let kept = Record::load(&scene.host.paths.pod(&scene.worker.uid).run);
-    assert_eq!(kept.containers["app"].started_from, "a:1");
+    fixture.worker.begin_steps(&Plan { steps, ..Plan::default() }, boot_ms());
+    let saved = Record::load(&fixture.host.paths.pod(&fixture.worker.uid).run);
+    assert_eq!(saved.containers["app"].started_from, "a:1");
 }
 
 #[tokio::test]
 async fn a_change_of_resources_begins_once_however_often_it_is_tried() {
-    let mut scene = Scene::new(|_| {});
+    let mut fixture = Fixture::new(|_| {});
     for error in ["", "the memory is in use"] {
-        scene.worker.observed.resize_error = error.to_owned();
+        fixture.worker.observed.resize_error = error.to_owned();
         let steps = vec![Planned { step: Step::Resize { runs: Vec::new() }, why: "" }];
-        scene.worker.begin_steps(&Plan { steps, ..Plan::default() }, boot_ms());
+        fixture.worker.begin_steps(&Plan { steps, ..Plan::default() }, boot_ms());
     }
-    assert_eq!(scene.events().await, ["ResizeStarted"]);
-    scene.put(|pod| {
+    assert_eq!(fixture.events().await, ["ResizeStarted"]);
+    fixture.update_pod(|pod| {
         let requests = [("cpu".to_owned(), "1".to_owned())].into();
         pod.spec_mut().containers[0].resources = Some(ResourceRequirements { requests, ..Default::default() });
     });
-    assert_eq!(scene.worker.observed.resize_error, "", "another wish is another change");
+    assert_eq!(fixture.worker.observed.resize_error, "", "another wish is another change");
 }
 
 #[tokio::test]
 async fn what_a_pod_ran_from_is_in_use_until_only_its_logs_are_left() {
-    let mut scene = Scene::with_supervisor();
-    let worker = &mut scene.worker;
+    let mut fixture = Fixture::with_supervisor();
+    let worker = &mut fixture.worker;
     worker.observed.data = true;
     let image = "sha256:1".to_owned();
     worker.record.containers.entry("app".to_owned()).or_default().image_id.clone_from(&image);
     let (reason, message) = Default::default();
     worker.observed.terminal = Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None });
     assert_eq!(worker.images_in_use(), BTreeSet::from([image]));
-    worker.take_outcome(Step::RemovePodData, Ok(StepOutput::Nothing)).await;
+    worker.handle_outcome(Step::RemovePodData, Ok(StepOutput::Nothing)).await;
     assert_eq!(worker.images_in_use(), BTreeSet::new());
 }
 
 #[tokio::test]
 async fn what_the_api_server_knows_of_runs_is_written_down_with_the_first_step() {
-    let mut scene = Scene::new(|pod| {
+    let mut fixture = Fixture::new(|pod| {
         let state = ContainerState { terminated: Some(ContainerStateTerminated::default()), ..Default::default() };
         let (name, state) = ("app".to_owned(), Some(state));
         let status = ContainerStatus { name, restart_count: 4, state, ..ContainerStatus::default() };
         pod.status_mut().container_statuses.push(status);
     });
-    std::fs::remove_dir(scene.host.paths.pod(&scene.worker.uid).run).expect("a boot clears it");
-    scene.worker.load_state().await;
-    let job = scene.worker.job(&Step::EnsurePodDir);
+    std::fs::remove_dir(fixture.host.paths.pod(&fixture.worker.uid).run).expect("a boot clears it");
+    fixture.worker.load_state().await;
+    let job = fixture.worker.job(&Step::EnsurePodDir);
     assert_eq!(job.record.containers["app"].run.as_ref().map(|run| run.attempt), Some(4));
 }
 
 #[tokio::test]
 async fn a_supervisor_that_says_nothing_holds_up_no_end() {
     for (is_deleted, expected) in [(false, ShimState::Up), (true, ShimState::Dead)] {
-        let mut scene = Scene::with_supervisor();
-        scene.make_sandbox(1).await;
-        scene.worker.take_started("app", 0, 1, 1);
+        let mut fixture = Fixture::with_supervisor();
+        fixture.make_sandbox(1).await;
+        fixture.worker.record_run_start("app", 0, 1, 1);
         if is_deleted {
-            scene.put(|pod| pod.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default()));
+            fixture.update_pod(|pod| pod.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default()));
         }
         // No process holds the lock of this supervisor, so it counts as dead at once.
-        let lock = scene.host.paths.pod(&scene.worker.uid).run.join(minipod_podshim::protocol::files::LOCK);
+        let lock = fixture.host.paths.pod(&fixture.worker.uid).run.join(minipod_podshim::protocol::files::LOCK);
         std::fs::write(lock, b"").expect("written");
         let kill = Step::KillContainer { name: "app".to_owned(), grace_ms: 2_000 };
         let silent = ShimError::Silent { operation: "kill the container", patience: Duration::ZERO };
-        scene.worker.take_outcome(kill, Err(StepError::Shim(silent))).await;
-        assert_eq!(scene.worker.observed.shim, expected, "deleted: {is_deleted}");
+        fixture.worker.handle_outcome(kill, Err(StepError::Shim(silent))).await;
+        assert_eq!(fixture.worker.observed.shim, expected, "deleted: {is_deleted}");
     }
 }
 
 #[tokio::test]
 async fn what_is_known_of_a_pod_that_is_done_is_not_told_again() {
-    let mut scene = Scene::new(|_| {});
+    let mut fixture = Fixture::new(|_| {});
     let (reason, message) = Default::default();
-    scene.worker.observed.terminal = Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None });
-    scene.put(|_| {});
-    let done = scene.report().expect("a report");
+    fixture.worker.observed.terminal = Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None });
+    fixture.update_pod(|_| {});
+    let done = fixture.report().expect("a report");
     // Like a new agent, which has not reported anything yet.
-    scene.worker.reports.last = None;
-    scene.put(|pod| {
+    fixture.worker.reports.last = None;
+    fixture.update_pod(|pod| {
         let status = pod.status.insert(done);
         status.set_condition("PodScheduled", "True", "", "", Time::default());
     });
-    assert_eq!(scene.report(), None);
-    scene.put(|pod| pod.status_mut().host_ip = "192.0.2.1".to_owned());
-    scene.worker.reports.last = None;
-    assert!(scene.report().is_some(), "something of it is other than it was");
+    assert_eq!(fixture.report(), None);
+    fixture.update_pod(|pod| pod.status_mut().host_ip = "192.0.2.1".to_owned());
+    fixture.worker.reports.last = None;
+    assert!(fixture.report().is_some(), "something of it is other than it was");
 }
 
 #[tokio::test]
 async fn where_no_supervisor_is_left_no_container_runs() {
-    let mut scene = Scene::with_supervisor();
-    scene.make_sandbox(1).await;
-    scene.worker.take_started("app", 0, 1, 1);
-    scene.worker.find_supervisor().await;
-    let ended = scene.worker.observed.container("app").run.as_ref().and_then(Run::ended);
+    let mut fixture = Fixture::with_supervisor();
+    fixture.make_sandbox(1).await;
+    fixture.worker.record_run_start("app", 0, 1, 1);
+    fixture.worker.find_supervisor().await;
+    let ended = fixture.worker.observed.container("app").run.as_ref().and_then(Run::ended);
     assert_eq!(ended.map(|ended| ended.exit_code), Some(137));
-    assert!(scene.steps(boot_ms()).contains(&Step::SpawnShim));
+    assert!(fixture.steps(boot_ms()).contains(&Step::SpawnShim));
 }
