@@ -1,13 +1,13 @@
-//! The conditions of a pod, and who writes them. The writers are the agent of the pod's node, the API server (for the
-//! binding, an eviction or a waiting resize) and the clients that set readiness gates. No writer changes the conditions
-//! of another one.
+//! Decides who may write each condition of a pod. The writers are the agent on the pod's node, the API server (when it
+//! binds or evicts the pod, or a resize has to wait) and the clients that set readiness gates. No writer changes the
+//! conditions of another writer.
 
 use crate::{disruption::DISRUPTION_TARGET, resize, v1::PodCondition};
 
 /// Condition of a pod while its containers are killed in order to start all of them again (KEP-5532).
 pub const ALL_RESTARTING: &str = "AllContainersRestarting";
 
-/// Reason of a node's condition Ready if the node has pods of another cluster than the one that it is connected to.
+/// The reason in a node's Ready condition when its pods belong to one cluster and its API server to another.
 pub const OTHER_CLUSTER: &str = "OtherCluster";
 
 /// The message of a node's condition Ready with the reason [`OTHER_CLUSTER`].
@@ -20,14 +20,14 @@ pub fn of_other_cluster(node: &str) -> String {
 }
 
 /// Conditions of a pod that only its node writes. If a report lacks one of them, the condition no longer holds.
-const OF_THE_NODE: [&str; 6] =
+const NODE_OWNED: [&str; 6] =
     ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", ALL_RESTARTING, resize::IN_PROGRESS];
 
 /// Whether a node may report a condition of this type. The node shares the condition DisruptionTarget with the API
 /// server, because both can evict pods.
 #[must_use]
 pub fn is_for_node(kind: &str) -> bool {
-    OF_THE_NODE.contains(&kind) || kind == DISRUPTION_TARGET
+    NODE_OWNED.contains(&kind) || kind == DISRUPTION_TARGET
 }
 
 /// A pod's conditions after a report of its node. The report decides about the node's own conditions. All others stay
@@ -35,8 +35,10 @@ pub fn is_for_node(kind: &str) -> bool {
 #[must_use]
 pub fn after_report(stored: &[PodCondition], mut reported: Vec<PodCondition>) -> Vec<PodCondition> {
     reported.retain(|condition| is_for_node(&condition.r#type));
-    let said = |kind: &str| OF_THE_NODE.contains(&kind) || reported.iter().any(|condition| condition.r#type == kind);
-    let others: Vec<PodCondition> = stored.iter().filter(|condition| !said(&condition.r#type)).cloned().collect();
+    let report_decides =
+        |kind: &str| NODE_OWNED.contains(&kind) || reported.iter().any(|condition| condition.r#type == kind);
+    let others: Vec<PodCondition> =
+        stored.iter().filter(|condition| !report_decides(&condition.r#type)).cloned().collect();
     reported.extend(others);
     reported
 }

@@ -30,14 +30,14 @@ pub fn apply(object: &mut Object) {
     if object.kind_of().is_some_and(Kind::namespaced)
         && let Some(meta) = object.meta_mut()
     {
-        set(&mut meta.namespace, NAMESPACE);
+        set_if_empty(&mut meta.namespace, NAMESPACE);
     }
     match &mut object.kind {
         Some(object::Kind::Pod(pod)) => apply_pod(pod),
         Some(object::Kind::Secret(secret)) => apply_secret(secret),
         Some(object::Kind::Namespace(namespace)) => {
             let status = namespace.status.get_or_insert_with(NamespaceStatus::default);
-            set(&mut status.phase, "Active");
+            set_if_empty(&mut status.phase, "Active");
             label_namespace(namespace);
         }
         Some(object::Kind::Node(node)) => {
@@ -45,10 +45,10 @@ pub fn apply(object: &mut Object) {
                 apply_node_status(status);
             }
         }
-        Some(object::Kind::PriorityClass(class)) => set(&mut class.preemption_policy, "PreemptLowerPriority"),
+        Some(object::Kind::PriorityClass(class)) => set_if_empty(&mut class.preemption_policy, "PreemptLowerPriority"),
         Some(object::Kind::Event(event)) => apply_event(event),
         Some(object::Kind::PersistentVolumeClaim(claim)) => {
-            set(&mut claim.spec.get_or_insert_default().volume_mode, claims::FILESYSTEM);
+            set_if_empty(&mut claim.spec.get_or_insert_default().volume_mode, claims::FILESYSTEM);
             if let Some(meta) = &mut claim.metadata {
                 meta.finalizers.retain(|finalizer| finalizer != claims::PROTECTION);
             }
@@ -65,13 +65,13 @@ pub fn label_namespace(namespace: &mut Namespace) {
     }
 }
 
-fn set(field: &mut String, value: &str) {
+fn set_if_empty(field: &mut String, value: &str) {
     if field.is_empty() {
         value.clone_into(field);
     }
 }
 
-fn set_number(field: &mut i32, value: i32) {
+fn set_if_zero(field: &mut i32, value: i32) {
     if *field == 0 {
         *field = value;
     }
@@ -81,7 +81,7 @@ fn apply_secret(secret: &mut Secret) {
     for (key, text) in std::mem::take(&mut secret.string_data) {
         secret.data.insert(key, text.into());
     }
-    set(&mut secret.r#type, "Opaque");
+    set_if_empty(&mut secret.r#type, "Opaque");
 }
 
 /// Pods may use all of a node's capacity, unless the node states a smaller allocatable amount.
@@ -92,21 +92,21 @@ fn apply_node_status(status: &mut NodeStatus) {
 }
 
 fn apply_event(event: &mut Event) {
-    set(&mut event.r#type, "Normal");
+    set_if_empty(&mut event.r#type, "Normal");
 }
 
 /// Fills in the defaults of a pod.
 fn apply_pod(pod: &mut Pod) {
     apparmor_from_annotations(pod);
     let spec = pod.spec_mut();
-    set(&mut spec.restart_policy, "Always");
-    set(&mut spec.dns_policy, "ClusterFirst");
-    set(&mut spec.scheduler_name, SCHEDULER);
+    set_if_empty(&mut spec.restart_policy, "Always");
+    set_if_empty(&mut spec.dns_policy, "ClusterFirst");
+    set_if_empty(&mut spec.scheduler_name, SCHEDULER);
     spec.termination_grace_period_seconds.get_or_insert(DEFAULT_GRACE_SECONDS);
     spec.enable_service_links.get_or_insert(true);
     spec.security_context.get_or_insert_default();
-    // Manifest templates leave a reference without a name if its variable is empty. Kubernetes accepts and ignores it
-    // too.
+    // A manifest template leaves a reference without a name if the template's variable is empty. Kubernetes ignores
+    // such references too.
     spec.image_pull_secrets.retain(|secret| !secret.name.is_empty());
     // serviceAccount is the old name of serviceAccountName. Both fields get the same value.
     if spec.service_account_name.is_empty() {
@@ -119,8 +119,8 @@ fn apply_pod(pod: &mut Pod) {
     spec.ephemeral_containers.iter_mut().for_each(ephemeral);
     pod_level_requests(spec);
     for constraint in &mut spec.topology_spread_constraints {
-        set(&mut constraint.node_affinity_policy, "Honor");
-        set(&mut constraint.node_taints_policy, "Ignore");
+        set_if_empty(&mut constraint.node_affinity_policy, "Honor");
+        set_if_empty(&mut constraint.node_taints_policy, "Ignore");
     }
 }
 
@@ -142,8 +142,8 @@ fn apparmor_from_annotations(pod: &mut Pod) {
     }
 }
 
-/// Sets the requests of the pod as a whole if it has limits as a whole (KEP-2837). The request of a resource is the sum
-/// of the containers' requests. If they request none of it, the request equals the limit.
+/// If the pod has pod-level limits (`spec.resources`, KEP-2837), fills in its missing pod-level requests. Each becomes
+/// the sum of the containers' requests, or the limit if that sum is 0.
 fn pod_level_requests(spec: &mut PodSpec) {
     if spec.resources.as_ref().is_none_or(|resources| resources.limits.is_empty()) {
         return;
@@ -169,22 +169,22 @@ fn requests_from_limits(resources: &mut ResourceRequirements) {
 
 /// A debug container has no ports, probes, resources or hooks, so it needs no other defaults.
 fn ephemeral(debug: &mut EphemeralContainer) {
-    set(&mut debug.image_pull_policy, pull_policy(&debug.image));
-    set(&mut debug.termination_message_path, "/dev/termination-log");
-    set(&mut debug.termination_message_policy, "File");
+    set_if_empty(&mut debug.image_pull_policy, pull_policy(&debug.image));
+    set_if_empty(&mut debug.termination_message_path, "/dev/termination-log");
+    set_if_empty(&mut debug.termination_message_policy, "File");
     debug.env.iter_mut().for_each(variable);
 }
 
 fn container(container: &mut Container, host_network: bool) {
-    set(&mut container.image_pull_policy, pull_policy(&container.image));
-    set(&mut container.termination_message_path, "/dev/termination-log");
-    set(&mut container.termination_message_policy, "File");
+    set_if_empty(&mut container.image_pull_policy, pull_policy(&container.image));
+    set_if_empty(&mut container.termination_message_path, "/dev/termination-log");
+    set_if_empty(&mut container.termination_message_policy, "File");
     if let Some(resources) = &mut container.resources {
         requests_from_limits(resources);
     }
     container.ports.iter_mut().for_each(|one| port(one, host_network));
     for policy in &mut container.resize_policy {
-        set(&mut policy.restart_policy, "NotRequired");
+        set_if_empty(&mut policy.restart_policy, "NotRequired");
     }
     container.env.iter_mut().for_each(variable);
     let probes = [&mut container.liveness_probe, &mut container.readiness_probe, &mut container.startup_probe];
@@ -198,26 +198,26 @@ fn container(container: &mut Container, host_network: bool) {
 fn variable(variable: &mut EnvVar) {
     if let Some(source) = &mut variable.value_from {
         if let Some(field) = &mut source.field_ref {
-            set(&mut field.api_version, "v1");
+            set_if_empty(&mut field.api_version, "v1");
         }
         if let Some(field) = &mut source.resource_field_ref {
-            set(&mut field.divisor, "0");
+            set_if_empty(&mut field.divisor, "0");
         }
     }
 }
 
 fn port(port: &mut ContainerPort, host_network: bool) {
-    set(&mut port.protocol, "TCP");
+    set_if_empty(&mut port.protocol, "TCP");
     if host_network {
-        set_number(&mut port.host_port, port.container_port);
+        set_if_zero(&mut port.host_port, port.container_port);
     }
 }
 
 fn probe(probe: &mut Probe) {
-    set_number(&mut probe.timeout_seconds, 1);
-    set_number(&mut probe.period_seconds, 10);
-    set_number(&mut probe.success_threshold, 1);
-    set_number(&mut probe.failure_threshold, 3);
+    set_if_zero(&mut probe.timeout_seconds, 1);
+    set_if_zero(&mut probe.period_seconds, 10);
+    set_if_zero(&mut probe.success_threshold, 1);
+    set_if_zero(&mut probe.failure_threshold, 3);
     if let Some(action) = &mut probe.http_get {
         http_get(action);
     }
@@ -227,12 +227,12 @@ fn probe(probe: &mut Probe) {
 }
 
 fn http_get(action: &mut HttpGetAction) {
-    set(&mut action.path, "/");
-    set(&mut action.scheme, "HTTP");
+    set_if_empty(&mut action.path, "/");
+    set_if_empty(&mut action.scheme, "HTTP");
 }
 
 fn volume(volume: &mut Volume) {
-    let named = volume.host_path.is_some()
+    let has_source = volume.host_path.is_some()
         || volume.empty_dir.is_some()
         || volume.secret.is_some()
         || volume.downward_api.is_some()
@@ -240,7 +240,7 @@ fn volume(volume: &mut Volume) {
         || volume.projected.is_some()
         || volume.image.is_some()
         || volume.persistent_volume_claim.is_some();
-    if !named {
+    if !has_source {
         // As in Kubernetes, a volume without a type is an emptyDir.
         volume.empty_dir.get_or_insert_default();
     }
@@ -253,14 +253,14 @@ fn volume(volume: &mut Volume) {
     if let Some(source) = &mut volume.downward_api {
         source.default_mode.get_or_insert(FILE_MODE);
         let fields = source.items.iter_mut().filter_map(|item| item.field_ref.as_mut());
-        fields.for_each(|field| set(&mut field.api_version, "v1"));
+        fields.for_each(|field| set_if_empty(&mut field.api_version, "v1"));
     }
     if let Some(source) = &mut volume.projected {
         source.default_mode.get_or_insert(FILE_MODE);
     }
     if let Some(source) = &mut volume.image {
         let policy = pull_policy(&source.reference);
-        set(&mut source.pull_policy, policy);
+        set_if_empty(&mut source.pull_policy, policy);
     }
 }
 

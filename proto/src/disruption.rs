@@ -2,8 +2,8 @@
 //! at the same time because of evictions and preemptions. Pure functions.
 //!
 //! minipod has no workload controllers, so it does not know how many pods an application should have. A percentage
-//! therefore refers to the existing pods, including those that are terminating. If nothing replaces evicted pods, only
-//! a `minAvailable` that is a number keeps a fixed minimum.
+//! therefore refers to the existing pods, including those that are terminating. If nothing replaces evicted pods,
+//! `minAvailable: 50%` lets 4 pods become 2, and later 1. Only a `minAvailable` that is a number keeps a fixed minimum.
 
 use std::fmt;
 
@@ -177,8 +177,8 @@ impl Standing {
         let Counted { expected, healthy } = pods;
         let read = |amount: &Option<IntOrString>| amount.as_ref().map(Amount::read);
         let desired = match (read(&spec.min_available), read(&spec.max_unavailable)) {
-            (Some(Ok(least)), _) => least.of(expected),
-            (None, Some(Ok(most))) => expected.saturating_sub(most.of(expected)).max(0),
+            (Some(Ok(minimum)), _) => minimum.of(expected),
+            (None, Some(Ok(maximum))) => expected.saturating_sub(maximum.of(expected)).max(0),
             (None, None) => 0,
             (Some(Err(_)), _) | (None, Some(Err(_))) => i32::MAX,
         };
@@ -192,8 +192,8 @@ impl Standing {
             return Verdict::Free;
         }
         if !pod.condition_true("Ready") {
-            let whole = self.healthy >= self.desired && self.desired > 0;
-            if spec.unhealthy_pod_eviction_policy == ALWAYS_ALLOW || whole {
+            let is_budget_met = self.healthy >= self.desired && self.desired > 0;
+            if spec.unhealthy_pod_eviction_policy == ALWAYS_ALLOW || is_budget_met {
                 return Verdict::Free;
             }
         }

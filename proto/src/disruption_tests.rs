@@ -71,9 +71,9 @@ fn the_table_of_standings() {
         let standing = Standing::of(&spec, Counted::of(&all));
         let Standing { expected, healthy, desired, allowed } = standing;
         assert_eq!(format!("{expected}/{healthy}/{desired}/{allowed}"), words[4], "{line}");
-        let said = |letter: &str| format!("{:?}", standing.judge(&spec, &pods(letter)[0])).to_lowercase();
-        assert_eq!([said("r"), said("u"), said("p")], words[5..8], "{line}");
-        assert_eq!((said("t"), said("e")), ("free".into(), "free".into()), "{line}");
+        let verdict = |letter: &str| format!("{:?}", standing.judge(&spec, &pods(letter)[0])).to_lowercase();
+        assert_eq!([verdict("r"), verdict("u"), verdict("p")], words[5..8], "{line}");
+        assert_eq!((verdict("t"), verdict("e")), ("free".into(), "free".into()), "{line}");
     }
 }
 

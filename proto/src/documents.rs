@@ -1,4 +1,6 @@
-//! Objects that are stored as JSON. A program reads them into types of its own, with [`Document::read`].
+//! Objects that the store keeps as JSON instead of as a protobuf message of their own, such as Roles and Leases. A
+//! [`Document`] has apiVersion, kind and metadata as fields, and the rest of the object as JSON text in `content`. A
+//! program reads it into a type of its own, with [`Document::read`].
 
 use std::sync::LazyLock;
 
@@ -71,7 +73,7 @@ impl Document {
         self.metadata.as_ref().unwrap_or_else(|| &NO_META)
     }
 
-    /// The metadata, made if there is none.
+    /// The metadata, created if there is none.
     pub fn meta_mut(&mut self) -> &mut ObjectMeta {
         self.metadata.get_or_insert_default()
     }

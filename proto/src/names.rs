@@ -17,31 +17,31 @@ const CONFIG_KEY: &str = "want 1 to 253 of A-Z, a-z, 0-9, '-', '_' and '.', not 
 
 const PATH_SEGMENT: &str = "want 1 to 253 characters without '/' and '%', not \".\" or \"..\"";
 
-fn all(ok: bool, else_wanted: &'static str) -> Check {
-    if ok { Ok(()) } else { Err(else_wanted) }
+fn require(ok: bool, description: &'static str) -> Check {
+    if ok { Ok(()) } else { Err(description) }
 }
 
 fn is_dns_label(text: &str) -> bool {
-    let ends = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
+    let is_valid_end = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     let bytes = text.as_bytes();
     bytes.len() <= 63
-        && ends(bytes.first())
-        && ends(bytes.last())
+        && is_valid_end(bytes.first())
+        && is_valid_end(bytes.last())
         && bytes.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-')
 }
 
 fn is_label_part(text: &str) -> bool {
     let bytes = text.as_bytes();
-    let ends = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
+    let is_valid_end = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     bytes.len() <= 63
-        && ends(bytes.first())
-        && ends(bytes.last())
+        && is_valid_end(bytes.first())
+        && is_valid_end(bytes.last())
         && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
 }
 
 /// A DNS label (RFC 1123): names of containers, volumes, namespaces.
 pub fn dns_label(text: &str) -> Check {
-    all(is_dns_label(text), DNS_LABEL)
+    require(is_dns_label(text), DNS_LABEL)
 }
 
 /// A DNS subdomain (RFC 1123): names of pods and nodes. A valid name is safe as a file name, because it has no '/' and
@@ -49,24 +49,25 @@ pub fn dns_label(text: &str) -> Check {
 pub fn dns_subdomain(text: &str) -> Check {
     // Kubernetes limits the whole name to 253 bytes, but not each part to 63.
     let part = |part: &str| {
-        let ends = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
+        let is_valid_end =
+            |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
         let bytes = part.as_bytes();
-        ends(bytes.first())
-            && ends(bytes.last())
+        is_valid_end(bytes.first())
+            && is_valid_end(bytes.last())
             && bytes.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-')
     };
-    all(text.len() <= 253 && text.split('.').all(part), DNS_SUBDOMAIN)
+    require(text.len() <= 253 && text.split('.').all(part), DNS_SUBDOMAIN)
 }
 
 /// A part of a path. Names of roles and of their bindings have this form.
 pub fn path_segment(text: &str) -> Check {
     let ok = (1..=253).contains(&text.len()) && !matches!(text, "." | "..") && !text.contains(['/', '%']);
-    all(ok && !text.contains(char::is_control), PATH_SEGMENT)
+    require(ok && !text.contains(char::is_control), PATH_SEGMENT)
 }
 
 /// A value of a label.
 pub fn label_value(text: &str) -> Check {
-    all(text.is_empty() || is_label_part(text), LABEL_VALUE)
+    require(text.is_empty() || is_label_part(text), LABEL_VALUE)
 }
 
 /// A key of a label, an annotation, a taint or a condition: `name` or `prefix/name`.
@@ -75,7 +76,7 @@ pub fn qualified_name(text: &str) -> Check {
         Some((prefix, name)) => dns_subdomain(prefix).is_ok() && is_label_part(name),
         None => is_label_part(text),
     };
-    all(ok, QUALIFIED)
+    require(ok, QUALIFIED)
 }
 
 /// The name of a port (RFC 6335).
@@ -87,12 +88,12 @@ pub fn port_name(text: &str) -> Check {
         && !text.starts_with('-')
         && !text.ends_with('-')
         && !text.contains("--");
-    all(ok, PORT_NAME)
+    require(ok, PORT_NAME)
 }
 
 /// The name of an environment variable.
 pub fn env_name(text: &str) -> Check {
-    all(!text.is_empty() && text.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'='), ENV_NAME)
+    require(!text.is_empty() && text.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'='), ENV_NAME)
 }
 
 /// A key in a ConfigMap or Secret. It becomes the name of a file in volumes.
@@ -101,7 +102,7 @@ pub fn config_key(text: &str) -> Check {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
         && text != "."
         && !text.starts_with("..");
-    all(ok, CONFIG_KEY)
+    require(ok, CONFIG_KEY)
 }
 
 #[cfg(test)]

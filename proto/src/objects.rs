@@ -25,7 +25,7 @@ pub trait Resource: prost::Message + Default + Clone + Into<Object> + TryFrom<Ob
     /// The metadata, empty if there is none.
     fn meta(&self) -> &ObjectMeta;
 
-    /// The metadata, made if there is none.
+    /// The metadata, created if there is none.
     fn meta_mut(&mut self) -> &mut ObjectMeta;
 
     /// Sets apiVersion and kind, which may be absent in memory and in the store.
@@ -115,7 +115,7 @@ macro_rules! resources {
                 }
             }
 
-            /// The metadata, made if there is none; `None` for an object of an unknown kind.
+            /// The metadata, created if there is none; `None` for an object of an unknown kind.
             pub fn meta_mut(&mut self) -> Option<&mut ObjectMeta> {
                 match &mut self.kind {
                     $(Some(object::Kind::$kind(inner)) => Some(inner.meta_mut()),)*
@@ -318,7 +318,7 @@ impl Pod {
         self.spec.as_ref().unwrap_or_else(|| &NO_POD_SPEC)
     }
 
-    /// The spec, made if there is none.
+    /// The spec, created if there is none.
     pub fn spec_mut(&mut self) -> &mut PodSpec {
         self.spec.get_or_insert_default()
     }
@@ -328,7 +328,7 @@ impl Pod {
         self.status.as_ref().unwrap_or_else(|| &NO_POD_STATUS)
     }
 
-    /// The status, made if there is none.
+    /// The status, created if there is none.
     pub fn status_mut(&mut self) -> &mut PodStatus {
         self.status.get_or_insert_default()
     }
@@ -456,7 +456,7 @@ impl PodDisruptionBudget {
         self.spec.as_ref().unwrap_or_else(|| &NONE)
     }
 
-    /// The spec, made if there is none.
+    /// The spec, created if there is none.
     pub fn spec_mut(&mut self) -> &mut PodDisruptionBudgetSpec {
         self.spec.get_or_insert_default()
     }
@@ -496,7 +496,7 @@ impl Node {
         self.spec.as_ref().unwrap_or_else(|| &NO_NODE_SPEC)
     }
 
-    /// The spec, made if there is none.
+    /// The spec, created if there is none.
     pub fn spec_mut(&mut self) -> &mut NodeSpec {
         self.spec.get_or_insert_default()
     }
@@ -506,7 +506,7 @@ impl Node {
         self.status.as_ref().unwrap_or_else(|| &NO_NODE_STATUS)
     }
 
-    /// The status, made if there is none.
+    /// The status, created if there is none.
     pub fn status_mut(&mut self) -> &mut NodeStatus {
         self.status.get_or_insert_default()
     }

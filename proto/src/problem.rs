@@ -31,20 +31,20 @@ impl fmt::Display for Problem {
             write!(f, "line {}: ", self.line)?;
         }
         if !self.path.is_empty() {
-            printable(f, &self.path)?;
+            write_escaped(f, &self.path)?;
             f.write_str(": ")?;
         }
-        printable(f, &self.message)
+        write_escaped(f, &self.message)
     }
 }
 
 /// Writes a text with its control characters escaped. Paths and messages contain names from the input. These must
 /// neither begin a new line nor send commands to a terminal.
-fn printable(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
+fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     for piece in text.split_inclusive(char::is_control) {
         match piece.char_indices().next_back() {
-            Some((place, last)) if last.is_control() => {
-                write!(f, "{}{}", piece.get(..place).unwrap_or_default(), last.escape_default())?;
+            Some((offset, last)) if last.is_control() => {
+                write!(f, "{}{}", piece.get(..offset).unwrap_or_default(), last.escape_default())?;
             }
             _ => f.write_str(piece)?,
         }
@@ -119,8 +119,8 @@ impl std::error::Error for Problems {}
 
 /// A text in quotes. A long one is cut.
 pub(crate) fn quoted(text: &str) -> String {
-    const MOST: usize = 60;
-    match text.char_indices().nth(MOST) {
+    const MAX_CHARS: usize = 60;
+    match text.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{:?}…", text.get(..end).unwrap_or_default()),
         None => format!("{text:?}"),
     }
@@ -128,21 +128,24 @@ pub(crate) fn quoted(text: &str) -> String {
 
 /// The candidate that the user probably meant. It differs only in upper and lower case, or in a few letters.
 pub(crate) fn near<'a>(text: &str, candidates: impl Iterator<Item = &'a str> + Clone) -> Option<&'a str> {
-    // No name is that long, and the time for the comparison grows with the product of both lengths.
+    // A longer text is no misspelled name, and comparing it with every candidate would be slow.
     if text.len() > 64 {
         return None;
     }
     if let Some(same) = candidates.clone().find(|candidate| candidate.eq_ignore_ascii_case(text)) {
         return Some(same);
     }
-    let allowed = match text.len() {
+    let max_distance = match text.len() {
         0..=2 => 0,
         3..=5 => 1,
         6..=9 => 2,
         _ => 3,
     };
     let distances = candidates.map(|candidate| (distance(text, candidate), candidate));
-    distances.filter(|(distance, _)| *distance <= allowed).min_by_key(|(distance, _)| *distance).map(|(_, best)| best)
+    distances
+        .filter(|(distance, _)| *distance <= max_distance)
+        .min_by_key(|(distance, _)| *distance)
+        .map(|(_, best)| best)
 }
 
 /// Number of insertions, deletions, replacements and swaps of neighbours that turn one text into the other (optimal

@@ -40,7 +40,7 @@ pub enum QuantityError {
 }
 
 fn hint(unit: &str) -> String {
-    let meant = match unit {
+    let suggestion = match unit {
         "K" => "k or Ki",
         "ki" | "KI" | "kib" | "KiB" | "kiB" => "Ki",
         "kb" | "KB" | "kB" => "k",
@@ -52,7 +52,7 @@ fn hint(unit: &str) -> String {
         "ti" | "TI" | "TiB" => "Ti",
         _ => return String::new(),
     };
-    format!(" (did you mean {meant}?)")
+    format!(" (did you mean {suggestion}?)")
 }
 
 /// How a quantity was written. The canonical form uses the same format if it can.
@@ -117,12 +117,12 @@ impl Quantity {
     /// Whole units, rounded away from zero.
     pub fn value_ceil(self) -> i64 {
         // The cast is exact, because no quantity is larger than i64::MAX whole units.
-        divide_away(self.nanos, NANOS) as i64
+        divide_away_from_zero(self.nanos, NANOS) as i64
     }
 
     /// Thousandths, rounded away from zero. Values beyond 9.2e15 units saturate.
     pub fn milli_value_ceil(self) -> i64 {
-        let milli = divide_away(self.nanos, NANOS / 1000);
+        let milli = divide_away_from_zero(self.nanos, NANOS / 1000);
         milli.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64
     }
 
@@ -149,9 +149,9 @@ fn within_limit(nanos: i128, format: Format) -> Result<Quantity, QuantityError> 
     if nanos.abs() > LIMIT { Err(QuantityError::Overflow) } else { Ok(Quantity { nanos, format }) }
 }
 
-fn divide_away(value: i128, by: i128) -> i128 {
-    let quotient = value / by;
-    if value % by == 0 { quotient } else { quotient + value.signum() }
+fn divide_away_from_zero(value: i128, divisor: i128) -> i128 {
+    let quotient = value / divisor;
+    if value % divisor == 0 { quotient } else { quotient + value.signum() }
 }
 
 impl PartialEq for Quantity {
@@ -209,8 +209,8 @@ fn parse_suffix(text: &str) -> Option<Suffix> {
             if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
                 return None;
             }
-            // With an exponent beyond 1000, every number is too large or rounded to one nano-unit. The cut keeps the
-            // arithmetic below from overflowing.
+            // The exponent is capped at ±1000, so that the arithmetic cannot overflow. The result is the same: such a
+            // number is too large, or is rounded up to one nano-unit.
             let magnitude = digits
                 .trim_start_matches('0')
                 .parse::<i32>()
@@ -283,7 +283,7 @@ fn nanos(whole: &str, fraction: &str, suffix: &Suffix) -> Option<i128> {
         return value.checked_mul(10i128.checked_pow(scale as u32)?);
     }
     match 10i128.checked_pow(scale.unsigned_abs()) {
-        Some(divisor) => Some(divide_away(value, divisor)),
+        Some(divisor) => Some(divide_away_from_zero(value, divisor)),
         None => Some(1),
     }
 }
@@ -467,8 +467,8 @@ mod tests {
             "1_000", "--1", "+-1", "1e1.5", "1Mi5", "½", "1é", "∞",
         ];
         for text in malformed {
-            let is = text.parse::<Quantity>();
-            assert!(matches!(is, Err(Malformed(_) | UnknownUnit { .. })), "{text}: {is:?}");
+            let parsed = text.parse::<Quantity>();
+            assert!(matches!(parsed, Err(Malformed(_) | UnknownUnit { .. })), "{text}: {parsed:?}");
         }
         for unit in ["K", "ki", "mi", "gi", "GB", "MiB", "g", "i", "am", "mm", "e", "Em", "cores", "NaN"] {
             let text = format!("1{unit}");

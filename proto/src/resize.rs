@@ -1,11 +1,13 @@
 //! Changes of a running pod's CPU and memory, called resizes (KEP-1287). This module computes the resources that count
 //! as used by a pod during a resize. It also keeps a node's report from overwriting a decision of the API server.
 //!
-//! `spec` has the desired resources. The API server keeps a ledger for each node: the resources that the node has and
-//! that its pods use. By this ledger it decides whether the node has room for a resize. It writes the granted resources
-//! to `allocatedResources` in the container statuses. It also sets the condition [`PENDING`] until it grants the
-//! resize. The node reports the resources in force in `resources`, and the condition [`IN_PROGRESS`] until they equal
-//! the allocated ones.
+//! A container's resources are in three places. `spec` has the *desired* resources. In the container's status,
+//! `allocatedResources` has those that the API server has *granted*, and `resources` has those that are *in force* on
+//! the node.
+//!
+//! The API server grants a resize if the node has room, and sets the condition [`PENDING`] until then. It decides by
+//! the node's *ledger*: the stored record of what the node has and what its pods use. The node reports the condition
+//! [`IN_PROGRESS`] until the granted resources are in force.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +50,7 @@ pub fn container_status<'a>(status: &'a PodStatus, name: &str) -> Option<&'a Con
 /// # Errors
 /// A quantity is invalid, or a sum is too large.
 pub fn bound_requests(pod: &Pod) -> Result<Resources, ResourceError> {
-    counted(pod, pending(pod).is_none())
+    largest_requests(pod, pending(pod).is_none())
 }
 
 /// The resources that a scheduler counts for a pod. A resize that waits for room counts already, which keeps room for
@@ -57,40 +59,42 @@ pub fn bound_requests(pod: &Pod) -> Result<Resources, ResourceError> {
 /// # Errors
 /// A quantity is invalid, or a sum is too large.
 pub fn scheduled_requests(pod: &Pod) -> Result<Resources, ResourceError> {
-    counted(pod, pending(pod).is_none_or(|condition| condition.reason != INFEASIBLE))
+    largest_requests(pod, pending(pod).is_none_or(|condition| condition.reason != INFEASIBLE))
 }
 
-fn counted(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceError> {
+/// The pod's requests, with the largest of each container's granted, in-force and desired amounts. Without `with_spec`,
+/// the desired CPU and memory of a resize do not count.
+fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceError> {
     let status = pod.status();
     requests_by(pod.spec(), &|container: &Container| {
-        let mut most = container_requests(container)?;
-        // An empty map means that nothing has changed since the pod was bound. A container with no allocated resources
-        // and a pending resize has NOTHING instead. The ledgers in the store were computed by this rule, so it must not
-        // change for the pods that are in them.
+        let mut largest = container_requests(container)?;
+        // Without `allocatedResources`, nothing has changed since the pod was bound, so the spec counts. This rule must
+        // not change: the stored ledgers were computed by it.
         let Some(found) = container_status(status, &container.name).filter(|one| !one.allocated_resources.is_empty())
         else {
-            return Ok(most);
+            return Ok(largest);
         };
         let actual = found.resources.as_ref().map(|all| &all.requests);
         let stated = container.resources.as_ref().map(|all| &all.requests);
         if stated == Some(&found.allocated_resources) && actual.is_none_or(|actual| Some(actual) == stated) {
-            return Ok(most);
+            return Ok(largest);
         }
         if !with_spec {
-            (most.cpu_milli, most.memory_bytes) = (0, 0);
+            (largest.cpu_milli, largest.memory_bytes) = (0, 0);
         }
         for map in [Some(&found.allocated_resources), actual].into_iter().flatten() {
-            most = most.max(&Resources::from_map(map)?);
+            largest = largest.max(&Resources::from_map(map)?);
         }
-        Ok(most)
+        Ok(largest)
     })
 }
 
-/// `allocatedResources` of a container that requested nothing before a resize that is pending.
-const NOTHING: (&str, &str) = (crate::resources::CPU, "0");
+/// `allocatedResources` of a container that requested nothing before its pending resize. An empty map cannot say this,
+/// because it means that the spec counts.
+const ZERO_ALLOCATION: (&str, &str) = (crate::resources::CPU, "0");
 
-fn nothing() -> BTreeMap<String, String> {
-    BTreeMap::from([(NOTHING.0.to_owned(), NOTHING.1.to_owned())])
+fn zero_allocation() -> BTreeMap<String, String> {
+    BTreeMap::from([(ZERO_ALLOCATION.0.to_owned(), ZERO_ALLOCATION.1.to_owned())])
 }
 
 /// Whether a resize can change this resource.
@@ -130,18 +134,18 @@ pub fn set_allocated(status: &mut PodStatus, granted: &Pod) {
     }
 }
 
-/// Keeps the allocated resources as they were before a resize that is not granted. `was`: the pod before the resize. A
-/// container without allocated resources gets an allocated CPU amount of 0, because an empty map would mean that
-/// nothing has changed since the pod was bound.
-pub fn hold_allocated(status: &mut PodStatus, was: &Pod) {
-    if pending(was).is_none() {
-        set_allocated(status, was);
+/// Keeps the allocated resources as they were before a resize that is not granted. `previous`: the pod before the
+/// resize. A container without allocated resources gets an allocated CPU amount of 0, because an empty map would mean
+/// that nothing has changed since the pod was bound.
+pub fn hold_allocated(status: &mut PodStatus, previous: &Pod) {
+    if pending(previous).is_none() {
+        set_allocated(status, previous);
     }
-    name_nothing(status, was);
+    fill_zero_allocations(status, previous);
 }
 
-/// Writes NOTHING to the status of every container without allocated resources.
-fn name_nothing(status: &mut PodStatus, pod: &Pod) {
+/// Writes [`ZERO_ALLOCATION`] to the status of every container without allocated resources.
+fn fill_zero_allocations(status: &mut PodStatus, pod: &Pod) {
     let spec = pod.spec();
     for (containers, statuses) in [
         (&spec.init_containers, &mut status.init_container_statuses),
@@ -149,11 +153,11 @@ fn name_nothing(status: &mut PodStatus, pod: &Pod) {
     ] {
         for container in containers {
             match statuses.iter_mut().find(|one| one.name == container.name) {
-                Some(one) if one.allocated_resources.is_empty() => one.allocated_resources = nothing(),
+                Some(one) if one.allocated_resources.is_empty() => one.allocated_resources = zero_allocation(),
                 Some(_) => {}
                 None => statuses.push(ContainerStatus {
                     name: container.name.clone(),
-                    allocated_resources: nothing(),
+                    allocated_resources: zero_allocation(),
                     ..ContainerStatus::default()
                 }),
             }
@@ -164,9 +168,9 @@ fn name_nothing(status: &mut PodStatus, pod: &Pod) {
 /// Corrects a status that the node reported. The API server alone decides about the condition [`PENDING`] and the
 /// allocated resources, so both come from `pod`, the stored pod.
 pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
-    let ours = pending(pod);
+    let pending_condition = pending(pod);
     reported.conditions.retain(|condition| condition.r#type != PENDING);
-    if let Some(condition) = ours {
+    if let Some(condition) = pending_condition {
         reported.conditions.push(condition.clone());
     }
     let old = pod.status();
@@ -174,26 +178,26 @@ pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
     let resources: BTreeMap<&String, Option<&ResourceRequirements>> = names.collect();
     let statuses = reported.init_container_statuses.iter_mut().chain(&mut reported.container_statuses);
     for one in statuses {
-        one.allocated_resources = if ours.is_some() {
+        one.allocated_resources = if pending_condition.is_some() {
             container_status(old, &one.name).map(|before| before.allocated_resources.clone()).unwrap_or_default()
         } else {
             let stated = resources.get(&one.name).copied().flatten();
             stated.map(|stated| stated.requests.clone()).unwrap_or_default()
         };
     }
-    if ours.is_some() {
+    if pending_condition.is_some() {
         // A container that the report lacks keeps its allocated resources.
-        for (kept, list) in [
+        for (stored_list, list) in [
             (&old.init_container_statuses, &mut reported.init_container_statuses),
             (&old.container_statuses, &mut reported.container_statuses),
         ] {
-            let missing = kept.iter().filter(|one| !one.allocated_resources.is_empty());
+            let missing = stored_list.iter().filter(|one| !one.allocated_resources.is_empty());
             let missing: Vec<ContainerStatus> =
                 missing.filter(|one| list.iter().all(|other| other.name != one.name)).cloned().collect();
             list.extend(missing);
         }
         // Version 0.1.0 stored an empty map for a container that had requested nothing.
-        name_nothing(reported, pod);
+        fill_zero_allocations(reported, pod);
     }
 }
 
@@ -202,7 +206,7 @@ pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
 #[must_use]
 pub fn granted(pod: &Pod, container: &str) -> Option<ResourceRequirements> {
     let found = container_status(pod.status(), container)?;
-    if found.allocated_resources == nothing() {
+    if found.allocated_resources == zero_allocation() {
         return Some(found.resources.clone().unwrap_or_default());
     }
     let mut granted = found.resources.clone()?;
@@ -224,11 +228,11 @@ mod tests {
         let container = Container { name: "a".into(), resources: Some(wants), ..Container::default() };
         let mut status = PodStatus::default();
         if !allocated.is_empty() || !actual.is_empty() {
-            let force = ResourceRequirements { requests: map(actual), ..ResourceRequirements::default() };
+            let in_force = ResourceRequirements { requests: map(actual), ..ResourceRequirements::default() };
             status.container_statuses.push(ContainerStatus {
                 name: "a".into(),
                 allocated_resources: map(allocated),
-                resources: Some(force).filter(|_| !actual.is_empty()),
+                resources: Some(in_force).filter(|_| !actual.is_empty()),
                 ..ContainerStatus::default()
             });
         }
@@ -290,18 +294,18 @@ mod tests {
 
     #[test]
     fn a_container_that_requested_nothing_keeps_nothing_while_its_wish_waits() {
-        let was = pod("", "", "", "");
-        let mut wished = pod("3", "", "", "");
-        hold_allocated(wished.status_mut(), &was);
-        wished.status_mut().set_condition(PENDING, "True", INFEASIBLE, "", crate::v1::Time::default());
+        let previous = pod("", "", "", "");
+        let mut resized = pod("3", "", "", "");
+        hold_allocated(resized.status_mut(), &previous);
+        resized.status_mut().set_condition(PENDING, "True", INFEASIBLE, "", crate::v1::Time::default());
         // Version 0.1.0 stored neither a status nor allocated resources. The ledger contains the spec of such a pod, so
         // it counts with that until the next report corrects the status.
         let stored = pod("3", "", "", INFEASIBLE);
-        for (pod, before) in [(wished, 0), (stored, 3000)] {
+        for (pod, before) in [(resized, 0), (stored, 3000)] {
             assert_eq!(bound_requests(&pod).unwrap().cpu_milli, before);
             // The report contains the container, or lacks it because the node has not started the pod yet.
-            for told in ["3", ""] {
-                let mut reported = self::pod("3", told, "", "").status.unwrap();
+            for reported_cpu in ["3", ""] {
+                let mut reported = self::pod("3", reported_cpu, "", "").status.unwrap();
                 keep_decision(&pod, &mut reported);
                 let pod = Pod { status: Some(reported), ..pod.clone() };
                 assert_eq!(bound_requests(&pod).unwrap().cpu_milli, 0);

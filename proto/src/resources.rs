@@ -189,15 +189,16 @@ pub fn node_allocatable(node: &Node) -> Result<Resources, ResourceError> {
 
 /// Requests of one container. A limit without a request counts as the request.
 pub fn container_requests(container: &Container) -> Result<Resources, ResourceError> {
-    requirement(container.resources.as_ref(), true)
+    requests_or_limits(container.resources.as_ref(), true)
 }
 
 /// Limits of one container.
 pub fn container_limits(container: &Container) -> Result<Resources, ResourceError> {
-    requirement(container.resources.as_ref(), false)
+    requests_or_limits(container.resources.as_ref(), false)
 }
 
-fn requirement(resources: Option<&ResourceRequirements>, requests: bool) -> Result<Resources, ResourceError> {
+/// The requests if `requests` is set, else the limits. A limit without a request counts as the request.
+fn requests_or_limits(resources: Option<&ResourceRequirements>, requests: bool) -> Result<Resources, ResourceError> {
     let Some(resources) = resources else { return Ok(Resources::default()) };
     let limits = Resources::from_map(&resources.limits)?;
     if !requests {
@@ -214,21 +215,23 @@ fn requirement(resources: Option<&ResourceRequirements>, requests: bool) -> Resu
 
 /// The resources that a pod takes of a node. `pods` is 1.
 ///
-/// For each resource the larger one of two amounts counts. The first is the sum of all containers that run together in
-/// the end: app containers and sidecars. The second is the most that an init container needs together with the sidecars
-/// that started before it. Requests of the pod as a whole replace the result for CPU, memory and huge pages. The
-/// overhead is added last.
+/// For each resource, the peak over the pod's life counts. First each init container runs, together with the sidecars
+/// that started before it. Then the app containers run with all sidecars. For example, a sidecar with 1 CPU, then an
+/// init container with 5, then an app with 1 need max(1 + 5, 1 + 1) = 6.
+///
+/// Pod-level requests (`spec.resources`) replace the result for CPU, memory and huge pages. `spec.overhead` is added
+/// last.
 pub fn pod_requests(spec: &PodSpec) -> Result<Resources, ResourceError> {
     requests_by(spec, &container_requests)
 }
 
-/// Like [`pod_requests`], but `of` gives the requests of each container.
+/// Like [`pod_requests`], but `resources_of` gives the requests of each container.
 pub(crate) fn requests_by(
     spec: &PodSpec,
-    of: &dyn Fn(&Container) -> Result<Resources, ResourceError>,
+    resources_of: &dyn Fn(&Container) -> Result<Resources, ResourceError>,
 ) -> Result<Resources, ResourceError> {
-    let mut all = aggregate(spec, of)?;
-    replace_by_pod_level(&mut all, requirement(spec.resources.as_deref(), true)?);
+    let mut all = aggregate(spec, resources_of)?;
+    replace_by_pod_level(&mut all, requests_or_limits(spec.resources.as_deref(), true)?);
     all = all.checked_add(&Resources::from_map(&spec.overhead)?)?;
     all.pods = 1;
     Ok(all)
@@ -237,7 +240,7 @@ pub(crate) fn requests_by(
 /// The limits of a pod, combined like its requests. A container without a limit adds 0.
 pub fn pod_limits(spec: &PodSpec) -> Result<Resources, ResourceError> {
     let mut all = aggregate(spec, &container_limits)?;
-    replace_by_pod_level(&mut all, requirement(spec.resources.as_deref(), false)?);
+    replace_by_pod_level(&mut all, requests_or_limits(spec.resources.as_deref(), false)?);
     let overhead = Resources::from_map(&spec.overhead)?;
     for (name, amount) in overhead.iter() {
         let limit = all.get(name);
@@ -251,21 +254,21 @@ pub fn pod_limits(spec: &PodSpec) -> Result<Resources, ResourceError> {
 
 fn aggregate(
     spec: &PodSpec,
-    of: &dyn Fn(&Container) -> Result<Resources, ResourceError>,
+    resources_of: &dyn Fn(&Container) -> Result<Resources, ResourceError>,
 ) -> Result<Resources, ResourceError> {
     let (mut sidecars, mut peak) = (Resources::default(), Resources::default());
     for container in &spec.init_containers {
-        let with_it = sidecars.checked_add(&of(container)?)?;
-        peak = peak.max(&with_it);
+        let during_init = sidecars.checked_add(&resources_of(container)?)?;
+        peak = peak.max(&during_init);
         if container.is_sidecar() {
-            sidecars = with_it;
+            sidecars = during_init;
         }
     }
-    let mut together = sidecars;
+    let mut after_init = sidecars;
     for container in &spec.containers {
-        together = together.checked_add(&of(container)?)?;
+        after_init = after_init.checked_add(&resources_of(container)?)?;
     }
-    Ok(together.max(&peak))
+    Ok(after_init.max(&peak))
 }
 
 fn replace_by_pod_level(all: &mut Resources, pod_level: Resources) {
@@ -301,19 +304,19 @@ impl QosClass {
 
 /// The class of a pod. Init containers and sidecars count too. If the pod as a whole has resources, only these count.
 pub fn qos_class(spec: &PodSpec) -> Result<QosClass, ResourceError> {
-    let of = |resources: Option<&ResourceRequirements>| -> Result<(Resources, Resources), ResourceError> {
-        Ok((requirement(resources, true)?, requirement(resources, false)?))
+    let resources_of = |resources: Option<&ResourceRequirements>| -> Result<(Resources, Resources), ResourceError> {
+        Ok((requests_or_limits(resources, true)?, requests_or_limits(resources, false)?))
     };
     let pod_level = spec.resources.as_ref().filter(|all| !all.requests.is_empty() || !all.limits.is_empty());
     let pairs: Vec<(Resources, Resources)> = match pod_level {
-        Some(resources) => vec![of(Some(resources))?],
+        Some(resources) => vec![resources_of(Some(resources))?],
         None => {
             let containers = spec.init_containers.iter().chain(&spec.containers);
-            containers.map(|container| of(container.resources.as_ref())).collect::<Result<_, _>>()?
+            containers.map(|container| resources_of(container.resources.as_ref())).collect::<Result<_, _>>()?
         }
     };
-    let named = |all: &Resources| all.cpu_milli != 0 || all.memory_bytes != 0;
-    if pairs.iter().all(|(requests, limits)| !named(requests) && !named(limits)) {
+    let has_cpu_or_memory = |all: &Resources| all.cpu_milli != 0 || all.memory_bytes != 0;
+    if pairs.iter().all(|(requests, limits)| !has_cpu_or_memory(requests) && !has_cpu_or_memory(limits)) {
         return Ok(QosClass::BestEffort);
     }
     let guaranteed = pairs.iter().all(|(requests, limits)| {

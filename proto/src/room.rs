@@ -3,9 +3,10 @@
 use crate::v1::{Container, Object, PodSpec, PodStatus, object};
 
 impl Object {
-    /// Frees the unused capacity of a pod's lists. A decoder adds items one by one, and a `Vec` reserves memory for
-    /// four items with the first one. In a pod with one container, the memory for the other three is larger than the
-    /// container itself. Call this for objects that stay in memory for long.
+    /// Frees the unused capacity of a pod's lists. Call this for objects that stay in memory for long.
+    ///
+    /// A decoder pushes items one by one, and the first push makes a `Vec` reserve space for four. So a pod with one
+    /// container wastes the space of three more.
     pub fn shrink_to_fit(&mut self) {
         let Some(object::Kind::Pod(pod)) = &mut self.kind else { return };
         if let Some(spec) = &mut pod.spec {
@@ -56,20 +57,20 @@ mod tests {
         };
         pod.spec_mut().containers = vec![container];
         let bytes = Object::from(pod).encode_to_vec();
-        let [read, mut kept] = std::array::from_fn(|_| Object::decode(bytes.as_slice()).expect("decodes"));
+        let [original, mut shrunk] = std::array::from_fn(|_| Object::decode(bytes.as_slice()).expect("decodes"));
         let capacity = |object: &Object| {
             let container = &object.as_pod().expect("a pod").spec().containers;
             (container.capacity(), container[0].ports.capacity(), container[0].env.capacity())
         };
-        assert!(capacity(&kept) > (1, 1, 1), "decoding leaves room, or this is not needed any more");
-        kept.shrink_to_fit();
-        assert_eq!(capacity(&kept), (1, 1, 1));
-        assert_eq!(kept, read);
+        assert!(capacity(&shrunk) > (1, 1, 1), "decoding leaves room, or this is not needed any more");
+        shrunk.shrink_to_fit();
+        assert_eq!(capacity(&shrunk), (1, 1, 1));
+        assert_eq!(shrunk, original);
     }
 
     #[test]
     fn rare_parts_of_a_pod_cost_those_that_lack_them_a_pointer() {
-        // Caches keep many states of every pod, so large fields that few pods have are in a box (BOXED in build.rs).
+        // Caches keep many versions of every pod, so large fields that few pods have are in a box (BOXED in build.rs).
         assert!(size_of::<Container>() <= 640, "{}", size_of::<Container>());
         assert!(size_of::<Object>() <= 2_048, "{}", size_of::<Object>());
     }

@@ -93,20 +93,21 @@ impl Term {
         if term.topology_key.is_empty() {
             return Err(RuleError::TopologyKey { pod: pod.key(), field });
         }
-        let wrong = |source| RuleError::Selector { pod: pod.key(), field, source };
-        let mut labels = term.label_selector.as_ref().map(LabelSelector::from_message).transpose().map_err(wrong)?;
+        let selector_error = |source| RuleError::Selector { pod: pod.key(), field, source };
+        let mut labels =
+            term.label_selector.as_ref().map(LabelSelector::from_message).transpose().map_err(selector_error)?;
         let same = term.match_label_keys.iter().map(|key| (key, false));
         let other = term.mismatch_label_keys.iter().map(|key| (key, true));
         for (key, negate) in same.chain(other) {
             if let (Some(selector), Some(value)) = (labels.clone(), pod.meta().labels.get(key)) {
-                labels = Some(selector.and(key, value, negate).map_err(wrong)?);
+                labels = Some(selector.and(key, value, negate).map_err(selector_error)?);
             }
         }
         let namespace_selector = term.namespace_selector.as_ref().map(LabelSelector::from_message).transpose();
-        let namespace_selector = namespace_selector.map_err(wrong)?;
-        let own = term.namespaces.is_empty() && namespace_selector.is_none();
-        let own = own.then(|| pod.namespace().to_owned());
-        let namespaces = term.namespaces.iter().cloned().chain(own).collect();
+        let namespace_selector = namespace_selector.map_err(selector_error)?;
+        let own_namespace = term.namespaces.is_empty() && namespace_selector.is_none();
+        let own_namespace = own_namespace.then(|| pod.namespace().to_owned());
+        let namespaces = term.namespaces.iter().cloned().chain(own_namespace).collect();
         Ok(Term { who: Who { namespaces, namespace_selector, labels }, topology_key: term.topology_key.clone() })
     }
 }
@@ -118,16 +119,16 @@ pub struct Spread {
     pub who: Who,
     /// The key of a node label. Nodes with the same value are one topology domain.
     pub topology_key: String,
-    /// Maximum difference between the number of selected pods in the pod's domain and in the domain with the fewest.
-    /// The pod itself counts if the constraint selects it.
+    /// The maximum "skew": how many more selected pods the pod's domain may have than the emptiest domain. The pod
+    /// itself counts if the constraint selects it.
     pub max_skew: i64,
-    /// If there are fewer domains than this, the number of pods in the domain with the fewest counts as 0.
+    /// If there are fewer domains than this, the skew is computed as if an empty domain existed.
     pub min_domains: i64,
     /// Whether whenUnsatisfiable is DoNotSchedule, not ScheduleAnyway.
     pub hard: bool,
-    /// Whether only nodes count that the pod's node selector and node affinity allow.
+    /// If set, the constraint ignores nodes that the pod's node selector or node affinity excludes.
     pub honor_affinity: bool,
-    /// Whether only nodes count whose taints the pod tolerates.
+    /// If set, the constraint ignores nodes with a taint that the pod does not tolerate.
     pub honor_taints: bool,
     /// Whether the constraint's selector selects the pod itself.
     pub counts_itself: bool,
@@ -148,12 +149,12 @@ impl Spread {
                 return Err(RuleError::Spread { pod: pod.key(), field, value });
             }
         }
-        let wrong = |source| RuleError::Selector { pod: pod.key(), field, source };
+        let selector_error = |source| RuleError::Selector { pod: pod.key(), field, source };
         let selector = constraint.label_selector.as_ref();
-        let mut labels = selector.map(LabelSelector::from_message).transpose().map_err(wrong)?;
+        let mut labels = selector.map(LabelSelector::from_message).transpose().map_err(selector_error)?;
         for key in &constraint.match_label_keys {
             if let (Some(selector), Some(value)) = (labels.clone(), pod.meta().labels.get(key)) {
-                labels = Some(selector.and(key, value, false).map_err(wrong)?);
+                labels = Some(selector.and(key, value, false).map_err(selector_error)?);
             }
         }
         let counts_itself = labels.as_ref().is_some_and(|labels| labels.matches(&pod.meta().labels));
@@ -261,7 +262,7 @@ impl Inclusion {
 pub struct Rules {
     /// Required affinity. For each term, a selected pod must be in the same domain.
     pub affinity: Vec<Term>,
-    /// Required anti-affinity. For no term may a selected pod be in the same domain.
+    /// Required anti-affinity. The domain must have no pod that one of these terms selects.
     pub anti_affinity: Vec<Term>,
     /// Topology spread constraints, including those with `ScheduleAnyway`.
     pub spread: Vec<Spread>,
@@ -290,8 +291,8 @@ impl Rules {
     /// # Errors
     /// A term is invalid.
     pub fn anti_affinity_of(pod: &Pod) -> Result<Vec<Term>, RuleError> {
-        let away = pod.spec().affinity.as_ref().and_then(|all| all.pod_anti_affinity.as_ref());
-        let terms = away.into_iter().flat_map(|all| &all.required_during_scheduling_ignored_during_execution);
+        let declared = pod.spec().affinity.as_ref().and_then(|all| all.pod_anti_affinity.as_ref());
+        let terms = declared.into_iter().flat_map(|all| &all.required_during_scheduling_ignored_during_execution);
         terms.map(|one| Term::new(pod, "affinity.podAntiAffinity", one)).collect()
     }
 }
@@ -312,17 +313,22 @@ impl Bounds {
     /// Limits of anti-affinity, both of the pod's own terms and of other pods' terms that select it.
     pub const APART: Bounds = Bounds { least: i64::MIN, most: 0, missing: true };
 
-    /// Limits of affinity. `is_first`: the pod's terms select the pod itself, and no other selected pod exists. Such a
-    /// pod may go to any domain. Otherwise the first pod of an application could never be placed.
+    /// Limits of affinity: the domain needs at least one selected pod.
+    ///
+    /// `is_first` lifts this limit, because the first pod of an application could never be placed otherwise. It means
+    /// that the pod's terms select the pod itself, and that no other selected pod exists.
     pub const fn near(is_first: bool) -> Bounds {
         Bounds { least: if is_first { 0 } else { 1 }, most: i64::MAX, missing: false }
     }
 
     /// Limits of a spread constraint. `domains`: the number of domains. `emptiest`: the number of selected pods in the
     /// domain with the fewest.
+    ///
+    /// For example, with maxSkew 1 and 2 pods in the emptiest domain, a domain may end up with 3. So a pod that counts
+    /// itself may go to a domain with at most 2.
     pub fn skew(spread: &Spread, domains: usize, emptiest: i64) -> Bounds {
-        let few = i64::try_from(domains).unwrap_or(i64::MAX) < spread.min_domains;
-        let emptiest = if few { 0 } else { emptiest };
+        let has_too_few_domains = i64::try_from(domains).unwrap_or(i64::MAX) < spread.min_domains;
+        let emptiest = if has_too_few_domains { 0 } else { emptiest };
         Bounds {
             least: i64::MIN,
             most: spread.max_skew.saturating_add(emptiest) - i64::from(spread.counts_itself),

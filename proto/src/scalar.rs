@@ -31,7 +31,7 @@ impl Time {
         self.seconds.saturating_mul(1000).saturating_add(i64::from(self.nanos) / 1_000_000)
     }
 
-    /// This time and some seconds, saturating.
+    /// This time plus `seconds`, saturating.
     pub fn plus_seconds(&self, seconds: i64) -> Time {
         Time { seconds: self.seconds.saturating_add(seconds), nanos: self.nanos }
     }
@@ -86,10 +86,10 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let day_of_era = days.rem_euclid(146_097);
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153;
-    let month = (shifted + 2) % 12 + 1;
+    let month_from_march = (5 * day_of_year + 2) / 153;
+    let month = (month_from_march + 2) % 12 + 1;
     let year = era * 400 + year_of_era + i64::from(month <= 2);
-    (year, month, day_of_year - (153 * shifted + 2) / 5 + 1)
+    (year, month, day_of_year - (153 * month_from_march + 2) / 5 + 1)
 }
 
 fn write_seconds(f: &mut fmt::Formatter<'_>, seconds: i64) -> fmt::Result {
@@ -120,11 +120,11 @@ fn parse_rfc3339(text: &str) -> Option<(i64, i32)> {
         let digits = bytes.get(from..to)?;
         digits.iter().try_fold(0i64, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + i64::from(byte - b'0')))
     };
-    let letter = |at: usize, allowed: &[u8]| bytes.get(at).filter(|byte| allowed.contains(byte)).map(|_| ());
+    let expect_byte = |index: usize, allowed: &[u8]| bytes.get(index).filter(|byte| allowed.contains(byte)).map(|_| ());
     let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
     let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
-    for (at, allowed) in [(4, &b"-"[..]), (7, b"-"), (10, b"Tt"), (13, b":"), (16, b":")] {
-        letter(at, allowed)?;
+    for (index, allowed) in [(4, &b"-"[..]), (7, b"-"), (10, b"Tt"), (13, b":"), (16, b":")] {
+        expect_byte(index, allowed)?;
     }
     let days = days_from_civil(year, month, day);
     // A leap second counts as the second before it, as on most clocks.
@@ -156,8 +156,8 @@ fn parse_offset(text: &str) -> Option<i64> {
     match bytes {
         [b'Z' | b'z'] => Some(0),
         [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] if [h1, h2, m1, m2].iter().all(|digit| digit.is_ascii_digit()) => {
-            let two = |tens: &u8, ones: &u8| i64::from(tens - b'0') * 10 + i64::from(ones - b'0');
-            let (hours, minutes) = (two(h1, h2), two(m1, m2));
+            let two_digits = |tens: &u8, ones: &u8| i64::from(tens - b'0') * 10 + i64::from(ones - b'0');
+            let (hours, minutes) = (two_digits(h1, h2), two_digits(m1, m2));
             let offset = hours * 3600 + minutes * 60;
             (hours < 24 && minutes < 60).then_some(if *sign == b'-' { -offset } else { offset })
         }

@@ -209,14 +209,14 @@ impl LabelSelector {
     /// # Errors
     /// A syntax error, or a key or value that no label can have.
     pub fn parse(text: &str) -> Result<LabelSelector, SelectorError> {
-        let mut parser = Parser { text, at: 0 };
+        let mut parser = Parser { text, offset: 0 };
         let mut requirements = Vec::new();
         if parser.peek() != Token::End {
             loop {
                 requirements.push(parser.requirement()?);
                 match parser.next() {
                     (_, Token::End) => break,
-                    (_, Token::Mark(",")) => {}
+                    (_, Token::Symbol(",")) => {}
                     found => return Err(parser.error(found, "',' or the end")),
                 }
             }
@@ -288,35 +288,35 @@ impl fmt::Display for LabelSelector {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Token<'a> {
     Word(&'a str),
-    Mark(&'static str),
+    Symbol(&'static str),
     End,
 }
 
 struct Parser<'a> {
     text: &'a str,
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> Parser<'a> {
     /// Reads the next token. Returns it with its byte offset.
     fn next(&mut self) -> (usize, Token<'a>) {
-        let rest = self.text.get(self.at..).unwrap_or_default();
-        let start = self.at + (rest.len() - rest.trim_start().len());
+        let rest = self.text.get(self.offset..).unwrap_or_default();
+        let start = self.offset + (rest.len() - rest.trim_start().len());
         let rest = rest.trim_start();
-        const MARKS: [&str; 9] = ["==", "!=", "=", "!", ">", "<", "(", ")", ","];
-        if let Some(mark) = MARKS.into_iter().find(|mark| rest.starts_with(mark)) {
-            self.at = start + mark.len();
-            return (start, Token::Mark(mark));
+        const SYMBOLS: [&str; 9] = ["==", "!=", "=", "!", ">", "<", "(", ")", ","];
+        if let Some(symbol) = SYMBOLS.into_iter().find(|symbol| rest.starts_with(symbol)) {
+            self.offset = start + symbol.len();
+            return (start, Token::Symbol(symbol));
         }
         let end = rest.find(|c: char| c.is_whitespace() || "=!<>(),".contains(c)).unwrap_or(rest.len());
-        self.at = start + end;
+        self.offset = start + end;
         (start, rest.get(..end).filter(|word| !word.is_empty()).map_or(Token::End, Token::Word))
     }
 
     fn peek(&mut self) -> Token<'a> {
-        let at = self.at;
+        let at = self.offset;
         let (_, token) = self.next();
-        self.at = at;
+        self.offset = at;
         token
     }
 
@@ -324,14 +324,14 @@ impl<'a> Parser<'a> {
         let (at, token) = found;
         let found = match token {
             Token::Word(word) => format!("{word:?}"),
-            Token::Mark(mark) => format!("'{mark}'"),
+            Token::Symbol(symbol) => format!("'{symbol}'"),
             Token::End => "the end".to_owned(),
         };
         SelectorError::Syntax { text: self.text.to_owned(), at, found, wanted }
     }
 
     fn requirement(&mut self) -> Result<Requirement, SelectorError> {
-        let absent = self.peek() == Token::Mark("!");
+        let absent = self.peek() == Token::Symbol("!");
         if absent {
             self.next();
         }
@@ -342,14 +342,14 @@ impl<'a> Parser<'a> {
         if absent {
             return Requirement::new(key, Operator::DoesNotExist, Vec::new());
         }
-        if matches!(self.peek(), Token::End | Token::Mark(",")) {
+        if matches!(self.peek(), Token::End | Token::Symbol(",")) {
             return Requirement::new(key, Operator::Exists, Vec::new());
         }
         let (operator, values) = match self.next() {
-            (_, Token::Mark("=" | "==")) => (Operator::In, vec![self.value()?]),
-            (_, Token::Mark("!=")) => (Operator::NotIn, vec![self.value()?]),
-            (_, Token::Mark(">")) => (Operator::Gt, vec![self.value()?]),
-            (_, Token::Mark("<")) => (Operator::Lt, vec![self.value()?]),
+            (_, Token::Symbol("=" | "==")) => (Operator::In, vec![self.value()?]),
+            (_, Token::Symbol("!=")) => (Operator::NotIn, vec![self.value()?]),
+            (_, Token::Symbol(">")) => (Operator::Gt, vec![self.value()?]),
+            (_, Token::Symbol("<")) => (Operator::Lt, vec![self.value()?]),
             (_, Token::Word("in")) => (Operator::In, self.values()?),
             (_, Token::Word("notin")) => (Operator::NotIn, self.values()?),
             found => return Err(self.error(found, "=, ==, !=, in, notin, > or <")),
@@ -360,12 +360,12 @@ impl<'a> Parser<'a> {
     /// Reads one value. If a comma or the end comes first, the value is empty.
     fn value(&mut self) -> Result<String, SelectorError> {
         match self.peek() {
-            Token::End | Token::Mark(",") => Ok(String::new()),
+            Token::End | Token::Symbol(",") => Ok(String::new()),
             Token::Word(word) => {
                 self.next();
                 Ok(word.to_owned())
             }
-            Token::Mark(_) => {
+            Token::Symbol(_) => {
                 let found = self.next();
                 Err(self.error(found, "a label's value"))
             }
@@ -375,14 +375,14 @@ impl<'a> Parser<'a> {
     /// Reads a list of values such as `(a, b)`. A missing value is an empty one, so `()` has one value.
     fn values(&mut self) -> Result<Vec<String>, SelectorError> {
         match self.next() {
-            (_, Token::Mark("(")) => {}
+            (_, Token::Symbol("(")) => {}
             found => return Err(self.error(found, "'('")),
         }
         let mut values = vec![String::new()];
         loop {
             match self.next() {
-                (_, Token::Mark(")")) => return Ok(values),
-                (_, Token::Mark(",")) => values.push(String::new()),
+                (_, Token::Symbol(")")) => return Ok(values),
+                (_, Token::Symbol(",")) => values.push(String::new()),
                 (at, Token::Word(word)) => match values.last_mut() {
                     Some(last) if last.is_empty() => word.clone_into(last),
                     _ => return Err(self.error((at, Token::Word(word)), "',' or ')'")),
@@ -403,11 +403,12 @@ pub struct FieldSelector {
 }
 
 /// Reads a field of an object as text.
-type Read = fn(&Object) -> Cow<'_, str>;
+type FieldReader = fn(&Object) -> Cow<'_, str>;
 
 /// The selectable fields of a kind.
-fn fields(kind: Kind) -> Vec<(&'static str, Read)> {
-    let mut fields: Vec<(&'static str, Read)> = vec![("metadata.name", |object| object.meta().name.as_str().into())];
+fn fields(kind: Kind) -> Vec<(&'static str, FieldReader)> {
+    let mut fields: Vec<(&'static str, FieldReader)> =
+        vec![("metadata.name", |object| object.meta().name.as_str().into())];
     if kind.namespaced() {
         fields.push(("metadata.namespace", |object| object.meta().namespace.as_str().into()));
     }
@@ -424,18 +425,18 @@ fn fields(kind: Kind) -> Vec<(&'static str, Read)> {
             read!(Event, event => event.involved_object.as_ref().map_or("", |object| object.$field.as_str()))
         };
     }
-    let more: &[(&'static str, Read)] = match kind {
+    let more: &[(&'static str, FieldReader)] = match kind {
         Kind::Pod => &[
             ("spec.nodeName", read!(Pod, pod => pod.spec().node_name.as_str())),
             ("spec.restartPolicy", read!(Pod, pod => pod.spec().restart_policy.as_str())),
             ("spec.schedulerName", read!(Pod, pod => pod.spec().scheduler_name.as_str())),
             ("spec.serviceAccountName", read!(Pod, pod => pod.spec().service_account_name.as_str())),
-            ("spec.hostNetwork", read!(Pod, pod => truth(pod.spec().host_network))),
+            ("spec.hostNetwork", read!(Pod, pod => bool_text(pod.spec().host_network))),
             ("status.phase", read!(Pod, pod => pod.phase().as_str())),
             ("status.podIP", read!(Pod, pod => pod.status().pod_ip.as_str())),
             ("status.nominatedNodeName", read!(Pod, pod => pod.status().nominated_node_name.as_str())),
         ],
-        Kind::Node => &[("spec.unschedulable", read!(Node, node => truth(node.spec().unschedulable)))],
+        Kind::Node => &[("spec.unschedulable", read!(Node, node => bool_text(node.spec().unschedulable)))],
         Kind::Namespace => &[(
             "status.phase",
             read!(Namespace, namespace => namespace.status.as_ref().map_or("", |status| status.phase.as_str())),
@@ -460,7 +461,7 @@ fn fields(kind: Kind) -> Vec<(&'static str, Read)> {
     fields
 }
 
-fn truth(value: bool) -> &'static str {
+fn bool_text(value: bool) -> &'static str {
     if value { "true" } else { "false" }
 }
 
@@ -489,11 +490,11 @@ impl FieldSelector {
                 }
                 return Err(syntax(text, start, "nothing", "field=value"));
             }
-            let Some((place, mark)) = operator(term) else {
+            let Some((position, symbol)) = operator(term) else {
                 return Err(syntax(text, start, &format!("{term:?}"), "field=value, field==value or field!=value"));
             };
-            let field = term.get(..place).unwrap_or_default().trim();
-            let value = term.get(place + mark.len()..).unwrap_or_default().trim();
+            let field = term.get(..position).unwrap_or_default().trim();
+            let value = term.get(position + symbol.len()..).unwrap_or_default().trim();
             let value = unescape(value).ok_or_else(|| {
                 syntax(text, start, &format!("{value:?}"), "a value with '\\', ',' and '=' escaped by '\\'")
             })?;
@@ -501,7 +502,7 @@ impl FieldSelector {
                 let known = known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
                 return Err(SelectorError::UnknownField { kind, field: field.to_owned(), known });
             };
-            terms.push((*name, value, mark != "!="));
+            terms.push((*name, value, symbol != "!="));
         }
         Ok(FieldSelector { kind, terms })
     }
@@ -561,10 +562,10 @@ fn split_terms(text: &str) -> Vec<&str> {
 /// The first operator, with its byte offset.
 fn operator(term: &str) -> Option<(usize, &'static str)> {
     let mut escaped = false;
-    for (place, c) in term.char_indices() {
-        let rest = term.get(place..).unwrap_or_default();
-        if !escaped && let Some(mark) = ["!=", "==", "="].into_iter().find(|mark| rest.starts_with(mark)) {
-            return Some((place, mark));
+    for (position, c) in term.char_indices() {
+        let rest = term.get(position..).unwrap_or_default();
+        if !escaped && let Some(symbol) = ["!=", "==", "="].into_iter().find(|symbol| rest.starts_with(symbol)) {
+            return Some((position, symbol));
         }
         escaped = c == '\\' && !escaped;
     }

@@ -1,5 +1,5 @@
-//! Reads JSON into a tree that keeps line numbers and duplicate keys, which `check` needs. serde_json reads the strings
-//! and numbers.
+//! Reads JSON into a tree that keeps line numbers and duplicate keys, so that the module `check` can report them.
+//! serde_json keeps neither, and only reads the strings and numbers here.
 
 use super::tree::{Key, MAX_DEPTH, MAX_DOCUMENTS, MAX_NODES, Node, Tree, at, too_deep, too_many};
 use crate::problem::Problem;
@@ -9,7 +9,7 @@ use crate::problem::Problem;
 /// # Errors
 /// The first syntax error, or a limit that the text exceeds.
 pub(super) fn read(text: &str) -> Result<Node, Problem> {
-    let mut reader = Reader { text, at: 0, line: 1, nodes: 0 };
+    let mut reader = Reader { text, offset: 0, line: 1, nodes: 0 };
     let node = reader.value(0)?;
     match reader.peek() {
         None => Ok(node),
@@ -19,7 +19,7 @@ pub(super) fn read(text: &str) -> Result<Node, Problem> {
 
 /// Reads several JSON objects in a row, as `jq` prints them; `None` if the text may be YAML.
 pub(super) fn several(text: &str) -> Option<Result<Vec<Node>, Problem>> {
-    let mut reader = Reader { text, at: 0, line: 1, nodes: 0 };
+    let mut reader = Reader { text, offset: 0, line: 1, nodes: 0 };
     let mut all = vec![reader.value(0).ok()?];
     while reader.peek() == Some(b'{') {
         if all.len() == MAX_DOCUMENTS {
@@ -36,8 +36,9 @@ pub(super) fn several(text: &str) -> Option<Result<Vec<Node>, Problem>> {
 
 struct Reader<'a> {
     text: &'a str,
-    at: usize,
+    offset: usize,
     line: usize,
+    /// The number of values read so far.
     nodes: usize,
 }
 
@@ -45,21 +46,21 @@ impl<'a> Reader<'a> {
     /// Skips white space. Returns the next byte and does not consume it.
     fn peek(&mut self) -> Option<u8> {
         let bytes = self.text.as_bytes();
-        while let Some(byte @ (b' ' | b'\t' | b'\r' | b'\n')) = bytes.get(self.at) {
+        while let Some(byte @ (b' ' | b'\t' | b'\r' | b'\n')) = bytes.get(self.offset) {
             self.line += usize::from(*byte == b'\n');
-            self.at += 1;
+            self.offset += 1;
         }
-        bytes.get(self.at).copied()
+        bytes.get(self.offset).copied()
     }
 
-    fn eat(&mut self, byte: u8) -> bool {
-        let there = self.peek() == Some(byte);
-        self.at += usize::from(there);
-        there
+    fn consume_if(&mut self, byte: u8) -> bool {
+        let is_next = self.peek() == Some(byte);
+        self.offset += usize::from(is_next);
+        is_next
     }
 
     fn error(&self, wanted: &str) -> Problem {
-        let rest = self.text.get(self.at..).unwrap_or_default();
+        let rest = self.text.get(self.offset..).unwrap_or_default();
         let found = rest.chars().next().map_or_else(|| "the end".to_owned(), |c| format!("{c:?}"));
         at(self.line, format!("not JSON: found {found}, want {wanted}"))
     }
@@ -86,9 +87,9 @@ impl<'a> Reader<'a> {
     }
 
     fn map(&mut self, depth: usize) -> Result<Tree, Problem> {
-        self.at += 1;
+        self.offset += 1;
         let mut map = Vec::new();
-        if self.eat(b'}') {
+        if self.consume_if(b'}') {
             return Ok(Tree::Map(map));
         }
         loop {
@@ -97,38 +98,38 @@ impl<'a> Reader<'a> {
             }
             let line = u32::try_from(self.line).unwrap_or(u32::MAX);
             let name = self.string()?;
-            if !self.eat(b':') {
+            if !self.consume_if(b':') {
                 return Err(self.error("':'"));
             }
             map.push((Key { line, name }, self.value(depth + 1)?));
-            if self.eat(b'}') {
+            if self.consume_if(b'}') {
                 return Ok(Tree::Map(map));
             }
-            if !self.eat(b',') {
+            if !self.consume_if(b',') {
                 return Err(self.error("',' or '}'"));
             }
         }
     }
 
     fn list(&mut self, depth: usize) -> Result<Tree, Problem> {
-        self.at += 1;
+        self.offset += 1;
         let mut items = Vec::new();
-        if self.eat(b']') {
+        if self.consume_if(b']') {
             return Ok(Tree::List(items));
         }
         loop {
             items.push(self.value(depth + 1)?);
-            if self.eat(b']') {
+            if self.consume_if(b']') {
                 return Ok(Tree::List(items));
             }
-            if !self.eat(b',') {
+            if !self.consume_if(b',') {
                 return Err(self.error("',' or ']'"));
             }
         }
     }
 
     fn string(&mut self) -> Result<String, Problem> {
-        let rest = self.text.get(self.at..).unwrap_or_default();
+        let rest = self.text.get(self.offset..).unwrap_or_default();
         let mut escaped = false;
         let end = rest.bytes().skip(1).position(|byte| {
             let ends = byte == b'"' && !escaped;
@@ -138,25 +139,25 @@ impl<'a> Reader<'a> {
         let Some(literal) = end.and_then(|end| rest.get(..end + 2)) else {
             return Err(at(self.line, "not JSON: a text without its closing quote"));
         };
-        self.at += literal.len();
+        self.offset += literal.len();
         serde_json::from_str(literal).map_err(|error| at(self.line, format!("not JSON: a text with {error}")))
     }
 
     fn number(&mut self) -> Result<Tree, Problem> {
-        let rest = self.text.get(self.at..).unwrap_or_default();
+        let rest = self.text.get(self.offset..).unwrap_or_default();
         let end = rest.find(|c: char| !matches!(c, '0'..='9' | '+' | '-' | '.' | 'e' | 'E')).unwrap_or(rest.len());
         let literal = rest.get(..end).unwrap_or_default();
         let number: serde_json::Number = serde_json::from_str(literal)
             .map_err(|_| at(self.line, format!("not JSON: found {literal}, which is no number")))?;
-        self.at += end;
+        self.offset += end;
         Ok(Tree::Number(number.to_string()))
     }
 
     fn word(&mut self, word: &str, tree: Tree) -> Result<Tree, Problem> {
-        if !self.text.get(self.at..).is_some_and(|rest: &'a str| rest.starts_with(word)) {
+        if !self.text.get(self.offset..).is_some_and(|rest: &'a str| rest.starts_with(word)) {
             return Err(self.error("true, false or null"));
         }
-        self.at += word.len();
+        self.offset += word.len();
         Ok(tree)
     }
 }

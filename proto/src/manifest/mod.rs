@@ -1,8 +1,8 @@
 //! Reads objects from manifests (YAML or JSON), strictly, and prints them.
 //!
-//! `yaml` and `json` read text into a tree with line numbers. `check` checks the tree against the schema and reports
-//! all problems at once. If there are none, the tree becomes objects. No input may cause a panic here. All limits are
-//! in `tree`.
+//! The modules `yaml` and `json` read text into a tree with line numbers. The module `check` checks the tree against
+//! the schema and reports all problems at once. If there are none, the tree becomes objects. No input may cause a panic
+//! here. The limits on an input's size are in the module `tree`.
 
 mod check;
 mod export;
@@ -39,7 +39,7 @@ pub fn parse(text: &str) -> Result<Vec<Object>, Problems> {
     let mut checker = Checker::default();
     let mut objects = Vec::new();
     for document in &documents {
-        one(&mut checker, document, None, &mut objects);
+        read_document(&mut checker, document, None, &mut objects);
     }
     checker.problems.into_result()?;
     Ok(objects)
@@ -73,15 +73,15 @@ fn documents(text: &str) -> Result<Vec<Node>, Problem> {
 }
 
 /// Reads one document, or one item of a list. `item_kind`: the kind of the items, if the list names it (`PodList`).
-fn one(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, objects: &mut Vec<Object>) {
+fn read_document(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, objects: &mut Vec<Object>) {
     let Tree::Map(map) = &node.tree else {
         let found = check::describe(&node.tree);
         return checker.problem(node.line, format!("found {found}, want an object with apiVersion and kind"));
     };
-    let api_version = word(checker, map, "apiVersion");
-    let kind = word(checker, map, "kind");
+    let api_version = text_field(checker, map, "apiVersion");
+    let kind = text_field(checker, map, "kind");
     if let (Some(item_kind), None, None) = (item_kind, &api_version, &kind) {
-        return objects.extend(given(checker, item_kind, node));
+        return objects.extend(read_manifest_or_export(checker, item_kind, node));
     }
     let Some((kind, kind_line)) = kind else {
         return checker.problem(node.line, "kind is missing: want one of ".to_owned() + &kinds());
@@ -94,7 +94,7 @@ fn one(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, objects: &mu
             Some(_) => {}
             None => checker.problem(node.line, format!("apiVersion is missing: want {}", kind.api_version())),
         }
-        return objects.extend(given(checker, kind, node));
+        return objects.extend(read_manifest_or_export(checker, kind, node));
     }
     let listed = kind.strip_suffix("List").filter(|_| !checker.is_nested());
     match listed.map(|listed| (listed.is_empty(), Kind::from_name(listed))) {
@@ -111,7 +111,8 @@ fn list(checker: &mut Checker, map: &Map, item_kind: Option<Kind>, objects: &mut
             ("apiVersion" | "kind", _) | ("metadata", Tree::Map(_) | Tree::Null) | ("items", Tree::Null) => {}
             ("items", Tree::List(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    checker.within(&format!("items[{index}]"), |checker| one(checker, item, item_kind, objects));
+                    checker
+                        .within(&format!("items[{index}]"), |checker| read_document(checker, item, item_kind, objects));
                 }
             }
             (name @ ("items" | "metadata"), found) => {
@@ -127,7 +128,7 @@ fn list(checker: &mut Checker, map: &Map, item_kind: Option<Kind>, objects: &mut
 }
 
 /// The text of apiVersion or kind, with its line.
-fn word(checker: &mut Checker, map: &Map, name: &str) -> Option<(String, u32)> {
+fn text_field(checker: &mut Checker, map: &Map, name: &str) -> Option<(String, u32)> {
     let node = tree::get(map, name)?;
     match &node.tree {
         Tree::Text(text) => Some((text.clone(), node.line)),
@@ -150,13 +151,14 @@ fn unknown_kind(kind: &str) -> String {
     }
     let found = crate::problem::quoted(kind);
     match near(kind, Kind::ALL.iter().map(|kind| kind.name())) {
-        Some(meant) => format!("found {found}, did you mean {meant}?"),
+        Some(suggestion) => format!("found {found}, did you mean {suggestion}?"),
         None => format!("found {found}, want one of {}", kinds()),
     }
 }
 
-/// Reads an object. It comes from its author or from a running cluster.
-fn given(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
+/// Reads an object that was written by hand or exported from a running cluster (`kubectl get -o yaml`). The module
+/// `export` recognises an export, which may contain fields that the cluster has added.
+fn read_manifest_or_export(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
     if !export::is_one(node) {
         return object(checker, kind, node);
     }
@@ -171,7 +173,8 @@ fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
     }
     match Object::from_json(kind, json) {
         Ok(object) => Some(object),
-        // This happens only if the schema and the types disagree. Both come from the same descriptors.
+        // This happens only if the schema and the Rust types disagree, and both are generated from the same .proto
+        // files.
         Err(error) => {
             checker.problem(node.line, format!("cannot be read as a {kind}: {error}"));
             None
@@ -212,10 +215,11 @@ pub fn merge_patch(object: &Object, patch_json: &[u8]) -> Result<Object, Problem
     let mut node = Node::from_value(json, 0)?;
     let mut checker = Checker::default();
     merge(&mut checker, &mut node, changes);
-    for (name, is) in [("apiVersion", kind.api_version()), ("kind", kind.name())] {
+    for (name, expected) in [("apiVersion", kind.api_version()), ("kind", kind.name())] {
         let found = if let Tree::Map(map) = &node.tree { tree::get(map, name) } else { None };
-        if found.is_none_or(|found| found.tree != Tree::Text(is.to_owned())) {
-            checker.within(name, |checker| checker.problem(0, format!("cannot be changed by a patch: want {is}")));
+        if found.is_none_or(|found| found.tree != Tree::Text(expected.to_owned())) {
+            checker
+                .within(name, |checker| checker.problem(0, format!("cannot be changed by a patch: want {expected}")));
         }
     }
     let result = self::object(&mut checker, kind, &node);
@@ -231,22 +235,22 @@ fn merge(checker: &mut Checker, target: &mut Node, patch: Map) {
     }
     let Tree::Map(map) = &mut target.tree else { return };
     for (key, value) in patch {
-        let place = map.iter().position(|(known, _)| known.name == key.name);
-        match (value.tree, place) {
-            (Tree::Null, Some(place)) => drop(map.remove(place)),
+        let found_index = map.iter().position(|(known, _)| known.name == key.name);
+        match (value.tree, found_index) {
+            (Tree::Null, Some(found_index)) => drop(map.remove(found_index)),
             (Tree::Null, None) => {}
-            (Tree::Map(changes), place) => {
-                let place = place.unwrap_or_else(|| {
+            (Tree::Map(changes), found_index) => {
+                let found_index = found_index.unwrap_or_else(|| {
                     map.push((key.clone(), Node { line: value.line, tree: Tree::Map(Map::new()) }));
                     map.len() - 1
                 });
-                if let Some((_, child)) = map.get_mut(place) {
+                if let Some((_, child)) = map.get_mut(found_index) {
                     child.line = value.line;
                     checker.within(&key.name, |checker| merge(checker, child, changes));
                 }
             }
-            (tree, Some(place)) => {
-                if let Some(pair) = map.get_mut(place) {
+            (tree, Some(found_index)) => {
+                if let Some(pair) = map.get_mut(found_index) {
                     pair.1 = Node { line: value.line, tree };
                 }
             }

@@ -50,8 +50,8 @@ fn integer(text: &str) -> Option<i128> {
 }
 
 fn float(text: &str) -> Option<String> {
-    let fit = |c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.' | 'e' | 'E');
-    if !text.chars().all(fit) || !text.contains(|c: char| c.is_ascii_digit()) {
+    let is_float_char = |c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.' | 'e' | 'E');
+    if !text.chars().all(is_float_char) || !text.contains(|c: char| c.is_ascii_digit()) {
         return None;
     }
     let value: f64 = text.parse().ok()?;

@@ -28,9 +28,9 @@ pub fn to_yaml(object: &Object) -> String {
 pub fn value_to_yaml(value: Value) -> String {
     let mut text = String::new();
     match value {
-        Value::Object(map) if !map.is_empty() => pairs(&mut text, map, 0),
+        Value::Object(map) if !map.is_empty() => print_map(&mut text, map, 0),
         other => {
-            scalar(&mut text, &other, 0);
+            print_scalar(&mut text, &other, 0);
             text.push('\n');
         }
     }
@@ -42,7 +42,7 @@ fn indent(out: &mut String, depth: usize) {
 }
 
 /// Prints the lines of a map. The caller has already indented the first one.
-fn pairs(out: &mut String, map: serde_json::Map<String, Value>, depth: usize) {
+fn print_map(out: &mut String, map: serde_json::Map<String, Value>, depth: usize) {
     for (index, (key, value)) in map.into_iter().enumerate() {
         if index > 0 {
             indent(out, depth);
@@ -53,15 +53,15 @@ fn pairs(out: &mut String, map: serde_json::Map<String, Value>, depth: usize) {
             Value::Object(map) if !map.is_empty() => {
                 out.push('\n');
                 indent(out, depth + 1);
-                pairs(out, map, depth + 1);
+                print_map(out, map, depth + 1);
             }
             Value::Array(items) if !items.is_empty() => {
                 out.push('\n');
-                list(out, items, depth);
+                print_list(out, items, depth);
             }
             other => {
                 out.push(' ');
-                scalar(out, &other, depth + 1);
+                print_scalar(out, &other, depth + 1);
                 out.push('\n');
             }
         }
@@ -69,18 +69,18 @@ fn pairs(out: &mut String, map: serde_json::Map<String, Value>, depth: usize) {
 }
 
 /// Prints the lines of a list. Its dashes are below the first letter of the key, as in kubectl's output.
-fn list(out: &mut String, items: Vec<Value>, depth: usize) {
+fn print_list(out: &mut String, items: Vec<Value>, depth: usize) {
     for item in items {
         indent(out, depth);
         out.push_str("- ");
         match item {
-            Value::Object(map) if !map.is_empty() => pairs(out, map, depth + 1),
+            Value::Object(map) if !map.is_empty() => print_map(out, map, depth + 1),
             Value::Array(items) if !items.is_empty() => {
                 // No Kubernetes object has a list in a list. If another value has one, it is printed in flow style.
                 let _ = writeln!(out, "{}", Value::Array(items));
             }
             other => {
-                scalar(out, &other, depth + 1);
+                print_scalar(out, &other, depth + 1);
                 out.push('\n');
             }
         }
@@ -88,10 +88,10 @@ fn list(out: &mut String, items: Vec<Value>, depth: usize) {
 }
 
 /// Prints a scalar or an empty collection, without a newline. `depth`: the indentation of a literal block's lines.
-fn scalar(out: &mut String, value: &Value, depth: usize) {
+fn print_scalar(out: &mut String, value: &Value, depth: usize) {
     match value {
         Value::String(text) if is_plain(text) => out.push_str(text),
-        Value::String(text) if is_literal(text) => literal(out, text, depth),
+        Value::String(text) if is_literal(text) => print_literal_block(out, text, depth),
         Value::String(text) => out.push_str(&double_quoted(text)),
         // Numbers, booleans, null and empty collections look the same as in JSON.
         other => {
@@ -106,17 +106,17 @@ fn key_text(key: &str) -> String {
 
 /// Whether a text needs no quotes, neither for our own parser nor for stricter and older ones.
 fn is_plain(text: &str) -> bool {
-    let begins = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '_');
-    let inside = |c: char| {
+    let is_safe_first = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '_');
+    let is_safe = |c: char| {
         c.is_ascii_alphanumeric() || matches!(c, '/' | '_' | '.' | '-' | ' ' | ':' | '@' | '+' | '=' | '$' | '(' | ')')
     };
-    // Some parsers take dates, times, sexagesimals, exponents and octals for numbers.
+    // Some YAML parsers do not read these as text: dates, times, base-60 numbers (`12:30`), exponents and octals.
     let like_a_number = text.starts_with(|c: char| c.is_ascii_digit())
         && text.chars().all(|c| {
             c.is_ascii_hexdigit() || matches!(c, '_' | '.' | ':' | '+' | '-' | 'x' | 'X' | 'o' | 'O' | ' ' | 'T' | 'Z')
         });
-    text.starts_with(begins)
-        && text.chars().all(inside)
+    text.starts_with(is_safe_first)
+        && text.chars().all(is_safe)
         && !text.ends_with([' ', ':'])
         && !text.contains(": ")
         && text.len() <= 200
@@ -140,7 +140,7 @@ fn is_literal(text: &str) -> bool {
         && !body.split('\n').any(|line| !line.is_empty() && line.trim_matches([' ', '\t']).is_empty())
 }
 
-fn literal(out: &mut String, text: &str, depth: usize) {
+fn print_literal_block(out: &mut String, text: &str, depth: usize) {
     let (head, body) = match text.strip_suffix('\n') {
         Some(body) => ("|", body),
         None => ("|-", text),

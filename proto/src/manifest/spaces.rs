@@ -22,53 +22,58 @@ pub(super) struct Found {
     pub message: String,
 }
 
-fn is_odd(c: char) -> bool {
-    NAMES.iter().any(|(odd, _)| *odd == c) || (c.is_whitespace() && !c.is_ascii() && c != '\u{85}')
+fn is_unusual_space(c: char) -> bool {
+    NAMES.iter().any(|(space, _)| *space == c) || (c.is_whitespace() && !c.is_ascii() && c != '\u{85}')
 }
 
 /// Name and code of the first unusual space in a text.
 pub(super) fn name(text: &str) -> Option<String> {
-    let odd = text.chars().find(|c| is_odd(*c))?;
-    let name = NAMES.iter().find(|(known, _)| *known == odd).map_or("an unusual space", |(_, name)| name);
-    Some(format!("{name} (U+{:04X})", u32::from(odd)))
+    let space = text.chars().find(|c| is_unusual_space(*c))?;
+    let name = NAMES.iter().find(|(known, _)| *known == space).map_or("an unusual space", |(_, name)| name);
+    Some(format!("{name} (U+{:04X})", u32::from(space)))
 }
 
 /// Byte offset of the first unusual space at a position where YAML needs a plain one: before the text of the line,
 /// after a list item's dash, or after a colon.
-fn place(line: &str) -> Option<usize> {
-    let mut start = true;
+fn misplaced_offset(line: &str) -> Option<usize> {
+    let mut is_before_text = true;
     let mut before = ' ';
-    for (at, c) in line.char_indices() {
-        if is_odd(c) && (start || before == ':') {
-            return Some(at);
+    for (position, c) in line.char_indices() {
+        if is_unusual_space(c) && (is_before_text || before == ':') {
+            return Some(position);
         }
         // After a list item's dash the text of the line has not begun yet.
-        start = start && (c == ' ' || c == '-');
+        is_before_text = is_before_text && (c == ' ' || c == '-');
         before = c;
     }
     None
 }
 
-/// The last unusual space that [`place`] finds in the first `last_line` lines.
+/// The last unusual space that [`misplaced_offset`] finds in the first `last_line` lines.
 pub(super) fn find(text: &str, last_line: usize) -> Option<Found> {
     let lines = text.lines().take(last_line).enumerate();
-    let (index, line, at) = lines.filter_map(|(index, line)| Some((index, line, place(line)?))).last()?;
-    let (before, after) = line.split_at(at);
+    let (index, line, position) =
+        lines.filter_map(|(index, line)| Some((index, line, misplaced_offset(line)?))).last()?;
+    let (before, after) = line.split_at(position);
     let name = name(after)?;
-    let side = match before.trim() {
+    let location = match before.trim() {
         "" => "at the beginning of the line".to_owned(),
         before => format!("after {}", crate::problem::quoted(before)),
     };
     Some(Found {
         line: index + 1,
-        message: format!("found {name} {side}, which YAML takes for a letter: want a plain space"),
+        message: format!("found {name} {location}, which YAML takes for a letter: want a plain space"),
     })
 }
 
 /// Replaces all unusual spaces of one line with plain ones.
 pub(super) fn mended(text: &str, line: usize) -> String {
     let mend = |(index, one): (usize, &str)| -> String {
-        if index + 1 == line { one.chars().map(|c| if is_odd(c) { ' ' } else { c }).collect() } else { one.to_owned() }
+        if index + 1 == line {
+            one.chars().map(|c| if is_unusual_space(c) { ' ' } else { c }).collect()
+        } else {
+            one.to_owned()
+        }
     };
     text.split_inclusive('\n').enumerate().map(mend).collect()
 }
@@ -86,13 +91,13 @@ mod tests {
     #[test]
     fn odd_spaces_are_found_where_yaml_needs_plain_ones() {
         let found = |text: &str| find(text, 9).map(|found| (found.line, found.message));
-        let says = |text: &str, line: usize, part: &str| {
-            let (at, message) = found(text).unwrap_or_else(|| panic!("nothing in {text:?}"));
-            assert!(at == line && message.contains(part), "{text:?}: {at} {message}");
+        let assert_found = |text: &str, line: usize, part: &str| {
+            let (position, message) = found(text).unwrap_or_else(|| panic!("nothing in {text:?}"));
+            assert!(position == line && message.contains(part), "{text:?}: {position} {message}");
         };
-        says("a: b\napiVersion:\u{a0}v1\n", 2, "a no-break space (U+00A0) after \"apiVersion:\"");
-        says("a:\n\u{a0} b: c\n", 2, "at the beginning of the line");
-        says("a:\n  -\u{2003}b\n", 2, "an unusual space (U+2003) after \"-\"");
+        assert_found("a: b\napiVersion:\u{a0}v1\n", 2, "a no-break space (U+00A0) after \"apiVersion:\"");
+        assert_found("a:\n\u{a0} b: c\n", 2, "at the beginning of the line");
+        assert_found("a:\n  -\u{2003}b\n", 2, "an unusual space (U+2003) after \"-\"");
         for plain in ["a: b\u{a0}c", "a: b \u{a0}", "", "a-\u{a0}b: c"] {
             assert_eq!(found(plain), None, "{plain:?}");
         }

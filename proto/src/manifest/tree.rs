@@ -10,9 +10,10 @@ pub const MAX_BYTES: usize = 3 << 20;
 pub const MAX_DEPTH: usize = 64;
 /// Maximum number of documents in one input.
 pub const MAX_DOCUMENTS: usize = 1000;
-/// Maximum number of values in one input, including all copies that aliases make. They need about 40 MB of memory.
+/// Maximum number of values in one input, including the copies that YAML aliases (`*name`) make. So many values need
+/// about 40 MB of memory.
 pub(super) const MAX_NODES: usize = 500_000;
-/// Maximum number of text bytes that aliases may copy.
+/// Maximum number of text bytes that YAML aliases may copy.
 pub(super) const MAX_COPIED_BYTES: usize = 8 << 20;
 
 /// A value with its line number.
@@ -112,6 +113,7 @@ impl Node {
     }
 }
 
+/// A problem at this line, without the path of a field.
 pub(super) fn at(line: usize, message: impl Into<String>) -> Problem {
     Problem { line: u32::try_from(line).unwrap_or(u32::MAX), path: String::new(), message: message.into() }
 }

@@ -1,4 +1,6 @@
 //! Checks containers: names, images, ports, environment, mounts, policies and probes.
+//!
+//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
 use std::collections::HashSet;
 
@@ -22,7 +24,7 @@ const MAX_EXIT_CODES: usize = 255;
 
 /// The list of the pod that a container is in.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ContainerKind {
     Init,
     App,
     /// Added to a running pod (`ephemeralContainers`).
@@ -33,8 +35,8 @@ pub(super) fn all(walk: &mut Walk, spec: &PodSpec) {
     if spec.containers.is_empty() {
         walk.missing("containers", "want at least one container");
     }
-    walk.each("initContainers", &spec.init_containers, |walk, one| container(walk, one, spec, Place::Init));
-    walk.each("containers", &spec.containers, |walk, one| container(walk, one, spec, Place::App));
+    walk.each("initContainers", &spec.init_containers, |walk, one| container(walk, one, spec, ContainerKind::Init));
+    walk.each("containers", &spec.containers, |walk, one| container(walk, one, spec, ContainerKind::App));
     // No two containers of a pod may have the same name, because the name identifies a container in logs, in exec and
     // in the pod's directories.
     walk.unique("initContainers", "name", spec.init_containers.iter().map(|one| one.name.as_str()));
@@ -89,7 +91,7 @@ fn ephemeral(walk: &mut Walk, debug: &EphemeralContainer, spec: &PodSpec) {
     plain.restart_policy_rules.clear();
     (plain.resources, plain.lifecycle) = (None, None);
     (plain.liveness_probe, plain.readiness_probe, plain.startup_probe) = (None, None, None);
-    container(walk, &plain, spec, Place::Debug);
+    container(walk, &plain, spec, ContainerKind::Debug);
 }
 
 /// Reports host ports that two containers of the pod would both need.
@@ -104,15 +106,15 @@ fn host_ports(walk: &mut Walk, spec: &PodSpec) {
             for (number, port) in container.ports.iter().enumerate().filter(|(_, port)| port.host_port > 0) {
                 let protocol = if port.protocol.is_empty() { "TCP" } else { &port.protocol };
                 if !seen.insert((port.host_port, protocol, port.host_ip.as_str())) {
-                    let place = format!("{list}[{index}].ports[{number}].hostPort");
-                    walk.bad(&place, port.host_port, format!("is used by another port of the pod ({protocol})"));
+                    let path = format!("{list}[{index}].ports[{number}].hostPort");
+                    walk.bad(&path, port.host_port, format!("is used by another port of the pod ({protocol})"));
                 }
             }
         }
     }
 }
 
-fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, place: Place) {
+fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, container_kind: ContainerKind) {
     walk.form("name", &container.name, dns_label);
     if container.image.is_empty() {
         walk.missing("image", "want an image such as busybox:1.36");
@@ -155,7 +157,7 @@ fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, place: Plac
     walk.word("terminationMessagePolicy", &container.termination_message_policy, &policies);
     restarts(walk, container);
     security::container(walk, container.security_context.as_deref(), spec);
-    probes(walk, container, (spec, place));
+    probes(walk, container, (spec, container_kind));
 }
 
 fn port(walk: &mut Walk, port: &ContainerPort, host_network: bool) {
@@ -193,10 +195,10 @@ fn variable(walk: &mut Walk, variable: &EnvVar, spec: &PodSpec) {
     if !variable.value.is_empty() {
         walk.bad("value", &variable.value, "want either value or valueFrom");
     }
-    walk.within("valueFrom", |walk| source_of(walk, source, spec));
+    walk.within("valueFrom", |walk| value_source(walk, source, spec));
 }
 
-fn source_of(walk: &mut Walk, source: &EnvVarSource, spec: &PodSpec) {
+fn value_source(walk: &mut Walk, source: &EnvVarSource, spec: &PodSpec) {
     exactly_one(
         walk,
         &[
@@ -382,22 +384,22 @@ fn restarts(walk: &mut Walk, container: &Container) {
     });
 }
 
-fn probes(walk: &mut Walk, container: &Container, (spec, place): (&PodSpec, Place)) {
+fn probes(walk: &mut Walk, container: &Container, (spec, container_kind): (&PodSpec, ContainerKind)) {
     let probes = [
         ("livenessProbe", &container.liveness_probe),
         ("readinessProbe", &container.readiness_probe),
         ("startupProbe", &container.startup_probe),
     ];
-    let runs_to_its_end = place == Place::Init && !container.is_sidecar();
+    let is_plain_init = container_kind == ContainerKind::Init && !container.is_sidecar();
     for (field, found) in probes {
         let Some(found) = found else { continue };
-        if runs_to_its_end {
+        if is_plain_init {
             walk.wrong(field, "an init container has none, unless its restartPolicy is Always");
         }
         walk.within(field, |walk| probe(walk, found, field, container));
     }
     if let Some(found) = &container.lifecycle {
-        if runs_to_its_end {
+        if is_plain_init {
             walk.wrong("lifecycle", "an init container has none, unless its restartPolicy is Always");
         }
         walk.within("lifecycle", |walk| lifecycle(walk, found, (container, spec)));
@@ -441,7 +443,7 @@ fn probe(walk: &mut Walk, probe: &Probe, kind: &str, container: &Container) {
         walk.within("httpGet", |walk| http_get(walk, action, container));
     }
     if let Some(action) = &probe.tcp_socket {
-        walk.within("tcpSocket", |walk| target(walk, action.port.as_ref(), container));
+        walk.within("tcpSocket", |walk| target_port(walk, action.port.as_ref(), container));
     }
     if let Some(action) = &probe.grpc {
         walk.between("grpc.port", action.port.into(), 1, 65_535);
@@ -449,7 +451,7 @@ fn probe(walk: &mut Walk, probe: &Probe, kind: &str, container: &Container) {
 }
 
 fn http_get(walk: &mut Walk, action: &HttpGetAction, container: &Container) {
-    target(walk, action.port.as_ref(), container);
+    target_port(walk, action.port.as_ref(), container);
     walk.word("scheme", &action.scheme, &["HTTP", "HTTPS"]);
     walk.each("httpHeaders", &action.http_headers, |walk, header| {
         let token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
@@ -463,7 +465,7 @@ fn http_get(walk: &mut Walk, action: &HttpGetAction, container: &Container) {
 }
 
 /// Checks the port of a probe or hook: a number, or the name of a port of the container.
-fn target(walk: &mut Walk, port: Option<&IntOrString>, container: &Container) {
+fn target_port(walk: &mut Walk, port: Option<&IntOrString>, container: &Container) {
     match port.and_then(|port| port.value.as_ref()) {
         Some(int_or_string::Value::Int(number)) => walk.between("port", (*number).into(), 1, 65_535),
         Some(int_or_string::Value::Str(name)) if container.ports.iter().any(|port| port.name == *name) => {}
@@ -503,7 +505,7 @@ fn hook(walk: &mut Walk, handler: &LifecycleHandler, (container, spec): (&Contai
         walk.within("httpGet", |walk| http_get(walk, action, container));
     }
     if let Some(action) = &handler.tcp_socket {
-        walk.within("tcpSocket", |walk| target(walk, action.port.as_ref(), container));
+        walk.within("tcpSocket", |walk| target_port(walk, action.port.as_ref(), container));
     }
     if let Some(sleep) = &handler.sleep {
         // A hook cannot sleep longer than the pod's grace period.
@@ -520,12 +522,14 @@ fn is_signal(name: &str) -> bool {
         "PROF", "WINCH", "IO", "POLL", "PWR", "SYS",
     ];
     let Some(name) = name.strip_prefix("SIG") else { return false };
-    let distance = |prefix: &str, sign: char, most: u32| {
+    let realtime_signal = |prefix: &str, sign: char, max_offset: u32| {
         let rest = name.strip_prefix(prefix)?;
         Some(
             rest.is_empty()
-                || rest.strip_prefix(sign).is_some_and(|n| n.parse::<u32>().is_ok_and(|n| (1..=most).contains(&n))),
+                || rest
+                    .strip_prefix(sign)
+                    .is_some_and(|n| n.parse::<u32>().is_ok_and(|n| (1..=max_offset).contains(&n))),
         )
     };
-    NAMES.contains(&name) || distance("RTMIN", '+', 15).or(distance("RTMAX", '-', 14)).unwrap_or(false)
+    NAMES.contains(&name) || realtime_signal("RTMIN", '+', 15).or(realtime_signal("RTMAX", '-', 14)).unwrap_or(false)
 }

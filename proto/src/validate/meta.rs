@@ -1,4 +1,6 @@
 //! Checks the metadata of all kinds of objects, and label selectors.
+//!
+//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
 use super::walk::Walk;
 use crate::{

@@ -1,4 +1,6 @@
 //! Checks the spec of a pod. The other modules check its parts.
+//!
+//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
 use super::{
     container, resources, scheduling, security, volume,
@@ -85,7 +87,8 @@ fn dns_config(walk: &mut Walk, config: &PodDnsConfig) {
         walk.wrong("searches", format!("want at most {MAX_SEARCHES} with {MAX_SEARCH_BYTES} bytes together"));
     }
     walk.each("searches", &config.searches, |walk, search| {
-        // A dot at the end marks a complete name. The names of service records have underscores.
+        // A search domain may end with a dot, and may have underscores (as SRV records do). `dns_subdomain` allows
+        // neither, so they are removed for the check.
         let name = search.strip_suffix('.').unwrap_or(search).replace('_', "-");
         if search != "." && dns_subdomain(name.trim_matches('-')).is_err() {
             walk.bad("", search, "want a DNS domain such as svc.example.com");

@@ -1,4 +1,6 @@
 //! Checks whether the CPU and memory of a pod may change in place (KEP-1287).
+//!
+//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
 use std::collections::BTreeMap;
 
@@ -11,23 +13,23 @@ use crate::{
 
 /// The problems of a resize. `new` is `old` with the changes in `request`.
 pub fn resize(old: &Pod, new: &Pod, request: &ResizeRequest) -> Vec<Problem> {
-    let mut asked = Walk::default();
-    named(&mut asked, old, request);
-    let mut problems = asked.problems;
+    let mut request_walk = Walk::default();
+    check_request(&mut request_walk, old, request);
+    let mut problems = request_walk.problems;
     problems.extend(checked(&Object::from(new.clone())).problems);
     let mut walk = Walk::default();
-    state(&mut walk, old);
-    let (was, is) = (old.spec(), new.spec());
+    check_pod_state(&mut walk, old);
+    let (old_spec, new_spec) = (old.spec(), new.spec());
     walk.within("spec", |walk| {
         for (list, init, old, new) in [
-            ("initContainers", true, &was.init_containers, &is.init_containers),
-            ("containers", false, &was.containers, &is.containers),
+            ("initContainers", true, &old_spec.init_containers, &new_spec.init_containers),
+            ("containers", false, &old_spec.containers, &new_spec.containers),
         ] {
             for (index, (old, new)) in old.iter().zip(new).enumerate().filter(|(_, (old, new))| old != new) {
                 walk.within(&format!("{list}[{index}].resources"), |walk| container(walk, old, new, init));
             }
         }
-        if let (Ok(before), Ok(after)) = (qos_class(was), qos_class(is))
+        if let (Ok(before), Ok(after)) = (qos_class(old_spec), qos_class(new_spec))
             && before != after
         {
             let (before, after) = (before.as_str(), after.as_str());
@@ -41,7 +43,7 @@ pub fn resize(old: &Pod, new: &Pod, request: &ResizeRequest) -> Vec<Problem> {
     problems
 }
 
-fn state(walk: &mut Walk, pod: &Pod) {
+fn check_pod_state(walk: &mut Walk, pod: &Pod) {
     if pod.is_terminal() {
         walk.bad("status.phase", &pod.status().phase, "a pod that has ended is not resized");
     }
@@ -51,7 +53,7 @@ fn state(walk: &mut Walk, pod: &Pod) {
 }
 
 /// Checks the request itself: its containers must exist, and only CPU and memory can change.
-fn named(walk: &mut Walk, pod: &Pod, request: &ResizeRequest) {
+fn check_request(walk: &mut Walk, pod: &Pod, request: &ResizeRequest) {
     if request.containers.is_empty() {
         walk.missing("containers", "want at least one container with the resources that it shall have");
     }
@@ -79,12 +81,12 @@ fn container(walk: &mut Walk, old: &Container, new: &Container, init: bool) {
         walk.wrong("", "an init container runs to its end with what it began with, unless it is a sidecar");
     }
     let empty = BTreeMap::new();
-    let side = |container: &Container, limits: bool| -> BTreeMap<String, String> {
+    let amounts = |container: &Container, limits: bool| -> BTreeMap<String, String> {
         let all = container.resources.as_ref();
         all.map_or(&empty, |all| if limits { &all.limits } else { &all.requests }).clone()
     };
     for (field, limits) in [("limits", true), ("requests", false)] {
-        let (old, new) = (side(old, limits), side(new, limits));
+        let (old, new) = (amounts(old, limits), amounts(new, limits));
         for name in old.keys().filter(|name| !new.contains_key(*name)) {
             walk.missing(&format!("{field}.{name}"), "what was set once can change and not go");
         }

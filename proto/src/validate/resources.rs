@@ -1,4 +1,6 @@
 //! Checks quantities, requests and limits.
+//!
+//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +12,20 @@ use crate::{
     v1::{Container, PodSpec, ResourceRequirements},
 };
 
-fn is_huge(name: &str) -> bool {
+fn is_huge_pages(name: &str) -> bool {
     name.starts_with("hugepages-")
 }
 
 /// Whether a node can overcommit this resource: the limits of its pods may add up to more than it has.
-fn overcommits(name: &str) -> bool {
+fn can_overcommit(name: &str) -> bool {
     matches!(name, CPU | MEMORY | EPHEMERAL_STORAGE)
 }
 
 /// Checks quantities by resource name.
 pub(super) fn quantities(walk: &mut Walk, field: &str, map: &BTreeMap<String, String>) {
     for (name, text) in map {
-        let place = format!("{field}.{name}");
-        if !overcommits(name) && !is_huge(name) && (qualified_name(name).is_err() || !name.contains('/')) {
+        let path = format!("{field}.{name}");
+        if !can_overcommit(name) && !is_huge_pages(name) && (qualified_name(name).is_err() || !name.contains('/')) {
             walk.bad(
                 field,
                 name,
@@ -33,16 +35,16 @@ pub(super) fn quantities(walk: &mut Walk, field: &str, map: &BTreeMap<String, St
         let amount = match text.parse::<Quantity>() {
             Ok(amount) => amount,
             Err(error) => {
-                walk.wrong(&place, error.to_string());
+                walk.wrong(&path, error.to_string());
                 continue;
             }
         };
         if amount.sign() < 0 {
-            walk.bad(&place, text, "want 0 or more");
+            walk.bad(&path, text, "want 0 or more");
         } else if name == CPU && !amount.is_whole_in(1000) {
-            walk.bad(&place, text, "want no finer than 1m");
-        } else if !overcommits(name) && !amount.is_whole_in(1) {
-            walk.bad(&place, text, "want a whole number");
+            walk.bad(&path, text, "want no finer than 1m");
+        } else if !can_overcommit(name) && !amount.is_whole_in(1) {
+            walk.bad(&path, text, "want a whole number");
         }
     }
 }
@@ -56,15 +58,15 @@ fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
     let parsed = |map: &BTreeMap<String, String>, name: &str| map.get(name)?.parse::<Quantity>().ok();
     for (name, text) in &resources.requests {
         let (request, limit) = (parsed(&resources.requests, name), parsed(&resources.limits, name));
-        let place = format!("requests.{name}");
+        let path = format!("requests.{name}");
         match (request, limit) {
             (Some(request), Some(limit)) if request > limit => {
-                walk.bad(&place, text, format!("want at most the limit of {limit}"));
+                walk.bad(&path, text, format!("want at most the limit of {limit}"));
             }
-            (Some(request), Some(limit)) if request != limit && !overcommits(name) => {
-                walk.bad(&place, text, format!("want the limit of {limit}, there is no more of {name} than there is"));
+            (Some(request), Some(limit)) if request != limit && !can_overcommit(name) => {
+                walk.bad(&path, text, format!("want the limit of {limit}, there is no more of {name} than there is"));
             }
-            (Some(_), None) if !overcommits(name) => {
+            (Some(_), None) if !can_overcommit(name) => {
                 walk.missing(&format!("limits.{name}"), "a resource of this kind wants a limit equal to its request");
             }
             _ => {}
@@ -78,7 +80,7 @@ pub(super) fn container(walk: &mut Walk, container: &Container) {
         walk.within("resources", |walk| {
             requirements(walk, resources);
             let all = || resources.requests.keys().chain(resources.limits.keys());
-            if all().any(|name| is_huge(name)) && !all().any(|name| name == CPU || name == MEMORY) {
+            if all().any(|name| is_huge_pages(name)) && !all().any(|name| name == CPU || name == MEMORY) {
                 walk.wrong("", "huge pages want cpu or memory beside them");
             }
         });
@@ -104,7 +106,7 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
     walk.within("resources", |walk| {
         requirements(walk, resources);
         for (field, map) in [("limits", &resources.limits), ("requests", &resources.requests)] {
-            for name in map.keys().filter(|name| *name != CPU && *name != MEMORY && !is_huge(name)) {
+            for name in map.keys().filter(|name| *name != CPU && *name != MEMORY && !is_huge_pages(name)) {
                 walk.bad(field, name, "want cpu, memory or hugepages-SIZE for the pod as a whole");
             }
         }

@@ -1,5 +1,7 @@
 //! Checks the fields that limit where a pod may run: node selector, tolerations, affinity, spread constraints and
 //! scheduling gates.
+//!
+//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
 use super::{
     meta::{label_selector, labels},

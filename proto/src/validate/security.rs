@@ -1,4 +1,6 @@
 //! Checks users, privileges, security profiles and kernel parameters.
+//!
+//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
 use super::walk::{Walk, relative};
 use crate::apparmor;
@@ -26,23 +28,28 @@ fn id(walk: &mut Walk, field: &str, id: Option<i64>, spec: &PodSpec) {
 
 fn seccomp(walk: &mut Walk, profile: Option<&SeccompProfile>) {
     if let Some(profile) = profile {
-        walk.within("seccompProfile", |walk| named(walk, &profile.r#type, &profile.localhost_profile, relative));
+        walk.within("seccompProfile", |walk| {
+            profile_fields(walk, &profile.r#type, &profile.localhost_profile, relative)
+        });
     }
 }
 
 fn apparmor(walk: &mut Walk, profile: Option<&AppArmorProfile>) {
     if let Some(profile) = profile {
-        walk.within("appArmorProfile", |walk| named(walk, &profile.r#type, &profile.localhost_profile, profile_name));
+        walk.within("appArmorProfile", |walk| {
+            profile_fields(walk, &profile.r#type, &profile.localhost_profile, profile_name)
+        });
     }
 }
 
-/// Checks the name of an AppArmor profile. Many names look like paths, but they are not.
+/// Checks the name of an AppArmor profile. Many names look like paths (`/usr/bin/x`), but the rules for paths do not
+/// apply.
 fn profile_name(name: &str) -> Check {
     let ok = (1..=MAX_PROFILE_BYTES).contains(&name.len()) && name.trim() == name && !name.contains(char::is_control);
     if ok { Ok(()) } else { Err("want the name of a profile that the node has loaded, without white space around it") }
 }
 
-fn named(walk: &mut Walk, kind: &str, localhost: &str, form: fn(&str) -> Check) {
+fn profile_fields(walk: &mut Walk, kind: &str, localhost: &str, form: fn(&str) -> Check) {
     walk.must_be("type", kind, &["RuntimeDefault", "Unconfined", "Localhost"]);
     match (kind == "Localhost", localhost.is_empty()) {
         (true, _) => walk.form("localhostProfile", localhost, form),
@@ -89,8 +96,8 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
     walk.within("securityContext", |walk| pod_context(walk, context, spec));
 }
 
-/// Checks a pod with a user namespace of its own. Its users have no rights in the node's namespaces. The files of image
-/// volumes cannot be shown with the pod's user ids.
+/// Checks a pod with a user namespace of its own. It may not join the node's namespaces, because its users have no
+/// rights there. It may not have image volumes, because their files cannot be mapped to the pod's user ids.
 fn own_users(walk: &mut Walk, spec: &PodSpec) {
     for (field, node) in [("hostNetwork", spec.host_network), ("hostPID", spec.host_pid), ("hostIPC", spec.host_ipc)] {
         if node {

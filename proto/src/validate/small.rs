@@ -1,4 +1,7 @@
-//! Checks ConfigMaps, Secrets, Nodes, PriorityClasses, PodDisruptionBudgets, Events and objects that are stored as JSON.
+//! Checks the kinds with few rules: ConfigMaps, Secrets, Nodes, PriorityClasses, PodDisruptionBudgets, Events and
+//! objects that are stored as JSON.
+//!
+//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
 use super::{meta::label_selector, resources::quantities, scheduling::taint, walk::Walk};
 use crate::{
@@ -148,7 +151,8 @@ pub(super) fn budget(walk: &mut Walk, budget: &PodDisruptionBudget) {
     });
 }
 
-/// Checks the fields of an object that is stored as JSON, and their types. The API server has further rules for some kinds.
+/// Checks the fields of an object that is stored as JSON, and their types. The API server has further rules for some
+/// kinds.
 pub(super) fn document(walk: &mut Walk, document: &Document, kind: Kind) {
     match document.fields() {
         Ok(fields) => walk.problems.extend(crate::manifest::problems(kind, fields.into())),

@@ -92,31 +92,32 @@ impl Walk {
     /// Checks that a text is one of the allowed words and not empty.
     pub fn must_be(&mut self, field: &str, value: &str, allowed: &[&str]) {
         if !allowed.contains(&value) {
-            self.bad(field, value, format!("want {}", or(allowed)));
+            self.bad(field, value, format!("want {}", join_with_or(allowed)));
         }
     }
 
     /// Checks that a number is within its bounds.
-    pub fn between(&mut self, field: &str, value: i64, least: i64, most: i64) {
-        if !(least..=most).contains(&value) {
-            self.bad(field, value, format!("want {least} to {most}"));
+    pub fn between(&mut self, field: &str, value: i64, min: i64, max: i64) {
+        if !(min..=max).contains(&value) {
+            self.bad(field, value, format!("want {min} to {max}"));
         }
     }
 
-    /// Checks that no two names in a list are equal.
+    /// Checks that no two names in the list `field` are equal. `name_field` is the field of an item that has the name,
+    /// for the problem's path. It may be empty.
     pub fn unique<'a>(&mut self, field: &str, name_field: &str, names: impl IntoIterator<Item = &'a str>) {
         let mut seen = HashSet::new();
         for (index, name) in names.into_iter().enumerate() {
             if !name.is_empty() && !seen.insert(name) {
-                let place = if name_field.is_empty() { String::new() } else { format!(".{name_field}") };
-                self.bad(&format!("{field}[{index}]{place}"), name, "is there already, want every one once");
+                let suffix = if name_field.is_empty() { String::new() } else { format!(".{name_field}") };
+                self.bad(&format!("{field}[{index}]{suffix}"), name, "is there already, want every one once");
             }
         }
     }
 }
 
 /// Joins words as in `a, b or c`.
-fn or(words: &[&str]) -> String {
+fn join_with_or(words: &[&str]) -> String {
     match words {
         [] => String::new(),
         [one] => (*one).to_owned(),

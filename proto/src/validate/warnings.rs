@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Minimum memory limit with which a container can start, in bytes.
-const LEAST_MEMORY: i64 = 1 << 20;
+const MIN_MEMORY_BYTES: i64 = 1 << 20;
 
 /// The probable mistakes in an object. Call this before the defaults are applied. They copy limits to requests, so a
 /// mistake in a limit would be reported twice.
@@ -65,7 +65,7 @@ fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
         if let Some((text, amount)) = limit
             && amount.sign() > 0
             && amount.is_whole_in(1)
-            && amount.value_ceil() < LEAST_MEMORY
+            && amount.value_ceil() < MIN_MEMORY_BYTES
         {
             let wanted =
                 format!("is {} bytes, too little for any program: want a unit such as Mi", amount.value_ceil());
@@ -140,8 +140,8 @@ mod tests {
             ),
         ] {
             let objects = crate::manifest::parse(&manifest).unwrap_or_else(|problems| panic!("{problems}"));
-            let told: Vec<String> = warnings(&objects[0]).iter().map(ToString::to_string).collect();
-            assert_eq!(told.join("\n"), expected, "{manifest}");
+            let messages: Vec<String> = warnings(&objects[0]).iter().map(ToString::to_string).collect();
+            assert_eq!(messages.join("\n"), expected, "{manifest}");
         }
     }
 }
