@@ -40,10 +40,10 @@ fn crypto_socket_under(profile: &'static str) -> Option<Errno> {
     thread.join().expect("an answer")
 }
 
-fn pod_of(uid: &str, more: &str, containers: &[(&str, &str, &str)]) -> minipod_proto::v1::Pod {
+fn pod_of(uid: &str, extra_spec: &str, containers: &[(&str, &str, &str)]) -> minipod_proto::v1::Pod {
     let mut yaml = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: {uid}}}\nspec:\n  restartPolicy: Never\n  \
-         terminationGracePeriodSeconds: 0\n{more}  containers:\n"
+         terminationGracePeriodSeconds: 0\n{extra_spec}  containers:\n"
     );
     for (name, context, script) in containers {
         yaml += &format!(
@@ -54,23 +54,23 @@ fn pod_of(uid: &str, more: &str, containers: &[(&str, &str, &str)]) -> minipod_p
     pod(&yaml, uid)
 }
 
-const WHO: &str = "cat /proc/self/attr/current; ";
+const PRINT_PROFILE: &str = "cat /proc/self/attr/current; ";
 
 #[test]
 fn a_profile_confines_its_container_or_the_pod_is_refused() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
-        if enabled() { confines(&node).await } else { refuses(&node).await }
+        if enabled() { check_confinement(&node).await } else { check_refusal(&node).await }
     });
 }
 
-async fn confines(node: &Node) {
+async fn check_confinement(node: &Node) {
     load(&format!(
         "profile {PROFILE} flags=(attach_disconnected) {{ capability, file, network, signal, deny /tmp/no w, }}"
     ));
     let uid = "uid-profiles";
-    let mount = format!("{WHO}mkdir /tmp/m; mount -t tmpfs none /tmp/m 2>&1 && echo mounted; echo end");
-    let write = format!("{WHO}echo x >/tmp/yes; (echo x >/tmp/no) 2>&1; ls /tmp; echo end; sleep 1000");
+    let mount = format!("{PRINT_PROFILE}mkdir /tmp/m; mount -t tmpfs none /tmp/m 2>&1 && echo mounted; echo end");
+    let write = format!("{PRINT_PROFILE}echo x >/tmp/yes; (echo x >/tmp/no) 2>&1; ls /tmp; echo end; sleep 1000");
     // These containers have many rights, so that only the profile can block the mount.
     let admin = "capabilities: {add: [SYS_ADMIN]}, allowPrivilegeEscalation: true, seccompProfile: {type: Unconfined}";
     let own = format!("{{appArmorProfile: {{type: Localhost, localhostProfile: {PROFILE}}}}}");
@@ -112,10 +112,10 @@ async fn confines(node: &Node) {
     let waiting = format!("{:?}", container(&status, "missing").state);
     assert!(waiting.contains("no profile of that name is loaded"), "{waiting}");
 
-    // With its own users, the pod's processes enter a user namespace before they start the program. The profile must
-    // apply there too.
+    // With `hostUsers: false`, the pod's processes enter a user namespace before they start the program. The profile
+    // must apply there too.
     let users = "uid-users";
-    let script = format!("{WHO}(echo 1 >/proc/sys/kernel/shm_rmid_forced) 2>&1; echo end");
+    let script = format!("{PRINT_PROFILE}(echo 1 >/proc/sys/kernel/shm_rmid_forced) 2>&1; echo end");
     let context = "{procMount: Unmasked}";
     node.api.put(pod_of(users, "  hostUsers: false\n", &[("app", context, &script)])).await;
     let log = node.wait_log(users, "app", "end\n").await;
@@ -127,12 +127,12 @@ async fn confines(node: &Node) {
     }
 }
 
-async fn refuses(node: &Node) {
-    for (uid, more, context) in [
+async fn check_refusal(node: &Node) {
+    for (uid, extra_spec, context) in [
         ("uid-own", "", "{appArmorProfile: {type: RuntimeDefault}}"),
         ("uid-pod", "  securityContext: {appArmorProfile: {type: Localhost, localhostProfile: a}}\n", "{}"),
     ] {
-        node.api.put(pod_of(uid, more, &[("app", context, "true")])).await;
+        node.api.put(pod_of(uid, extra_spec, &[("app", context, "true")])).await;
         let status = node.wait(uid, "the refusal", |status| status.phase == "Failed").await;
         assert_eq!(status.reason, "AppArmor");
         let message = "Pod was rejected: Cannot enforce AppArmor: AppArmor is not enabled on the host";

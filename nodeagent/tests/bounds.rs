@@ -34,33 +34,33 @@ fn all_pods_together_stay_within_the_nodes_allocatable_and_each_within_its_proce
         // One pod starts more processes than allowed. Another one has no memory limit and uses more than the node gives
         // to all pods.
         let forks = "(for n in $(seq 60); do sleep 1000 & done) 2>/v/refused; exec sleep 1000";
-        let eats = "echo up; exec tail /dev/zero";
+        let memory_hog = "echo up; exec tail /dev/zero";
         node.api.put(scripts("uid-forks", "Never", 0, &[("a:app", forks)])).await;
-        let beside = "trap 'exit 0' TERM; until [ -e /v/eaten ]; do sleep 0.1; done; echo still; exec sleep 1000";
-        node.api.put(scripts("uid-eats", "Never", 0, &[("a:app", eats), ("a:beside", beside)])).await;
-        let eaten = node.wait("uid-eats", "an end", ended("app")).await;
-        let end = terminated(container(&eaten, "app")).expect("ended");
+        let bystander = "trap 'exit 0' TERM; until [ -e /v/eaten ]; do sleep 0.1; done; echo still; exec sleep 1000";
+        node.api.put(scripts("uid-eats", "Never", 0, &[("a:app", memory_hog), ("a:beside", bystander)])).await;
+        let after_oom = node.wait("uid-eats", "an end", ended("app")).await;
+        let end = terminated(container(&after_oom, "app")).expect("ended");
         assert_eq!(end.reason, "OOMKilled", "{end:?}");
         std::fs::write(node.data_dir().join("pods/uid-eats/volumes/v/eaten"), b"").expect("tell it");
         // The kernel must kill only that container and not the whole pod. With cgroup version 2, a setting
         // (`memory.oom.group`) would make it kill everything in the pod's cgroup.
-        assert_eq!(eaten.phase, "Running", "{eaten:#?}");
+        assert_eq!(after_oom.phase, "Running", "{after_oom:#?}");
         node.wait_log("uid-eats", "beside", "still").await;
         assert_eq!(value(&node, "", MEMORY.0, MEMORY.1), (96 << 20).to_string());
         assert_eq!(value(&node, "uid-forks", ("pids", "pids.max"), "pids.max"), "40");
         let refused = node.data_dir().join("pods/uid-forks/volumes/v/refused");
-        let told = || std::fs::read_to_string(&refused).ok().filter(|text| text.contains("fork"));
-        node.api.wait_for("a fork that is refused", told, || node.agent_log()).await;
+        let fork_error = || std::fs::read_to_string(&refused).ok().filter(|text| text.contains("fork"));
+        node.api.wait_for("a fork that is refused", fork_error, || node.agent_log()).await;
 
         // A new agent with other flags removes the memory limit.
         node.end(nix::sys::signal::Signal::SIGTERM);
         node.flags.push("--enforce-node-allocatable=none".to_owned());
         node.start(&[]);
-        let lifted = || {
+        let limit_removed = || {
             let limit = value(&node, "", MEMORY.0, MEMORY.1);
             (limit == "max" || limit.parse::<u64>().is_ok_and(|bytes| bytes > 1 << 50)).then_some(())
         };
-        node.api.wait_for("no ceiling", lifted, || node.agent_log()).await;
+        node.api.wait_for("no ceiling", limit_removed, || node.agent_log()).await;
 
         // If a new limit is below the current use, the agent must not apply it and kill processes, but log a warning.
         let tasks = |node: &Node| Cgroups::detect().expect("cgroups").root(&node.cgroup_root).tasks();
@@ -69,8 +69,8 @@ fn all_pods_together_stay_within_the_nodes_allocatable_and_each_within_its_proce
         node.flags.pop();
         node.flags.push("--allocatable=memory=256Ki".to_owned());
         node.start(&[]);
-        let says_so = || node.agent_log().contains("enforce the node's allocatable on its pods").then_some(());
-        node.api.wait_for("a word of the ceiling", says_so, || node.agent_log()).await;
+        let has_warned = || node.agent_log().contains("enforce the node's allocatable on its pods").then_some(());
+        node.api.wait_for("a word of the ceiling", has_warned, || node.agent_log()).await;
         assert_eq!(tasks(&node), before);
         for uid in ["uid-forks", "uid-eats"] {
             node.api.delete(uid, 0).await;
@@ -86,15 +86,15 @@ fn parameters_that_a_node_does_not_allow_are_refused() {
         let mut node = Node::new().await;
         node.flags.push("--allowed-unsafe-sysctls=net.core.*".to_owned());
         node.start(&[]);
-        let with = |uid: &str, name: &str, value: &str| {
+        let pod_with_sysctl = |uid: &str, name: &str, value: &str| {
             let mut pod = scripts(uid, "Never", 0, &[("a:app", "cat /proc/sys/net/core/somaxconn; sleep 1000")]);
             let sysctls = vec![Sysctl { name: name.into(), value: value.into() }];
             pod.spec_mut().security_context = Some(PodSecurityContext { sysctls, ..PodSecurityContext::default() });
             pod
         };
-        node.api.put(with("uid-allowed", "net.core.somaxconn", "77")).await;
-        node.api.put(with("uid-safe", "net.ipv4.tcp_syncookies", "1")).await;
-        node.api.put(with("uid-unsafe", "net.ipv4.ip_forward", "1")).await;
+        node.api.put(pod_with_sysctl("uid-allowed", "net.core.somaxconn", "77")).await;
+        node.api.put(pod_with_sysctl("uid-safe", "net.ipv4.tcp_syncookies", "1")).await;
+        node.api.put(pod_with_sysctl("uid-unsafe", "net.ipv4.ip_forward", "1")).await;
         let failed = |status: &PodStatus| status.phase == "Failed";
         let status = node.wait("uid-unsafe", "refusal", failed).await;
         assert_eq!(status.reason, "SysctlForbidden");

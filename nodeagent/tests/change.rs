@@ -19,14 +19,15 @@ fn with_image(pod: &Pod, init: bool, image: &str) -> Pod {
 }
 
 /// Prints which image the container has. Only the toolbox image contains libraries.
-const WHICH: &str = "[ -e /lib64 ] && echo toolbox || echo busybox; echo is up; exec sleep 1000";
+const PRINT_IMAGE: &str = "[ -e /lib64 ] && echo toolbox || echo busybox; echo is up; exec sleep 1000";
 
 #[test]
 fn another_image_starts_containers_anew_whatever_their_policy() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-new-image";
-        let pod = scripts(uid, "Never", 0, &[("s:side", WHICH), ("a:app", WHICH), ("a:other", WHICH)]);
+        let pod =
+            scripts(uid, "Never", 0, &[("s:side", PRINT_IMAGE), ("a:app", PRINT_IMAGE), ("a:other", PRINT_IMAGE)]);
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
         assert!(node.wait_log(uid, "app", "is up").await.contains("busybox"));
@@ -34,13 +35,13 @@ fn another_image_starts_containers_anew_whatever_their_policy() {
 
         let pod = with_image(&pod, false, OTHER_IMAGE);
         node.api.put(pod.clone()).await;
-        let again = |name: &'static str| {
+        let has_restarted = |name: &'static str| {
             move |status: &PodStatus| {
                 let one = container(status, name);
                 one.restart_count == 1 && running(one).is_some() && one.image == OTHER_IMAGE
             }
         };
-        let status = node.wait(uid, "the app from its new image", again("app")).await;
+        let status = node.wait(uid, "the app from its new image", has_restarted("app")).await;
         assert_eq!(status.phase, "Running");
         assert!(last(container(&status, "app")).is_some_and(|last| last.reason == "Error"), "{status:#?}");
         node.wait_event(uid, "Killing").await;
@@ -49,7 +50,7 @@ fn another_image_starts_containers_anew_whatever_their_policy() {
         assert!(log.contains("toolbox"), "{log}");
 
         node.api.put(with_image(&pod, true, OTHER_IMAGE)).await;
-        node.wait(uid, "the sidecar from its new image", again("side")).await;
+        node.wait(uid, "the sidecar from its new image", has_restarted("side")).await;
         assert_eq!(node.pid(uid, "other"), other, "the others go on");
         assert_eq!(container(&node.api.status(uid).expect("status"), "app").restart_count, 1);
 
@@ -64,7 +65,7 @@ fn an_image_that_changed_while_no_agent_was_there_is_noticed() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-unseen-change";
-        let pod = scripts(uid, "Always", 0, &[("a:app", WHICH)]);
+        let pod = scripts(uid, "Always", 0, &[("a:app", PRINT_IMAGE)]);
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
         node.end(Signal::SIGKILL);
@@ -86,11 +87,11 @@ fn a_pod_that_is_corrected_starts_from_its_new_image() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-corrected";
-        let right = scripts(uid, "Never", 0, &[("i:first", "true"), ("a:app", WHICH)]);
-        node.api.put(with_image(&right, true, "minipod.local/not-there")).await;
+        let valid_pod = scripts(uid, "Never", 0, &[("i:first", "true"), ("a:app", PRINT_IMAGE)]);
+        node.api.put(with_image(&valid_pod, true, "minipod.local/not-there")).await;
         let stuck = |status: &PodStatus| waiting_reason(container(status, "first")) == Some("ErrImageNeverPull");
         node.wait(uid, "the image that is not there", stuck).await;
-        node.api.put(with_image(&right, true, OTHER_IMAGE)).await;
+        node.api.put(with_image(&valid_pod, true, OTHER_IMAGE)).await;
         let status = node.wait_running(uid).await;
         let first = container(&status, "first");
         assert_eq!((first.restart_count, first.image.as_str()), (0, OTHER_IMAGE));
@@ -109,14 +110,14 @@ fn back_off_goes_on_where_it_was_when_the_agent_starts_again() {
         node.start(&[]);
         let uid = "uid-back-off";
         node.api.put(scripts(uid, "Always", 0, &[("a:app", "echo run; exit 3")])).await;
-        let waits = |restarts: i32, delay: &'static str| {
+        let is_backing_off = |restarts: i32, delay: &'static str| {
             move |status: &PodStatus| {
                 let app = container(status, "app");
                 let waiting = app.state.as_ref().and_then(|state| state.waiting.as_ref());
                 app.restart_count == restarts && waiting.is_some_and(|waiting| waiting.message.contains(delay))
             }
         };
-        node.wait(uid, "a first wait", waits(1, "back-off 10s")).await;
+        node.wait(uid, "a first wait", is_backing_off(1, "back-off 10s")).await;
         // While the container waits for its restart, the run that has ended is both the current and the previous one.
         // So both requests must return its log.
         for previous in [false, true] {
@@ -125,7 +126,7 @@ fn back_off_goes_on_where_it_was_when_the_agent_starts_again() {
         }
         node.end(Signal::SIGKILL);
         node.start(&[]);
-        node.wait(uid, "a second wait, twice as long", waits(2, "back-off 20s")).await;
+        node.wait(uid, "a second wait, twice as long", is_backing_off(2, "back-off 20s")).await;
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -136,7 +137,7 @@ fn back_off_goes_on_where_it_was_when_the_agent_starts_again() {
 fn an_active_deadline_holds_across_agents() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
-        let in_time = |uid: &str, seconds| {
+        let pod_with_deadline = |uid: &str, seconds| {
             let mut pod = scripts(uid, "Always", 1, &[("s:side", "exec sleep 1000"), ("a:app", "exec sleep 1000")]);
             pod.metadata.get_or_insert_default().generation = 7;
             pod.spec_mut().active_deadline_seconds = Some(seconds);
@@ -144,7 +145,7 @@ fn an_active_deadline_holds_across_agents() {
         };
         let uids = ["uid-deadline", "uid-passed-unseen"];
         for (uid, seconds) in uids.iter().zip([9, 5]) {
-            node.api.put(in_time(uid, seconds)).await;
+            node.api.put(pod_with_deadline(uid, seconds)).await;
             node.wait_running(uid).await;
         }
         node.end(Signal::SIGKILL);

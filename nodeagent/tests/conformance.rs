@@ -8,24 +8,24 @@ use minipod_proto::v1::server_message::Message as ToAgent;
 use minipod_proto::v1::{ConfigMap, ObjectMeta, Pod, Secret, SourceGone};
 use support::*;
 
-/// A pod of the list and the expected output of its container.
+/// A case of `testdata/conformance.txt`: a pod and the expected output of its container.
 struct Row {
     title: String,
     uid: String,
     pod: Pod,
-    says: String,
+    expected: String,
 }
 
-/// Makes a row from a block of the list. The head of the list describes the format.
+/// Parses one block of `testdata/conformance.txt`. The top of that file describes the format.
 fn row(number: usize, block: &str) -> Row {
     let (title, rest) = block.split_once('\n').expect("a title");
-    let (given, says) = rest.split_once(">>>\n").unwrap_or_else(|| panic!("{title}: what does it say?"));
+    let (input, expected) = rest.split_once(">>>\n").unwrap_or_else(|| panic!("{title}: what does it say?"));
     let (name, uid) = (format!("row-{number:02}"), format!("uid-row-{number:02}"));
     let mut yaml = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, labels: {{of: the row}}, annotations: {{note: 'a \"word\"'}}}}\nspec:\n  \
          restartPolicy: Never\n  terminationGracePeriodSeconds: 0\n"
     );
-    let lines = |mark: &'static str| given.lines().filter_map(move |line| line.strip_prefix(mark));
+    let lines = |mark: &'static str| input.lines().filter_map(move |line| line.strip_prefix(mark));
     lines("P ").for_each(|line| yaml += &format!("  {line}\n"));
     yaml += "  containers:\n  - name: app\n    image: minipod.local/busybox\n    imagePullPolicy: Never\n";
     lines("C ").for_each(|line| yaml += &format!("    {line}\n"));
@@ -35,8 +35,8 @@ fn row(number: usize, block: &str) -> Row {
         yaml += &format!("    command: [sh, -c, {script}]\n");
     }
     lines("D ").for_each(|line| yaml += &format!("  {line}\n"));
-    let says = says.trim_end().replace("$NAME", &name).replace("$UID", &uid);
-    Row { title: title.to_owned(), pod: pod(&yaml, &uid), uid, says }
+    let expected = expected.trim_end().replace("$NAME", &name).replace("$UID", &uid);
+    Row { title: title.to_owned(), pod: pod(&yaml, &uid), uid, expected }
 }
 
 fn config_map(name: &str, data: &[(&str, &str)], binary: &[(&str, &[u8])]) -> ToAgent {
@@ -60,7 +60,7 @@ fn meta(namespace: &str, name: &str) -> Option<ObjectMeta> {
     Some(ObjectMeta { namespace: namespace.into(), name: name.into(), ..ObjectMeta::default() })
 }
 
-async fn values(node: &Node) {
+async fn put_config_maps_and_secrets(node: &Node) {
     let data = [("data-1", "value-1"), ("data-2", "value-2"), ("data-3", "value-3")];
     let text = [("data_1", "value-1")];
     for (key, source) in [
@@ -79,7 +79,7 @@ async fn values(node: &Node) {
 fn what_kubernetes_asks_of_a_pod() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
-        values(&node).await;
+        put_config_maps_and_secrets(&node).await;
         let table = include_str!("../testdata/conformance.txt");
         let rows: Vec<Row> =
             table.split("\n=== ").skip(1).enumerate().map(|(number, block)| row(number, block)).collect();
@@ -87,16 +87,16 @@ fn what_kubernetes_asks_of_a_pod() {
         for row in &rows {
             node.api.put(row.pod.clone()).await;
         }
-        let mut wrong = Vec::new();
+        let mut failures = Vec::new();
         for row in &rows {
             node.wait(&row.uid, &row.title, ended("app")).await;
-            let said = node.log(&row.uid, "app", 0);
-            if said.trim_end() != row.says {
-                wrong.push(format!("{}: said\n{said}\ninstead of\n{}\n", row.title, row.says));
+            let output = node.log(&row.uid, "app", 0);
+            if output.trim_end() != row.expected {
+                failures.push(format!("{}: said\n{output}\ninstead of\n{}\n", row.title, row.expected));
             }
         }
-        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-        end(&node, rows.iter().map(|row| row.uid.as_str())).await;
+        assert!(failures.is_empty(), "{}", failures.join("\n"));
+        remove_pods(&node, rows.iter().map(|row| row.uid.as_str())).await;
     });
 }
 
@@ -123,11 +123,11 @@ fn empty_dirs_of_both_kinds_hold_files_of_every_mode_and_user() {
                 }
             }
         }
-        for (uid, says) in &cases {
+        for (uid, expected) in &cases {
             node.wait(uid, "its end", ended("app")).await;
-            assert_eq!(node.log(uid, "app", 0), *says, "{uid}");
+            assert_eq!(node.log(uid, "app", 0), *expected, "{uid}");
         }
-        end(&node, cases.iter().map(|(uid, _)| uid.as_str())).await;
+        remove_pods(&node, cases.iter().map(|(uid, _)| uid.as_str())).await;
     });
 }
 
@@ -191,11 +191,11 @@ fn optional_values_come_change_and_go_in_running_pods() {
         for uid in &uids {
             node.wait_log(uid, "app", "now - two one\n").await;
         }
-        end(&node, uids.iter().map(String::as_str)).await;
+        remove_pods(&node, uids.iter().map(String::as_str)).await;
     });
 }
 
-async fn end(node: &Node, uids: impl Iterator<Item = &str> + Clone) {
+async fn remove_pods(node: &Node, uids: impl Iterator<Item = &str> + Clone) {
     for uid in uids.clone() {
         node.api.delete(uid, 0).await;
     }

@@ -31,7 +31,7 @@ fn data(text: &str) -> Part {
 }
 
 /// Copies a path out of a container. Returns the received parts and the final message.
-async fn out(node: &Node, uid: &str, container: &str, path: &str) -> (Vec<Part>, String) {
+async fn copy_out(node: &Node, uid: &str, container: &str, path: &str) -> (Vec<Part>, String) {
     let (container, path) = (container.to_owned(), path.as_bytes().to_vec().into());
     let mut tunnel = node.api.open(uid, Request::Copy(CopyStart { container, path, ..CopyStart::default() })).await;
     let mut parts = Vec::new();
@@ -46,7 +46,7 @@ async fn out(node: &Node, uid: &str, container: &str, path: &str) -> (Vec<Part>,
 
 /// Copies parts into a container. Like an API server, it never has more than [`CREDIT`] unconfirmed bytes. Returns the
 /// final message.
-async fn into(node: &Node, uid: &str, (container, path, name): (&str, &str, &str), parts: Vec<Part>) -> String {
+async fn copy_in(node: &Node, uid: &str, (container, path, name): (&str, &str, &str), parts: Vec<Part>) -> String {
     let start = CopyStart {
         container: container.into(),
         path: path.as_bytes().to_vec().into(),
@@ -55,19 +55,19 @@ async fn into(node: &Node, uid: &str, (container, path, name): (&str, &str, &str
         ..CopyStart::default()
     };
     let mut tunnel = node.api.open(uid, Request::Copy(start)).await;
-    let (mut under_way, mut done) = (0_usize, false);
+    let (mut unconfirmed_bytes, mut done) = (0_usize, false);
     let mut parts = parts.into_iter().map(part).peekable();
     loop {
-        while under_way < CREDIT
+        while unconfirmed_bytes < CREDIT
             && let Some(frame) = parts.next()
         {
             if let Frame::Copy(copy) = &frame {
-                under_way += prost::Message::encoded_len(copy);
+                unconfirmed_bytes += prost::Message::encoded_len(copy);
             }
             tunnel.send(frame).await;
         }
         match tunnel.next().await {
-            Some(Frame::Taken(bytes)) => under_way -= usize::try_from(bytes).expect("few"),
+            Some(Frame::Taken(bytes)) => unconfirmed_bytes -= usize::try_from(bytes).expect("few"),
             Some(Frame::Copy(CopyFrame { frame: Some(Part::Done(true)) })) => done = true,
             Some(Frame::End(TunnelEnd { code: 0, .. })) => {
                 assert!(done && parts.peek().is_none());
@@ -92,10 +92,10 @@ fn files_go_into_containers_and_out_of_them() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-copy";
-        let evil = "ln -s /etc /to-etc; ln -s ../../../../../../../../.. /up; mkdir -p /tree/d; echo in >/tree/d/file; \
+        let init = "ln -s /etc /to-etc; ln -s ../../../../../../../../.. /up; mkdir -p /tree/d; echo in >/tree/d/file; \
                     mkfifo /tree/pipe; ln -s /etc/passwd /tree/out; chmod 700 /tree/d; echo own >/root-only; \
                     chmod 600 /root-only; echo ready; sleep 1000";
-        let mut pod = scripts(uid, "Always", 0, &[("a:app", evil), ("a:user", "echo mine >/tmp/mine; sleep 1000")]);
+        let mut pod = scripts(uid, "Always", 0, &[("a:app", init), ("a:user", "echo mine >/tmp/mine; sleep 1000")]);
         for container in &mut pod.spec_mut().containers {
             container.volume_mounts[0].mount_path = "/volume".into();
         }
@@ -114,22 +114,22 @@ fn files_go_into_containers_and_out_of_them() {
             entry("l", Kind::Symlink, "/etc/passwd"),
             Part::Complete(true),
         ]);
-        assert_eq!(into(&node, uid, ("app", "/volume", "tree"), parts).await, "");
+        assert_eq!(copy_in(&node, uid, ("app", "/volume", "tree"), parts).await, "");
         let volume = node.data_dir().join("pods").join(uid).join("volumes/v");
-        let about = std::fs::metadata(volume.join("tree/big")).expect("big");
+        let stat = std::fs::metadata(volume.join("tree/big")).expect("big");
         assert_eq!(
-            (about.len(), about.mode() & 0o7777, about.uid(), about.gid(), about.nlink()),
+            (stat.len(), stat.mode() & 0o7777, stat.uid(), stat.gid(), stat.nlink()),
             (40 << 16, 0o640, 1234, 2345, 2)
         );
         assert_eq!(std::fs::read_link(volume.join("tree/l")).expect("link").to_str(), Some("/etc/passwd"));
 
         // Copy from the volume, and copy a directory from the container's own root.
-        let (parts, end) = out(&node, uid, "user", "/volume/tree/big").await;
+        let (parts, end) = copy_out(&node, uid, "user", "/volume/tree/big").await;
         assert!(end.contains("Permission denied") && content(&parts).is_empty(), "{end}");
-        let (parts, end) = out(&node, uid, "app", "/volume/tree/big").await;
+        let (parts, end) = copy_out(&node, uid, "app", "/volume/tree/big").await;
         assert_eq!((content(&parts).len(), end.as_str()), (40 << 16, ""));
         assert!(matches!(parts.last(), Some(Part::Complete(true))));
-        let (parts, end) = out(&node, uid, "app", "/tree").await;
+        let (parts, end) = copy_out(&node, uid, "app", "/tree").await;
         assert_eq!((content(&parts).as_slice(), end.as_str()), (&b"in\n"[..], ""));
         assert!(parts.iter().any(|part| matches!(part, Part::Left(left) if left.path == "pipe")));
         assert!(
@@ -141,10 +141,10 @@ fn files_go_into_containers_and_out_of_them() {
         // The container's links must be resolved inside the container. Its /etc has no shadow file, while the node's
         // has one.
         for path in ["/to-etc/hostname", "/up/etc/hostname", "/../../etc/hostname"] {
-            assert_eq!(content(&out(&node, uid, "app", path).await.0), format!("{uid}\n").into_bytes(), "{path}");
+            assert_eq!(content(&copy_out(&node, uid, "app", path).await.0), format!("{uid}\n").into_bytes(), "{path}");
         }
         assert_eq!(
-            into(
+            copy_in(
                 &node,
                 uid,
                 ("app", "/to-etc", "made"),
@@ -156,12 +156,12 @@ fn files_go_into_containers_and_out_of_them() {
         assert!(!std::path::Path::new("/etc/made").exists(), "written to the node");
 
         // The agent copies with the rights of the container's user.
-        let (_, end) = out(&node, uid, "user", "/tmp/mine").await;
+        let (_, end) = copy_out(&node, uid, "user", "/tmp/mine").await;
         assert_eq!(end, "");
         let file = || vec![entry("", Kind::File, ""), data("x"), Part::Complete(true)];
-        assert!(into(&node, uid, ("user", "/none/mine", "x"), file()).await.contains("No such file"));
-        assert!(into(&node, uid, ("user", "/etc", "mine"), file()).await.contains("Permission denied"));
-        assert_eq!(into(&node, uid, ("user", "/tmp", "mine"), file()).await, "");
+        assert!(copy_in(&node, uid, ("user", "/none/mine", "x"), file()).await.contains("No such file"));
+        assert!(copy_in(&node, uid, ("user", "/etc", "mine"), file()).await.contains("Permission denied"));
+        assert_eq!(copy_in(&node, uid, ("user", "/tmp", "mine"), file()).await, "");
         let owner = node.api.open(uid, exec("user", &["stat", "-c", "%u %a", "/tmp/mine"])).await;
         assert_eq!(
             stdout(owner).await,
@@ -177,7 +177,7 @@ fn files_go_into_containers_and_out_of_them() {
             ("/proc/1/environ", "of the kernel's"),
             ("/dev/null", "neither a file"),
         ] {
-            let (_, end) = out(&node, uid, "app", path).await;
+            let (_, end) = copy_out(&node, uid, "app", path).await;
             assert!(end.contains(part), "{path}: {end}");
         }
         for (what, parts, part) in [
@@ -198,10 +198,10 @@ fn files_go_into_containers_and_out_of_them() {
             ),
             ("no tree", vec![data("x"), Part::Complete(true)], "content without a file"),
         ] {
-            let end = into(&node, uid, ("app", "/volume", "refused"), parts).await;
+            let end = copy_in(&node, uid, ("app", "/volume", "refused"), parts).await;
             assert!(end.contains(part), "{what}: {end}");
         }
-        assert!(into(&node, uid, ("app", "/proc/sys/kernel", "x"), file()).await.contains("of the kernel's"));
+        assert!(copy_in(&node, uid, ("app", "/proc/sys/kernel", "x"), file()).await.contains("of the kernel's"));
 
         // If the user disconnects in the middle, no partial file may remain.
         let start = CopyStart {
@@ -242,7 +242,7 @@ fn files_of_a_pod_with_users_of_its_own() {
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "ready").await;
         // Root in the container can read a file of another user of the pod.
-        let (parts, end) = out(&node, uid, "app", "/tree").await;
+        let (parts, end) = copy_out(&node, uid, "app", "/tree").await;
         assert_eq!((content(&parts).as_slice(), end.as_str()), (&b"x\n"[..], ""));
         let owner = |name: &str| {
             let found = parts.iter().find_map(|part| match part {
@@ -253,16 +253,16 @@ fn files_of_a_pod_with_users_of_its_own() {
         };
         assert_eq!((owner(""), owner("file")), ((0, 0), (7, 8)));
         let file = || vec![entry("", Kind::File, ""), data("x"), Part::Complete(true)];
-        assert_eq!(into(&node, uid, ("app", "/v/in", "came"), file()).await, "");
-        let seen = node.api.open(uid, exec("app", &["stat", "-c", "%u:%g %a", "/v/in/came"])).await;
-        assert_eq!(stdout(seen).await, "1234:2345 640\n");
+        assert_eq!(copy_in(&node, uid, ("app", "/v/in", "came"), file()).await, "");
+        let stat_tunnel = node.api.open(uid, exec("app", &["stat", "-c", "%u:%g %a", "/v/in/came"])).await;
+        assert_eq!(stdout(stat_tunnel).await, "1234:2345 640\n");
         let on_disk = node.data_dir().join("pods").join(uid).join("volumes/v/in/came").metadata().expect("came");
         assert_eq!((on_disk.uid(), on_disk.gid()), (1234, 2345));
-        // A user who is not root owns the files that he copies.
-        assert_eq!(into(&node, uid, ("user", "/tmp", "mine"), file()).await, "");
-        let seen = node.api.open(uid, exec("user", &["stat", "-c", "%u", "/tmp/mine"])).await;
-        assert_eq!(stdout(seen).await, "1000\n");
-        assert!(into(&node, uid, ("user", "/etc", "mine"), file()).await.contains("Permission denied"));
+        // A user who is not root becomes the owner of the copied files.
+        assert_eq!(copy_in(&node, uid, ("user", "/tmp", "mine"), file()).await, "");
+        let stat_tunnel = node.api.open(uid, exec("user", &["stat", "-c", "%u", "/tmp/mine"])).await;
+        assert_eq!(stdout(stat_tunnel).await, "1000\n");
+        assert!(copy_in(&node, uid, ("user", "/etc", "mine"), file()).await.contains("Permission denied"));
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -378,11 +378,11 @@ fn files_that_are_set_as_they_were_sent() {
             let entry = CopyEntry { mode, kind: Kind::File.into(), ..CopyEntry::default() };
             vec![Part::Entry(entry), data("x"), Part::Complete(true)]
         };
-        let refused = into(&node, uid, ("app", "/etc", "x"), file(0o644)).await;
+        let refused = copy_in(&node, uid, ("app", "/etc", "x"), file(0o644)).await;
         assert!(refused.contains("Read-only file system"), "{refused}");
-        assert_eq!(into(&node, uid, ("app", "/v", "x"), file(0o4777)).await, "");
-        let made = node.data_dir().join("pods").join(uid).join("volumes/v/x");
-        assert_eq!(std::fs::metadata(made).expect("made").permissions().mode() & 0o7777, 0o4777);
+        assert_eq!(copy_in(&node, uid, ("app", "/v", "x"), file(0o4777)).await, "");
+        let copied_file = node.data_dir().join("pods").join(uid).join("volumes/v/x");
+        assert_eq!(std::fs::metadata(copied_file).expect("made").permissions().mode() & 0o7777, 0o4777);
     });
 }
 
@@ -399,7 +399,7 @@ fn paths_begin_at_the_working_directory_and_files_may_be_fresh() {
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "ready").await;
         for path in ["file", "./file", "../down/file", "/deep/down/file"] {
-            let (parts, end) = out(&node, uid, "app", path).await;
+            let (parts, end) = copy_out(&node, uid, "app", path).await;
             assert_eq!((content(&parts).as_slice(), end.as_str()), (&b"here\n"[..], ""), "{path}");
         }
         for (fresh, want) in [(false, "1234 2345 640"), (true, "0 0 640")] {
@@ -410,8 +410,8 @@ fn paths_begin_at_the_working_directory_and_files_may_be_fresh() {
                 tunnel.send(part(one)).await;
             }
             while !matches!(tunnel.next().await.expect("an answer"), Frame::End(TunnelEnd { code: 0, .. })) {}
-            let about = node.api.open(uid, exec("app", &["stat", "-c", "%u %g %a", "/deep/down/made"])).await;
-            assert_eq!(stdout(about).await, format!("{want}\n"));
+            let stat = node.api.open(uid, exec("app", &["stat", "-c", "%u %g %a", "/deep/down/made"])).await;
+            assert_eq!(stdout(stat).await, format!("{want}\n"));
         }
     });
 }

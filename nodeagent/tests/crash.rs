@@ -1,5 +1,8 @@
 //! Kills the agent at every failpoint, once while it creates a pod and once while it removes one. Each container must
 //! still run once, and the removed pod must leave nothing.
+//!
+//! A failpoint is a named place in the agent's code, such as `before:spawn-shim`. A special build of the agent kills
+//! itself there if the variable `FAILPOINTS` names it.
 
 mod support;
 
@@ -25,7 +28,7 @@ fn agent_with_failpoints() -> PathBuf {
     Path::new(env!("CARGO_BIN_EXE_minipod-nodeagent")).with_file_name(name)
 }
 
-fn runs(status: &PodStatus) -> bool {
+fn all_running(status: &PodStatus) -> bool {
     status.phase == "Running" && status.container_statuses.iter().all(|container| running(container).is_some())
 }
 
@@ -43,12 +46,13 @@ async fn die_at(node: &mut Node, name: &str, uid: &str, deletion: bool) -> bool 
     node.api.put(scripts(uid, "Always", 0, &once)).await;
     let mut died = false;
     if !deletion {
-        died = wait_until_it_dies_or(node, |node| node.api.status(uid).is_some_and(|status| runs(&status))).await;
+        died =
+            wait_until_it_dies_or(node, |node| node.api.status(uid).is_some_and(|status| all_running(&status))).await;
         if died {
             node.start(&[]);
         }
     }
-    node.wait(uid, &format!("running with {name}"), runs).await;
+    node.wait(uid, &format!("running with {name}"), all_running).await;
     let ran = node.data_dir().join("pods").join(uid).join("volumes/v/ran");
     let all = || Some(std::fs::read_to_string(&ran).unwrap_or_default()).filter(|text| text.lines().count() >= 3);
     let ran = node.api.wait_for("all three", all, || node.agent_log()).await;
@@ -87,21 +91,22 @@ async fn wait_until_it_dies_or(node: &mut Node, done: impl Fn(&Node) -> bool) ->
     }
 }
 
-/// The failpoints of a pod's creation or of its removal. The list leaves out those that have tests of their own: hooks,
-/// resizes, `clean-up-shim`, which an agent reaches only after a supervisor has died, and the step `remove-pod-data`,
-/// which runs only for pods that ended by themselves. The agent reaches the failpoint inside that step in every
-/// removal.
+/// The failpoints of a pod's removal if `deletion` is set, else those of its creation.
+///
+/// Some have tests of their own and are left out: hooks, resizes, `clean-up-shim` (reached only after the pod's
+/// supervisor process has died), and those before and after `remove-pod-data` (reached only if a pod ends by itself).
+/// The failpoint inside `remove-pod-data` is included, because every removal reaches it.
 fn names(deletion: bool) -> Vec<&'static str> {
-    let is_end = |name: &&str| {
+    let is_removal = |name: &&str| {
         ["kill-container", "stop-sandbox", "detach-network", "remove-pod-dir", "remove-pod-data:"]
             .iter()
             .any(|part| name.contains(part))
     };
-    let own = |name: &&str| {
+    let has_own_test = |name: &&str| {
         ["clean-up-shim", "post-start", "pre-stop", "resize"].iter().any(|part| name.contains(part))
             || name.ends_with(":remove-pod-data")
     };
-    FAILPOINTS.iter().copied().filter(|name| !own(name) && is_end(name) == deletion).collect()
+    FAILPOINTS.iter().copied().filter(|name| !has_own_test(name) && is_removal(name) == deletion).collect()
 }
 
 #[test]
@@ -141,23 +146,23 @@ fn an_agent_that_dies_while_it_cleans_up_goes_on_where_it_was() {
         // The third case kills the supervisor while no agent runs. The next agent must detect this and save the
         // results.
         let cases = [("before:clean-up-shim", false), ("after:clean-up-shim", false), ("after:clean-up-shim", true)];
-        for (number, (name, unseen)) in cases.into_iter().enumerate() {
+        for (number, (name, while_agent_is_down)) in cases.into_iter().enumerate() {
             let uid = format!("uid-clean-{number}x");
             let armed = format!("{name}=return");
             let armed = [("FAILPOINTS", armed.as_str())];
-            node.start(if unseen { &[] } else { &armed });
+            node.start(if while_agent_is_down { &[] } else { &armed });
             node.api.put(scripts(&uid, "Always", 0, &[("a:app", "sleep 1000")])).await;
-            node.wait(&uid, "running", runs).await;
-            if unseen {
+            node.wait(&uid, "running", all_running).await;
+            if while_agent_is_down {
                 node.end(Signal::SIGKILL);
             }
             kill_9(node.shim_pid(&uid));
-            if unseen {
+            if while_agent_is_down {
                 node.start(&armed);
             }
             assert!(wait_until_it_dies_or(&mut node, |_| false).await);
             node.start(&[]);
-            let again = |status: &PodStatus| runs(status) && container(status, "app").restart_count == 1;
+            let again = |status: &PodStatus| all_running(status) && container(status, "app").restart_count == 1;
             node.wait(&uid, &format!("running again after {name}"), again).await;
             node.api.delete(&uid, 0).await;
             node.wait_finished(&uid).await;
@@ -186,7 +191,7 @@ fn an_agent_that_dies_at_a_hook_runs_it_again_and_restarts_nothing() {
     on_a_node(move || async move {
         let mut node = Node::new().await;
         node.program = program;
-        let kept = node.data_dir().join("hooks.log");
+        let saved_log = node.data_dir().join("hooks.log");
         for (number, name) in
             ["before:post-start", "after:post-start", "before:pre-stop", "after:pre-stop"].iter().enumerate()
         {
@@ -204,7 +209,7 @@ fn an_agent_that_dies_at_a_hook_runs_it_again_and_restarts_nothing() {
             pod.spec_mut().containers[0].lifecycle = Some(Box::new(lifecycle));
             node.api.put(pod).await;
             let started = |status: &PodStatus| {
-                status.container_statuses.iter().all(|app| app.started == Some(true)) && runs(status)
+                status.container_statuses.iter().all(|app| app.started == Some(true)) && all_running(status)
             };
             if name.ends_with("post-start") {
                 assert!(wait_until_it_dies_or(&mut node, |_| false).await);
@@ -212,7 +217,7 @@ fn an_agent_that_dies_at_a_hook_runs_it_again_and_restarts_nothing() {
             }
             let status = node.wait(&uid, &format!("started with {name}"), started).await;
             assert_eq!(container(&status, "app").restart_count, 0);
-            std::fs::hard_link(node.data_dir().join(format!("logs/default_{uid}_{uid}/app/0.log")), &kept)
+            std::fs::hard_link(node.data_dir().join(format!("logs/default_{uid}_{uid}/app/0.log")), &saved_log)
                 .expect("keep");
             node.api.delete(&uid, 20).await;
             if name.ends_with("pre-stop") {
@@ -222,11 +227,11 @@ fn an_agent_that_dies_at_a_hook_runs_it_again_and_restarts_nothing() {
             node.wait_finished(&uid).await;
             node.wait_gone(&uid).await;
             node.end(Signal::SIGKILL);
-            let text = std::fs::read_to_string(&kept).expect("read");
+            let text = std::fs::read_to_string(&saved_log).expect("read");
             let mut words: Vec<&str> = text.lines().filter_map(|line| line.split(' ').nth(3)).collect();
             words.dedup();
             assert_eq!(words, ["post", "pre"], "each at least once and in order ({name}): {text}");
-            std::fs::remove_file(&kept).expect("remove");
+            std::fs::remove_file(&saved_log).expect("remove");
         }
     });
 }
@@ -244,7 +249,7 @@ fn an_agent_that_dies_at_a_resize_resizes_and_restarts_nothing() {
             let mut pod = scripts(&uid, "Always", 0, &[("a:app", "sleep 1000")]);
             pod.spec_mut().containers[0].resources = requirements("100m", "32Mi");
             node.api.put(pod.clone()).await;
-            node.wait(&uid, &format!("running with {name}"), runs).await;
+            node.wait(&uid, &format!("running with {name}"), all_running).await;
             let before = node.pid(&uid, "app");
             let wanted = requirements("200m", "64Mi");
             node.api.put(resized(&pod, wanted.clone())).await;

@@ -27,8 +27,8 @@ async fn remove(node: &Node, uids: &[String]) {
 fn containers_see_their_pods_names_aliases_and_resolvers() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
-        let look = "hostname; hostname -f; cat /etc/hosts /etc/resolv.conf; echo end; exec sleep 1000";
-        let mut pod = scripts("uid-names", "Always", 0, &[("a:app", look), ("a:other", look)]);
+        let print_names = "hostname; hostname -f; cat /etc/hosts /etc/resolv.conf; echo end; exec sleep 1000";
+        let mut pod = scripts("uid-names", "Always", 0, &[("a:app", print_names), ("a:other", print_names)]);
         let spec = pod.spec_mut();
         (spec.hostname, spec.subdomain) = ("front".into(), "web".into());
         spec.host_aliases =
@@ -107,17 +107,17 @@ fn last_words_are_the_files_or_the_logs() {
             }
         }
         node.api.put(pod).await;
-        let over = |status: &PodStatus| status.phase == "Failed";
-        let status = node.wait("uid-words", "the end of all", over).await;
+        let has_failed = |status: &PodStatus| status.phase == "Failed";
+        let status = node.wait("uid-words", "the end of all", has_failed).await;
         for (name, _, _, expected) in &cases {
             assert_eq!(terminated(container(&status, name)).expect("ended").message, *expected, "{name}");
         }
-        let words = async |uid: &str, name: &'static str| {
+        let termination_message = async |uid: &str, name: &'static str| {
             let status = node.wait(uid, "its end", ended(name)).await;
             terminated(container(&status, name)).expect("ended").message.clone()
         };
-        assert_eq!(words("uid-alone", "long").await, "x".repeat(4096));
-        assert_eq!(words("uid-line", "line").await, format!("{}end\n", "xy".repeat(1022)));
+        assert_eq!(termination_message("uid-alone", "long").await, "x".repeat(4096));
+        assert_eq!(termination_message("uid-line", "line").await, format!("{}end\n", "xy".repeat(1022)));
         remove(&node, &["uid-words", "uid-alone", "uid-line"].map(str::to_owned)).await;
     });
 }
@@ -135,24 +135,24 @@ fn an_init_container_leaves_variables_in_a_file() {
         // that leads out of the volume, so the pod must wait forever.
         let mut late =
             scripts("uid-late", "Never", 0, &[("a:writer", "sleep 1000"), ("a:app", "echo $FOUND; sleep 1000")]);
-        let mut theft =
+        let mut escaping =
             scripts("uid-theft", "Never", 0, &[("i:thief", "ln -s /etc/shadow /v/app.env"), ("a:app", "true")]);
-        for pod in [&mut late, &mut theft] {
+        for pod in [&mut late, &mut escaping] {
             let file =
                 FileKeySelector { volume_name: "v".into(), path: "app.env".into(), key: "KEY".into(), optional: None };
             let source = EnvVarSource { file_key_ref: Some(file), ..EnvVarSource::default() };
             let variable = EnvVar { name: "FOUND".into(), value_from: Some(source), ..EnvVar::default() };
             pod.spec_mut().containers.last_mut().expect("app").env.push(variable);
         }
-        for pod in [late, theft] {
+        for pod in [late, escaping] {
             node.api.put(pod).await;
         }
         for (uid, why) in [("uid-late", "there is no such file"), ("uid-theft", "it leads out of the volume")] {
             let waits =
                 |status: &PodStatus| waiting_reason(container(status, "app")) == Some("CreateContainerConfigError");
             let status = node.wait(uid, "the reason", waits).await;
-            let told = format!("{:?}", container(&status, "app").state);
-            assert!(told.contains("file \\\"app.env\\\" of volume") && told.contains(why), "{told}");
+            let reported = format!("{:?}", container(&status, "app").state);
+            assert!(reported.contains("file \\\"app.env\\\" of volume") && reported.contains(why), "{reported}");
         }
         let write = "printf \"KEY='it came'\\n\" > /v/app.env";
         let shell = ["sh", "-c", write].map(str::to_owned).to_vec();
@@ -255,8 +255,8 @@ fn slips_in_manifests_are_told_by_name() {
             ),
         ] {
             node.wait_event(uid, reason).await;
-            let told = node.api.told(uid, reason).join("; ");
-            assert!(told.contains(part), "{told}");
+            let reported = node.api.told(uid, reason).join("; ");
+            assert!(reported.contains(part), "{reported}");
         }
         remove(&node, &["uid-slip", "uid-tiny", "uid-small"].map(str::to_owned)).await;
     });
@@ -267,11 +267,11 @@ fn a_directory_of_the_node_outlives_its_pods() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let dir = tempfile::tempdir().expect("tempdir");
-        let kept = dir.path().join("made/here");
+        let host_dir = dir.path().join("made/here");
         let pod_of = |uid: &str, script: &str| {
             let mut pod = scripts(uid, "Never", 0, &[("a:app", script)]);
             let host_path =
-                HostPathVolumeSource { path: kept.display().to_string(), r#type: "DirectoryOrCreate".into() };
+                HostPathVolumeSource { path: host_dir.display().to_string(), r#type: "DirectoryOrCreate".into() };
             let spec = pod.spec_mut();
             spec.volumes.push(Volume { name: "kept".into(), host_path: Some(host_path), ..Volume::default() });
             let mount = VolumeMount { name: "kept".into(), mount_path: "/kept".into(), ..VolumeMount::default() };
@@ -285,7 +285,7 @@ fn a_directory_of_the_node_outlives_its_pods() {
             node.api.put(pod_of(uid, script)).await;
             node.wait(uid, "success", succeeded).await;
             remove(&node, &[uid.to_owned()]).await;
-            assert_eq!(std::fs::read_to_string(kept.join("data")).expect("it stays").lines().count(), lines);
+            assert_eq!(std::fs::read_to_string(host_dir.join("data")).expect("it stays").lines().count(), lines);
         }
     });
 }

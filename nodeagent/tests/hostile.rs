@@ -17,12 +17,12 @@ fn add(answers: &mut BTreeMap<String, Answer>, name: &str, more: &str) {
     let layer = layer(b"nothing to run");
     let config = config_of(&[&layer], more);
     let manifest = manifest_of(&config, config.len() as u64, &[(digest(&layer), layer.len() as u64)]);
-    for (place, blob) in [
+    for (path, blob) in [
         (format!("blobs/{}", digest(&layer)), layer),
         (format!("blobs/{}", digest(&config)), config),
         ("manifests/1".to_owned(), manifest),
     ] {
-        answers.insert(format!("/v2/{name}/{place}"), Answer::Is(MANIFEST, blob));
+        answers.insert(format!("/v2/{name}/{path}"), Answer::Body(MANIFEST, blob));
     }
 }
 
@@ -57,13 +57,13 @@ fn an_image_whose_config_is_endless_costs_its_own_pod_alone() {
             let uid = format!("uid-{name}");
             node.api.put(pod(&yaml, &uid)).await;
             // None of these containers can run. The status must say why.
-            let told = |status: &PodStatus| {
+            let has_reason = |status: &PodStatus| {
                 let app = container(status, "app");
                 let waits =
                     waiting_reason(app).is_some_and(|reason| !matches!(reason, "ContainerCreating" | "Pulling"));
                 terminated(app).is_some() || waits
             };
-            let status = node.wait(&uid, "why it does not run", told).await;
+            let status = node.wait(&uid, "why it does not run", has_reason).await;
             assert!(status.encoded_len() < MAX_STATUS_BYTES, "{name}: {} bytes of status", status.encoded_len());
         }
         // The agent must still run, report and start other pods.

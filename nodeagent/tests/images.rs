@@ -1,5 +1,7 @@
 //! The node's images: pulling them on request, volumes that show an image, and removing unused images when the disk is
 //! full or a user requests it.
+//!
+//! `Liar` is a fake registry with predefined answers. A supervisor is the process that runs one pod's containers.
 
 mod support;
 
@@ -21,7 +23,7 @@ use support::*;
 const BUSYBOX: &str = "minipod.local/busybox:latest";
 const TOOLBOX: &str = "minipod.local/toolbox:latest";
 
-async fn ask(node: &Node, request: Request) -> Vec<String> {
+async fn image_names_in_answer(node: &Node, request: Request) -> Vec<String> {
     let mut tunnel = node.api.open("", request).await;
     loop {
         match tunnel.next().await {
@@ -37,17 +39,17 @@ async fn ask(node: &Node, request: Request) -> Vec<String> {
 }
 
 async fn names(node: &Node) -> Vec<String> {
-    ask(node, Request::ImageList(ImageListRequest::default())).await
+    image_names_in_answer(node, Request::ImageList(ImageListRequest::default())).await
 }
 
 async fn wait_images(node: &Node, want: &[&str]) {
     let began = std::time::Instant::now();
     loop {
-        let there = names(node).await;
-        if there == want {
+        let present = names(node).await;
+        if present == want {
             return;
         }
-        assert!(began.elapsed().as_secs() < 30, "{there:?} are there, want {want:?}\n{}", node.agent_log());
+        assert!(began.elapsed().as_secs() < 30, "{present:?} are there, want {want:?}\n{}", node.agent_log());
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
 }
@@ -100,9 +102,9 @@ fn prune_removes_what_no_pod_uses_and_what_it_is_asked_to() {
         node.api.put(scripts("uid-user", "Always", 1, &[("a:app", "sleep 1000")])).await;
         node.wait_running("uid-user").await;
         let prune = |all| Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all });
-        assert_eq!(ask(&node, prune(false)).await, Vec::<String>::new(), "all of them have names");
+        assert_eq!(image_names_in_answer(&node, prune(false)).await, Vec::<String>::new(), "all of them have names");
         assert_eq!(names(&node).await, [BUSYBOX, TOOLBOX]);
-        assert_eq!(ask(&node, prune(true)).await, [TOOLBOX]);
+        assert_eq!(image_names_in_answer(&node, prune(true)).await, [TOOLBOX]);
         assert_eq!(names(&node).await, [BUSYBOX]);
         node.api.delete("uid-user", 1).await;
         node.wait_finished("uid-user").await;
@@ -161,7 +163,7 @@ fn an_image_is_removed_by_its_names_and_never_from_under_a_pod() {
         let remove = |image: &str| {
             Request::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images: vec![image.to_owned()] })
         };
-        assert_eq!(ask(&node, remove("minipod.local/none")).await, Vec::<String>::new());
+        assert_eq!(image_names_in_answer(&node, remove("minipod.local/none")).await, Vec::<String>::new());
         let mut tunnel = node.api.open("", remove("minipod.local/busybox")).await;
         match tunnel.next().await {
             Some(Frame::End(end)) => {
@@ -170,13 +172,13 @@ fn an_image_is_removed_by_its_names_and_never_from_under_a_pod() {
             }
             other => panic!("{other:?}"),
         }
-        assert_eq!(ask(&node, remove("minipod.local/toolbox")).await, [TOOLBOX]);
+        assert_eq!(image_names_in_answer(&node, remove("minipod.local/toolbox")).await, [TOOLBOX]);
         assert_eq!(names(&node).await, [BUSYBOX]);
         wait_layers(&node, 1).await;
         node.api.delete("uid-user", 1).await;
         node.wait_finished("uid-user").await;
         node.wait_gone("uid-user").await;
-        assert_eq!(ask(&node, remove(BUSYBOX)).await, [BUSYBOX]);
+        assert_eq!(image_names_in_answer(&node, remove(BUSYBOX)).await, [BUSYBOX]);
         wait_layers(&node, 0).await;
     });
 }
@@ -186,9 +188,9 @@ fn a_volume_shows_an_image_and_keeps_it() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
         let uid = "uid-show";
-        let look = "ls /image /part | head -c 2000; [ -x /image/bin/sh ] || echo no shell; \
+        let script = "ls /image /part | head -c 2000; [ -x /image/bin/sh ] || echo no shell; \
                     touch /image/x 2>&1; /image/bin/busybox true 2>&1 || echo not run; echo looked; sleep 1000";
-        let mut pod = scripts(uid, "Always", 1, &[("a:app", look)]);
+        let mut pod = scripts(uid, "Always", 1, &[("a:app", script)]);
         let source = |reference: &str, policy: &str| ImageVolumeSource {
             reference: reference.into(),
             pull_policy: policy.into(),
@@ -206,15 +208,15 @@ fn a_volume_shows_an_image_and_keeps_it() {
         node.api.put(pod).await;
         let log = node.wait_log(uid, "app", "looked").await;
         assert!(log.contains("/image:\n") && log.contains("Read-only file system") && log.contains("not run"), "{log}");
-        let used = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true });
-        assert_eq!(ask(&node, used.clone()).await, Vec::<String>::new(), "both are in use");
+        let prune_all = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true });
+        assert_eq!(image_names_in_answer(&node, prune_all.clone()).await, Vec::<String>::new(), "both are in use");
         // A new agent must also know that the images are in use.
         node.end(nix::sys::signal::Signal::SIGKILL);
         node.start(&[]);
         let sessions = || (node.api.sessions() >= 2).then_some(());
         node.api.wait_for("a second session", sessions, || node.agent_log()).await;
         node.wait_running(uid).await;
-        assert_eq!(ask(&node, used).await, Vec::<String>::new());
+        assert_eq!(image_names_in_answer(&node, prune_all).await, Vec::<String>::new());
 
         node.api.put(example("image-volume")).await;
         node.wait("uid-image-volume", "Succeeded", |status| status.phase == "Succeeded").await;
@@ -225,8 +227,8 @@ fn a_volume_shows_an_image_and_keeps_it() {
         missing.spec_mut().volumes.push(volume("gone", source("minipod.local/nothing:1", "Never")));
         node.api.put(missing).await;
         node.wait_event("uid-missing", "FailedMount").await;
-        let told = |status: &PodStatus| waiting_reason(container(status, "app")) == Some("ErrImageNeverPull");
-        node.wait("uid-missing", "the reason", told).await;
+        let has_reason = |status: &PodStatus| waiting_reason(container(status, "app")) == Some("ErrImageNeverPull");
+        node.wait("uid-missing", "the reason", has_reason).await;
         assert_ne!(node.api.status("uid-missing").map(|status| status.phase), Some("Running".to_owned()));
         for uid in [uid, "uid-image-volume", "uid-missing"] {
             node.api.delete(uid, 1).await;
@@ -275,29 +277,32 @@ fn a_pull_that_takes_its_time_says_how_far_it_is() {
         node.api.wait_for("the next spare", || (spares() > before).then_some(()), || node.agent_log()).await;
         assert!(node.api.told("uid-slow", "Pulled").is_empty(), "the pull is under way");
 
-        let (mut seen, mut there) = (Vec::new(), Vec::new());
+        let (mut progress_reports, mut present) = (Vec::new(), Vec::new());
         loop {
             match tunnel.next().await {
-                Some(Frame::Pulling(progress)) => seen.push((progress.bytes, progress.of_bytes)),
-                Some(Frame::Images(list)) => there = list.images,
+                Some(Frame::Pulling(progress)) => progress_reports.push((progress.bytes, progress.of_bytes)),
+                Some(Frame::Images(list)) => present = list.images,
                 Some(Frame::End(end)) => break assert_eq!(end.code, 0, "{end:?}"),
                 other => panic!("{other:?}"),
             }
         }
-        assert_eq!(there.len(), 1, "{there:?}");
-        assert_eq!(there[0].names, [image.as_str()]);
-        let size = seen.last().expect("some").1;
-        assert!(size > 4 << 20 && seen.iter().any(|(bytes, of_bytes)| *of_bytes == size && *bytes < size), "{seen:?}");
-        assert!(seen.is_sorted(), "{seen:?}");
+        assert_eq!(present.len(), 1, "{present:?}");
+        assert_eq!(present[0].names, [image.as_str()]);
+        let size = progress_reports.last().expect("some").1;
+        assert!(
+            size > 4 << 20 && progress_reports.iter().any(|(bytes, of_bytes)| *of_bytes == size && *bytes < size),
+            "{progress_reports:?}"
+        );
+        assert!(progress_reports.is_sorted(), "{progress_reports:?}");
 
         node.wait_event("uid-slow", "Pulled").await;
-        let told = node.api.told("uid-slow", "Pulling");
-        assert_eq!(told[0], format!("Pulling image \"{image}\""));
+        let reported = node.api.told("uid-slow", "Pulling");
+        assert_eq!(reported[0], format!("Pulling image \"{image}\""));
         let percent =
-            told[1].split_once(" of 4.0 MiB are here (").and_then(|(_, rest)| rest.split('%').next()?.parse().ok());
-        assert!(percent.is_some_and(|percent: u32| (1..100).contains(&percent)), "{told:?}");
+            reported[1].split_once(" of 4.0 MiB are here (").and_then(|(_, rest)| rest.split('%').next()?.parse().ok());
+        assert!(percent.is_some_and(|percent: u32| (1..100).contains(&percent)), "{reported:?}");
         // The agent reports progress 2, 4, 8 and 16 s after the start of the pull.
-        assert!((2..=5).contains(&told.len()), "not one for every second: {told:?}");
+        assert!((2..=5).contains(&reported.len()), "not one for every second: {reported:?}");
         for uid in ["uid-slow", "uid-beside"] {
             node.api.delete(uid, 0).await;
             node.wait_finished(uid).await;
@@ -315,22 +320,22 @@ fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
         node.flags.extend([&liar.host, &registry.host].map(|host| format!("--registry-http={host}")));
         node.start(&[]);
         node.api.wait_for("a session", || (node.api.sessions() > 0).then_some(()), || node.agent_log()).await;
-        let closed = format!("{}/team/busybox:1", registry.host);
+        let private_image = format!("{}/team/busybox:1", registry.host);
         let config = |word: &str| {
             format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "{word}"}}}}}}"#, registry.host)
         };
         for (image, secret, code, part) in [
             ("Upper/Case".to_owned(), vec![], tonic::Code::InvalidArgument, "Upper/Case"),
             (format!("{}/a/none:1", liar.host), vec![], tonic::Code::NotFound, "has no image"),
-            (closed.clone(), vec![], tonic::Code::PermissionDenied, "wants credentials"),
+            (private_image.clone(), vec![], tonic::Code::PermissionDenied, "wants credentials"),
             (
-                closed.clone(),
+                private_image.clone(),
                 vec![(".dockerconfigjson", config("wrong"))],
                 tonic::Code::PermissionDenied,
                 "wants credentials",
             ),
             (
-                closed.clone(),
+                private_image.clone(),
                 vec![("password", "word".to_owned())],
                 tonic::Code::InvalidArgument,
                 "neither the key .dockerconfigjson",
@@ -349,9 +354,10 @@ fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
             assert!(!end.message.contains("word"), "{end:?}");
         }
         let right = config("word");
-        let pulled = ask(&node, pull_request(closed.clone(), &[(".dockerconfigjson", &right)])).await;
+        let pulled =
+            image_names_in_answer(&node, pull_request(private_image.clone(), &[(".dockerconfigjson", &right)])).await;
         // The node already has this image and its layer under another name.
-        assert_eq!(pulled, [closed.as_str(), BUSYBOX]);
+        assert_eq!(pulled, [private_image.as_str(), BUSYBOX]);
 
         let before = layers(&node).len();
         let mut tunnel = node.api.open("", pull_request(format!("{}/a/b:1", liar.host), &[])).await;
@@ -400,16 +406,17 @@ fn a_volume_waits_for_its_image_and_says_so_no_longer_than_that() {
         };
         node.api.put_source("other", config_map("other")).await;
         let status = node.wait(uid, "the back-off", waits("ImagePullBackOff")).await;
-        let told = format!("{:?}", container(&status, "app").state);
-        assert!(told.contains(&address.to_string()), "{told}");
+        let reported = format!("{:?}", container(&status, "app").state);
+        assert!(reported.contains(&address.to_string()), "{reported}");
         let registry = Registry::at(address);
         registry.push(&images()[0], "busybox:1");
         node.api.put_source("other", config_map("another")).await;
         // The image is there now. The pod still waits, but only for the config map, so the reason must change.
         node.wait(uid, "the map is missing", waits("ContainerCreating")).await;
-        let missing = || node.api.told(uid, "FailedMount").iter().any(|told| told.contains("late")).then_some(());
+        let missing =
+            || node.api.told(uid, "FailedMount").iter().any(|reported| reported.contains("late")).then_some(());
         node.api.wait_for("the missing map as an event", missing, || node.agent_log()).await;
-        assert!(node.api.told(uid, "Pulled").iter().any(|told| told.contains(&address.to_string())));
+        assert!(node.api.told(uid, "Pulled").iter().any(|reported| reported.contains(&address.to_string())));
         node.api.put_source("late", config_map("late")).await;
         node.wait_log(uid, "app", "all here").await;
         node.api.delete(uid, 0).await;

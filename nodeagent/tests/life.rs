@@ -1,4 +1,6 @@
-//! The life of pods from start to end, with a real agent, supervisor and kernel. The test plays the API server.
+//! The life of pods from start to end, with a real agent, supervisor and kernel. The test plays the API server. A
+//! supervisor (`shim`) is the process that runs one pod's containers, and `pause` is the process that holds the pod's
+//! namespaces, its "sandbox".
 
 mod support;
 
@@ -63,8 +65,9 @@ fn the_examples_of_one_node_run_side_by_side() {
         // fetch the page that the other one wrote.
         let writer = node.wait_log("uid-shared-data", "writer", "hello from the writer").await;
         let reader = node.log("uid-shared-data", "reader", 0);
-        let has = |log: &str| log.split(" and have ").nth(1).and_then(|rest| rest.lines().next()).map(str::to_owned);
-        assert_eq!(has(&writer), has(&reader), "{writer}{reader}");
+        let addresses =
+            |log: &str| log.split(" and have ").nth(1).and_then(|rest| rest.lines().next()).map(str::to_owned);
+        assert_eq!(addresses(&writer), addresses(&reader), "{writer}{reader}");
         assert!(writer.contains("I am PID 1 ") && reader.contains("I am PID 1 "));
         let status = node.wait_running("uid-init-order").await;
         node.wait_log("uid-init-order", "app", "started after: first second third").await;
@@ -125,29 +128,31 @@ fn a_container_that_keeps_failing_backs_off() {
 fn ends_are_in_order_and_within_the_grace() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
-        let polite = "trap 'echo app >> /v/order; exit 0' TERM; while :; do sleep 0.05; done";
+        let handles_term = "trap 'echo app >> /v/order; exit 0' TERM; while :; do sleep 0.05; done";
         let sidecar = |name: &str| {
             format!("trap 'echo {name} >> /v/order; cat /v/order; exit 0' TERM; while :; do sleep 0.05; done")
         };
         let (one, two) = (sidecar("one"), sidecar("two"));
-        node.api.put(scripts("uid-order", "Always", 20, &[("s:one", &one), ("s:two", &two), ("a:app", polite)])).await;
-        let stubborn = "trap '' TERM; while :; do sleep 0.05; done";
-        node.api.put(scripts("uid-stubborn", "Always", 1, &[("a:app", stubborn)])).await;
+        node.api
+            .put(scripts("uid-order", "Always", 20, &[("s:one", &one), ("s:two", &two), ("a:app", handles_term)]))
+            .await;
+        let ignores_term = "trap '' TERM; while :; do sleep 0.05; done";
+        node.api.put(scripts("uid-stubborn", "Always", 1, &[("a:app", ignores_term)])).await;
         node.wait_running("uid-order").await;
         node.wait_running("uid-stubborn").await;
         let log = node.data_dir().join("logs/default_uid-order_uid-order/one/0.log");
-        let kept = node.data_dir().join("kept.log");
-        std::fs::hard_link(&log, &kept).expect("keep the log beyond the pod");
+        let saved_log = node.data_dir().join("kept.log");
+        std::fs::hard_link(&log, &saved_log).expect("keep the log beyond the pod");
         // Wait until the shells have set their traps.
         tokio::time::sleep(std::time::Duration::from_millis(300)).await;
         let began = std::time::Instant::now();
         node.api.delete("uid-order", 20).await;
         node.wait_finished("uid-order").await;
         assert!(began.elapsed().as_secs() < 10, "nobody had to be killed");
-        let text = std::fs::read_to_string(&kept).expect("read");
+        let text = std::fs::read_to_string(&saved_log).expect("read");
         let order: Vec<&str> = text.lines().filter_map(|line| line.split(' ').nth(3)).collect();
         assert_eq!(order, ["app", "two", "one"], "{text}");
-        std::fs::remove_file(kept).expect("remove");
+        std::fs::remove_file(saved_log).expect("remove");
         let began = std::time::Instant::now();
         node.api.delete("uid-stubborn", 1).await;
         node.wait_finished("uid-stubborn").await;
@@ -166,12 +171,12 @@ fn the_agents_death_restarts_nothing_and_loses_nothing() {
         let uid = "uid-adopt";
         let app = "trap 'exit 0' TERM; while :; do sleep 0.05; done";
         // Exits with code 42 when the test creates a file.
-        let told = "until [ -e /v/go ]; do sleep 0.02; done; exit 42";
+        let on_request = "until [ -e /v/go ]; do sleep 0.02; done; exit 42";
         let pod = scripts(
             uid,
             "Never",
             5,
-            &[("i:first", "echo once >> /v/init"), ("s:side", app), ("a:app", app), ("a:told", told)],
+            &[("i:first", "echo once >> /v/init"), ("s:side", app), ("a:app", app), ("a:told", on_request)],
         );
         node.api.put(pod).await;
         node.wait_running(uid).await;
@@ -188,8 +193,8 @@ fn the_agents_death_restarts_nothing_and_loses_nothing() {
         assert_eq!(node.processes(uid), before);
         let volume = node.data_dir().join("pods").join(uid).join("volumes/v");
         std::fs::write(volume.join("go"), b"").expect("tell it");
-        let told_pid = before.iter().find(|(name, _, _)| name == "told").expect("told").1;
-        let gone = || (!std::path::Path::new(&format!("/proc/{told_pid}")).exists()).then_some(());
+        let exiting_pid = before.iter().find(|(name, _, _)| name == "told").expect("told").1;
+        let gone = || (!std::path::Path::new(&format!("/proc/{exiting_pid}")).exists()).then_some(());
         node.api.wait_for("its end", gone, String::new).await;
         node.start(&[]);
         let status =
@@ -233,9 +238,9 @@ fn a_dead_sandbox_or_supervisor_is_made_anew() {
             assert_eq!(again.pod_ip, first.pod_ip, "the address stays");
             let ran = std::fs::read_to_string(&init).expect("read");
             assert_eq!(ran.lines().count(), round as usize + 1, "init containers run in every sandbox");
-            let mut turns = initialized(&node);
-            turns.dedup();
-            assert_eq!(turns, ["False", "True"].repeat(round as usize + 1), "each time it is initialized again");
+            let mut transitions = initialized(&node);
+            transitions.dedup();
+            assert_eq!(transitions, ["False", "True"].repeat(round as usize + 1), "each time it is initialized again");
         }
         node.api.delete(uid, 1).await;
         node.wait_finished(uid).await;
@@ -243,7 +248,7 @@ fn a_dead_sandbox_or_supervisor_is_made_anew() {
     });
 }
 
-/// The restart action `RestartAllContainers` (KEP-5532).
+/// The restart action `RestartAllContainers` (KEP-5532). A "round" is one pass through all containers of the pod.
 #[test]
 fn a_pod_begins_anew_in_its_sandbox_when_a_rule_says_so() {
     on_a_node(|| async {
@@ -281,16 +286,16 @@ fn a_pod_begins_anew_in_its_sandbox_when_a_rule_says_so() {
         assert_eq!((code("fetch"), code("beside"), code("worker")), (Some(0), Some(137), Some(88)), "{second:#?}");
         let lines = |name: &str| std::fs::read_to_string(volume.join(name)).expect("read").lines().count();
         assert_eq!((lines("items"), lines("beside")), (2, 2));
-        let said = |report: &minipod_proto::v1::PodStatusReport| {
+        let has_restart_condition = |report: &minipod_proto::v1::PodStatusReport| {
             let conditions = report.status.iter().flat_map(|status| &status.conditions);
             conditions
                 .clone()
                 .any(|condition| condition.r#type == "AllContainersRestarting" && condition.status == "True")
         };
-        assert!(node.api.reports().iter().any(said), "it was told");
-        let told = ["Container worker exited with code 88, triggering pod restart"];
+        assert!(node.api.reports().iter().any(has_restart_condition), "it was told");
+        let reported = ["Container worker exited with code 88, triggering pod restart"];
         node.wait_event(uid, "AllContainersRestarting").await;
-        assert_eq!(node.api.told(uid, "AllContainersRestarting"), told);
+        assert_eq!(node.api.told(uid, "AllContainersRestarting"), reported);
 
         // A new agent must continue the current round and not start another one.
         node.end(Signal::SIGKILL);
@@ -302,7 +307,7 @@ fn a_pod_begins_anew_in_its_sandbox_when_a_rule_says_so() {
         std::fs::write(volume.join("go"), b"").expect("tell it");
         let done = node.wait(uid, "the end", |status| status.phase == "Succeeded").await;
         assert_eq!(container(&done, "worker").restart_count, 1);
-        assert_eq!(node.api.told(uid, "AllContainersRestarting"), told);
+        assert_eq!(node.api.told(uid, "AllContainersRestarting"), reported);
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -353,15 +358,15 @@ fn how_a_container_ended_outlives_agent_and_supervisor() {
 fn a_forgotten_pod_goes_and_its_name_can_be_taken_again() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
-        let of = |uid: &str| {
+        let pod_with_uid = |uid: &str| {
             let mut pod = scripts(uid, "Always", 30, &[("a:app", "trap '' TERM; sleep 1000")]);
             pod.metadata.get_or_insert_default().name = "same".to_owned();
             pod
         };
-        node.api.put(of("uid-old")).await;
+        node.api.put(pod_with_uid("uid-old")).await;
         node.wait_running("uid-old").await;
         node.api.forget("uid-old").await;
-        node.api.put(of("uid-new")).await;
+        node.api.put(pod_with_uid("uid-new")).await;
         node.wait_running("uid-new").await;
         let left = node.traces_of("uid-old");
         let left: Vec<_> = left.iter().filter(|trace| !trace.starts_with("link")).collect();

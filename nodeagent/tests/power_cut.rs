@@ -1,6 +1,6 @@
 //! A node that loses its power several times while it works. `cargo xtask vm-test --power` runs this test in a virtual
-//! machine. It kills the machine some time after each line [`CUT`] and boots it again from the same disk. The next boot
-//! checks the state that it finds.
+//! machine. Whenever the test prints the line [`CUT`], xtask kills the machine a little later and boots it again from
+//! the same disk. The test then runs again and checks the state that it finds.
 //!
 //! The test plays the API server. It saves the reported statuses to disk some time before the cut, so at the next boot
 //! the API server knows less than had happened.
@@ -24,15 +24,15 @@ const CUTS: u32 = 3;
 /// Size of a layer. It is large enough for the power to fail while the agent fetches, unpacks or flushes it.
 const LAYER_BYTES: usize = 24 << 20;
 /// The directory of everything that must survive the cuts.
-const PLACE: &str = "/power";
+const STATE_DIR: &str = "/power";
 
 /// Writes a file so that it survives a power cut.
-fn keep(name: &str, bytes: &[u8]) {
-    let (draft, place) = (Path::new(PLACE).join("draft"), Path::new(PLACE).join(name));
+fn write_durably(name: &str, bytes: &[u8]) {
+    let (draft, target) = (Path::new(STATE_DIR).join("draft"), Path::new(STATE_DIR).join(name));
     let mut file = std::fs::File::create(&draft).expect("create");
     file.write_all(bytes).and_then(|()| file.sync_all()).expect("write");
-    std::fs::rename(&draft, &place).expect("rename");
-    std::fs::File::open(PLACE).and_then(|dir| dir.sync_all()).expect("flush");
+    std::fs::rename(&draft, &target).expect("rename");
+    std::fs::File::open(STATE_DIR).and_then(|dir| dir.sync_all()).expect("flush");
 }
 
 /// Pods that exist during all boots, by uid.
@@ -52,7 +52,7 @@ fn pods() -> BTreeMap<&'static str, Pod> {
     ])
 }
 
-/// The content of a boot's image. It is random, so that it cannot be compressed.
+/// The content of the image that is pulled during this boot. It is random, so that it cannot be compressed.
 fn content(boot: u32) -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(u64::from(boot));
     let mut bytes = vec![0; LAYER_BYTES];
@@ -84,11 +84,11 @@ fn registry(boots: impl Iterator<Item = u32>) -> Liar {
 #[test]
 #[ignore = "needs a machine whose power can be cut: cargo xtask vm-test --power"]
 fn a_node_comes_back_from_power_cuts() {
-    std::fs::create_dir_all(PLACE).expect("a place");
-    let boots = std::fs::read_to_string(Path::new(PLACE).join("boots")).ok();
+    std::fs::create_dir_all(STATE_DIR).expect("a place");
+    let boots = std::fs::read_to_string(Path::new(STATE_DIR).join("boots")).ok();
     let boot: u32 = boots.map_or(0, |text| text.trim().parse().expect("a number"));
-    keep("boots", (boot + 1).to_string().as_bytes());
-    let data = Path::new(PLACE).join("data");
+    write_durably("boots", (boot + 1).to_string().as_bytes());
+    let data = Path::new(STATE_DIR).join("data");
     if boot == 0 {
         std::fs::create_dir_all(&data).expect("made");
         load_images(&data, true);
@@ -96,12 +96,12 @@ fn a_node_comes_back_from_power_cuts() {
     on_a_node(move || async move {
         let run = PathBuf::from("/run/power");
         std::fs::create_dir_all(&run).expect("made");
-        let mut node = Node::on(PLACE.into(), run, "minipod-power".into()).await;
+        let mut node = Node::on(STATE_DIR.into(), run, "minipod-power".into()).await;
         println!("boot {boot}");
         let liar = registry(0..=boot);
         node.flags.push(format!("--registry-http={}", liar.host));
         if boot > 0 {
-            come_back(&mut node, &liar, boot).await;
+            check_after_boot(&mut node, &liar, boot).await;
         } else {
             for pod in pods().into_values() {
                 node.api.put(pod).await;
@@ -111,18 +111,18 @@ fn a_node_comes_back_from_power_cuts() {
         if boot == CUTS {
             return end(&node).await;
         }
-        work(&node, &liar, boot).await;
+        run_until_cut(&node, &liar, boot).await;
     });
 }
 
 /// The statuses that the API server had received before the cut.
-fn known() -> BTreeMap<String, PodStatus> {
-    let kept = std::fs::read(Path::new(PLACE).join("api.json"));
-    kept.map(|kept| serde_json::from_slice(&kept).expect("JSON")).unwrap_or_default()
+fn saved_statuses() -> BTreeMap<String, PodStatus> {
+    let json = std::fs::read(Path::new(STATE_DIR).join("api.json"));
+    json.map(|json| serde_json::from_slice(&json).expect("JSON")).unwrap_or_default()
 }
 
 /// Waits until the pods run, starts a pull and asks for the power cut.
-async fn work(node: &Node, liar: &Liar, boot: u32) {
+async fn run_until_cut(node: &Node, liar: &Liar, boot: u32) {
     for uid in ["uid-always", "uid-failing", "uid-users"] {
         node.wait_running(uid).await;
     }
@@ -137,9 +137,9 @@ async fn work(node: &Node, liar: &Liar, boot: u32) {
     node.wait_running(&gone).await;
     // Add the present statuses to the saved ones. The saved ones are still needed, because after a boot the agent does
     // not report again how finished pods ended.
-    let mut known = known();
-    known.extend(pods().into_keys().filter_map(|uid| Some((uid.to_owned(), node.api.status(uid)?))));
-    keep("api.json", &serde_json::to_vec(&known).expect("JSON"));
+    let mut saved_statuses = saved_statuses();
+    saved_statuses.extend(pods().into_keys().filter_map(|uid| Some((uid.to_owned(), node.api.status(uid)?))));
+    write_durably("api.json", &serde_json::to_vec(&saved_statuses).expect("JSON"));
     // The pull and the running pods continue until the power fails.
     node.api.put(reader(&format!("uid-reader-{boot}"), &liar.host, boot)).await;
     println!("{CUT}");
@@ -148,29 +148,32 @@ async fn work(node: &Node, liar: &Liar, boot: u32) {
 }
 
 /// Checks the pods after a boot. The API server knows only the saved statuses.
-async fn come_back(node: &mut Node, liar: &Liar, boot: u32) {
-    let known = known();
+async fn check_after_boot(node: &mut Node, liar: &Liar, boot: u32) {
+    let saved_statuses = saved_statuses();
     for (uid, mut pod) in pods() {
-        pod.status = known.get(uid).cloned();
+        pod.status = saved_statuses.get(uid).cloned();
         node.api.put(pod).await;
     }
     node.start(&[]);
-    let was = |uid: &str| container(&known[uid], "app").restart_count;
+    let restarts_before = |uid: &str| container(&saved_statuses[uid], "app").restart_count;
     for uid in ["uid-always", "uid-failing", "uid-users"] {
         let status = node.wait_running(uid).await;
         let app = container(&status, "app");
-        assert!(app.restart_count > was(uid), "{uid}: {app:?}");
+        assert!(app.restart_count > restarts_before(uid), "{uid}: {app:?}");
         let end = last(app).expect("the run before it");
         assert_eq!((end.reason.as_str(), end.exit_code), ("ContainerStatusUnknown", 137), "{uid}");
     }
-    if known["uid-never"].phase != "Failed" {
+    if saved_statuses["uid-never"].phase != "Failed" {
         let never = node.wait("uid-never", "its end", |status| status.phase == "Failed").await;
         assert_eq!(container(&never, "app").restart_count, 0);
     }
     assert!(!node.api.events("uid-never").iter().any(|event| event == "Started"), "it was started again");
     // The finished pod must not start again.
     assert!(!node.api.events("uid-done").iter().any(|event| event == "Started"), "it was started again");
-    node.wait("uid-ending", "a new run", |status| container(status, "app").restart_count > was("uid-ending")).await;
+    node.wait("uid-ending", "a new run", |status| {
+        container(status, "app").restart_count > restarts_before("uid-ending")
+    })
+    .await;
     let logs = entries(&node.data_dir().join("logs"));
     let ending = logs.iter().find(|path| path.to_string_lossy().ends_with("uid-ending")).expect("its logs");
     for log in entries(&ending.join("app")) {
@@ -185,19 +188,19 @@ async fn come_back(node: &mut Node, liar: &Liar, boot: u32) {
     let ips: BTreeSet<String> =
         uids.iter().map(|uid| node.api.status(uid).expect("known").pod_ip).filter(|ip| !ip.is_empty()).collect();
     assert_eq!(ips.len(), uids.len(), "{ips:?}");
-    let book = entries(&node.data_dir().join("ipam")).into_iter().flat_map(|range| entries(&range));
+    let allocations = entries(&node.data_dir().join("ipam")).into_iter().flat_map(|range| entries(&range));
     let entry = |file: PathBuf| {
         let ip = file.file_name().expect("a name").to_string_lossy().into_owned();
         (std::fs::read_to_string(&file).expect("an entry"), ip)
     };
-    let book: Vec<(String, String)> = book.map(entry).collect();
-    let holders: BTreeMap<&str, &str> = book.iter().map(|(uid, ip)| (uid.as_str(), ip.as_str())).collect();
-    assert_eq!(holders.len(), book.len(), "somebody has two: {book:?}");
+    let allocations: Vec<(String, String)> = allocations.map(entry).collect();
+    let holders: BTreeMap<&str, &str> = allocations.iter().map(|(uid, ip)| (uid.as_str(), ip.as_str())).collect();
+    assert_eq!(holders.len(), allocations.len(), "somebody has two: {allocations:?}");
     for uid in uids {
         assert_eq!(holders.get(uid).copied(), node.api.status(uid).map(|status| status.pod_ip).as_deref(), "{uid}");
     }
-    let strangers: Vec<_> = holders.keys().filter(|uid| !uids.contains(uid) && **uid != "uid-never").collect();
-    assert!(strangers.is_empty(), "{strangers:?} have addresses");
+    let unexpected: Vec<_> = holders.keys().filter(|uid| !uids.contains(uid) && **uid != "uid-never").collect();
+    assert!(unexpected.is_empty(), "{unexpected:?} have addresses");
     assert_eq!(entries(&node.data_dir().join("users")).len(), 1, "one pod has users of its own");
 
     // No partly unpacked image may remain. The content of every image must be right, whether the agent fetched it
@@ -205,12 +208,12 @@ async fn come_back(node: &mut Node, liar: &Liar, boot: u32) {
     for dir in entries(&node.data_dir().join("layers")) {
         assert!(!dir.to_string_lossy().contains("/.work-"), "{} is left", dir.display());
     }
-    for of in 0..boot {
-        let uid = format!("uid-read-{boot}-{of}");
-        node.api.put(reader(&uid, &liar.host, of)).await;
+    for earlier_boot in 0..boot {
+        let uid = format!("uid-read-{boot}-{earlier_boot}");
+        node.api.put(reader(&uid, &liar.host, earlier_boot)).await;
         let log = node.wait_log(&uid, "app", "end\n").await;
-        let sum: String = Sha256::digest(content(of)).iter().map(|byte| format!("{byte:02x}")).collect();
-        assert!(log.starts_with(&sum), "boot {of}: {log}");
+        let sum: String = Sha256::digest(content(earlier_boot)).iter().map(|byte| format!("{byte:02x}")).collect();
+        assert!(log.starts_with(&sum), "boot {earlier_boot}: {log}");
         node.api.delete(&uid, 0).await;
         node.wait_finished(&uid).await;
         node.wait_gone(&uid).await;

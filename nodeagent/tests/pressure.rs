@@ -7,7 +7,7 @@ use minipod_proto::v1::{Pod, PodStatus, ResourceRequirements};
 use nix::sys::signal::Signal;
 use support::*;
 
-const FAST: &str = "--housekeeping-interval-ms=300";
+const FAST_HOUSEKEEPING: &str = "--housekeeping-interval-ms=300";
 
 async fn node(flags: &[&str]) -> Node {
     let mut node = Node::new().await;
@@ -16,7 +16,7 @@ async fn node(flags: &[&str]) -> Node {
     node
 }
 
-async fn evicted(node: &Node, uid: &str) -> PodStatus {
+async fn wait_evicted(node: &Node, uid: &str) -> PodStatus {
     let status = node.wait(uid, "Failed", |status| status.phase == "Failed").await;
     assert_eq!(status.reason, "Evicted", "{status:#?}");
     let condition = status.conditions.iter().find(|condition| condition.r#type == "DisruptionTarget");
@@ -26,7 +26,7 @@ async fn evicted(node: &Node, uid: &str) -> PodStatus {
     status
 }
 
-fn limit(pod: &mut Pod, container: usize, amount: &str) {
+fn set_disk_limit(pod: &mut Pod, container: usize, amount: &str) {
     let limits = [("ephemeral-storage".to_owned(), amount.to_owned())].into();
     let resources = ResourceRequirements { limits, ..ResourceRequirements::default() };
     pod.spec_mut().containers[container].resources = Some(resources);
@@ -35,22 +35,22 @@ fn limit(pod: &mut Pod, container: usize, amount: &str) {
 #[test]
 fn who_takes_too_much_disk_is_evicted_and_nobody_else() {
     on_a_node(|| async {
-        let node = node(&[FAST]).await;
+        let node = node(&[FAST_HOUSEKEEPING]).await;
         // Writes files until the pod is evicted. The pod `calm` below stops at 4 MiB.
         let fill =
-            |place: &str| format!("i=0; while :; do head -c 1m /dev/zero > {place}.$i; i=$((i+1)); sleep 0.05; done");
+            |prefix: &str| format!("i=0; while :; do head -c 1m /dev/zero > {prefix}.$i; i=$((i+1)); sleep 0.05; done");
         let mut volume = scripts("uid-volume", "Always", 30, &[("a:app", &fill("/v/f")), ("a:other", "sleep 1000")]);
         volume.spec_mut().volumes[0].empty_dir.get_or_insert_default().size_limit = "6Mi".into();
         let mut layer = scripts("uid-layer", "Always", 30, &[("a:app", &fill("/f")), ("a:other", "sleep 1000")]);
-        limit(&mut layer, 0, "6Mi");
-        limit(&mut layer, 1, "64Mi");
+        set_disk_limit(&mut layer, 0, "6Mi");
+        set_disk_limit(&mut layer, 1, "64Mi");
         let mut talker = scripts(
             "uid-talker",
             "Always",
             30,
             &[("a:app", "while :; do head -c 1m /dev/zero | tr '\\0' x; echo; sleep 0.05; done")],
         );
-        limit(&mut talker, 0, "6Mi");
+        set_disk_limit(&mut talker, 0, "6Mi");
         let mut calm = scripts(
             "uid-calm",
             "Always",
@@ -58,15 +58,15 @@ fn who_takes_too_much_disk_is_evicted_and_nobody_else() {
             &[("a:app", "head -c 4m /dev/zero > /v/f; head -c 4m /dev/zero > /f; sleep 1000")],
         );
         calm.spec_mut().volumes[0].empty_dir.get_or_insert_default().size_limit = "6Mi".into();
-        limit(&mut calm, 0, "12Mi");
+        set_disk_limit(&mut calm, 0, "12Mi");
         for pod in [volume, layer, talker, calm] {
             node.api.put(pod).await;
         }
-        let status = evicted(&node, "uid-volume").await;
+        let status = wait_evicted(&node, "uid-volume").await;
         assert_eq!(status.message, "Usage of EmptyDir volume \"v\" exceeds the limit \"6Mi\". ");
-        let status = evicted(&node, "uid-layer").await;
+        let status = wait_evicted(&node, "uid-layer").await;
         assert_eq!(status.message, "Container app exceeded its local ephemeral storage limit \"6Mi\". ");
-        let status = evicted(&node, "uid-talker").await;
+        let status = wait_evicted(&node, "uid-talker").await;
         assert_eq!(status.message, "Pod ephemeral local storage usage exceeds the total limit of containers 6Mi. ");
         // The agent must remove the data of evicted pods. The pods themselves stay until somebody deletes them.
         for uid in ["uid-volume", "uid-layer"] {
@@ -95,7 +95,7 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
         node.flags.retain(|flag| flag != "--eviction-hard=");
         let flags = ["--eviction-hard=memory.available<100%", "--housekeeping-interval-ms=15000"];
         node.flags.extend(flags.map(str::to_owned));
-        let asks = |uid: &str, memory: &str, priority: i32| {
+        let with_request = |uid: &str, memory: &str, priority: i32| {
             let mut pod = scripts(uid, "Always", 30, &[("a:app", "sleep 1000")]);
             pod.spec_mut().priority = Some(priority);
             let requests = [("memory".to_owned(), memory.to_owned())].into();
@@ -104,13 +104,15 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
             pod
         };
         // The agent gets all pods before its first check, so that only the rules decide the order of eviction.
-        for pod in
-            [asks("uid-modest", "512Mi", 0), asks("uid-over", "4Ki", 100), asks("uid-critical", "4Ki", 2_000_000_000)]
-        {
+        for pod in [
+            with_request("uid-modest", "512Mi", 0),
+            with_request("uid-over", "4Ki", 100),
+            with_request("uid-critical", "4Ki", 2_000_000_000),
+        ] {
             node.api.put(pod).await;
         }
         node.start(&[]);
-        let first = evicted(&node, "uid-over").await;
+        let first = wait_evicted(&node, "uid-over").await;
         let start = "The node was low on resource: memory. Threshold quantity: ";
         assert!(first.message.starts_with(start), "{}", first.message);
         assert!(
@@ -120,14 +122,14 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
         );
         let modest = node.api.status("uid-modest").expect("known");
         assert_eq!(modest.phase, "Running", "one pod at a time, and this one keeps to its request");
-        let second = evicted(&node, "uid-modest").await;
+        let second = wait_evicted(&node, "uid-modest").await;
         assert!(!second.message.contains("Container app"), "{}", second.message);
-        let told = || {
+        let has_pressure = || {
             let status = node.api.node_status()?;
             let short = status.conditions.iter().find(|condition| condition.r#type == "MemoryPressure")?;
             (short.status == "True").then_some(())
         };
-        node.api.wait_for("MemoryPressure", told, || format!("{:?}", node.api.node_status())).await;
+        node.api.wait_for("MemoryPressure", has_pressure, || format!("{:?}", node.api.node_status())).await;
         assert_eq!(node.api.status("uid-critical").expect("known").phase, "Running");
         for uid in ["uid-modest", "uid-over", "uid-critical"] {
             node.api.delete(uid, 1).await;
@@ -154,16 +156,16 @@ fn a_node_that_is_short_takes_only_who_it_must_and_keeps_whom_it_has() {
         let flags = ["--eviction-hard=memory.available<100%", "--housekeeping-interval-ms=3600000"];
         node.flags.extend(flags.map(str::to_owned));
         node.start(&[]);
-        let mut asks = sleeper("uid-admit-asks");
+        let mut with_request = sleeper("uid-admit-asks");
         let requests = [("memory".to_owned(), "4Ki".to_owned())].into();
-        asks.spec_mut().containers[0].resources =
+        with_request.spec_mut().containers[0].resources =
             Some(ResourceRequirements { requests, ..ResourceRequirements::default() });
         let mut critical = sleeper("uid-admit-critical");
         critical.spec_mut().priority = Some(2_000_000_000);
-        for pod in [sleeper("uid-admit-plain"), asks, critical] {
+        for pod in [sleeper("uid-admit-plain"), with_request, critical] {
             node.api.put(pod).await;
         }
-        refused(&node, "uid-admit-plain", "MemoryPressure").await;
+        wait_refused(&node, "uid-admit-plain", "MemoryPressure").await;
         for uid in ["uid-admit-asks", "uid-admit-critical"] {
             node.wait_running(uid).await;
         }
@@ -175,7 +177,7 @@ fn a_node_that_is_short_takes_only_who_it_must_and_keeps_whom_it_has() {
         let mut late = sleeper("uid-admit-late");
         late.spec_mut().containers[0].resources = requirements("1", "64Mi");
         node.api.put(late).await;
-        refused(&node, "uid-admit-late", "MemoryPressure DiskPressure").await;
+        wait_refused(&node, "uid-admit-late", "MemoryPressure DiskPressure").await;
         // The agent must not evict pods that already ran when it started.
         for uid in ["uid-admit-early", "uid-admit-asks", "uid-admit-critical"] {
             assert_eq!(node.api.status(uid).expect("known").phase, "Running", "{uid}");
@@ -194,7 +196,7 @@ fn a_node_that_is_short_takes_only_who_it_must_and_keeps_whom_it_has() {
 }
 
 /// Checks that the agent refused the pod, with the same message as the kubelet, and created nothing for it.
-async fn refused(node: &Node, uid: &str, conditions: &str) {
+async fn wait_refused(node: &Node, uid: &str, conditions: &str) {
     let status = node.wait(uid, "the refusal", |status| status.phase == "Failed").await;
     let message = format!("Pod was rejected: The node had condition: [{conditions}]. ");
     assert_eq!((status.reason.as_str(), status.message), ("Evicted", message));
@@ -240,17 +242,22 @@ fn nobody_is_evicted_while_another_one_still_ends() {
         node.end(Signal::SIGTERM);
         // With this threshold, the memory always counts as short, because some is always in use.
         let soft = ["--eviction-soft=memory.available<100%", "--eviction-soft-grace-period=memory.available=0s"];
-        node.flags.extend([FAST, soft[0], soft[1], "--eviction-max-pod-grace-period=3"].map(str::to_owned));
+        node.flags
+            .extend([FAST_HOUSEKEEPING, soft[0], soft[1], "--eviction-max-pod-grace-period=3"].map(str::to_owned));
         node.start(&[]);
-        let mut told = Vec::new();
+        let mut signal_times = Vec::new();
         for uid in uids {
-            evicted(&node, uid).await;
+            wait_evicted(&node, uid).await;
             let log = node.log(uid, "app", 0);
-            let at = log.lines().find_map(|line| line.strip_prefix("told ")).unwrap_or_else(|| panic!("{uid}: {log}"));
-            told.push(at.parse::<f64>().expect("seconds"));
+            let uptime =
+                log.lines().find_map(|line| line.strip_prefix("told ")).unwrap_or_else(|| panic!("{uid}: {log}"));
+            signal_times.push(uptime.parse::<f64>().expect("seconds"));
         }
-        // Without the wait, both pods would get their signals at nearly the same time.
-        assert!(told[1] - told[0] > 1.0, "the second was to wait for the first one's three seconds: {told:?}");
+        // If the agent did not wait for the first pod's end, both pods would get their signals at nearly the same time.
+        assert!(
+            signal_times[1] - signal_times[0] > 1.0,
+            "the second was to wait for the first one's three seconds: {signal_times:?}"
+        );
         for uid in uids {
             node.api.delete(uid, 0).await;
             node.wait_finished(uid).await;

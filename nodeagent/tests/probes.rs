@@ -56,19 +56,19 @@ async fn remove(node: &Node, uids: &[&str]) {
     }
 }
 
-const LIVE: &str = "trap 'exit 0' TERM; touch /v/up; while :; do sleep 0.05; done";
+const RUN_UNTIL_TERM: &str = "trap 'exit 0' TERM; touch /v/up; while :; do sleep 0.05; done";
 
 #[test]
 fn liveness_restarts_and_readiness_tells() {
     on_a_node(|| async {
         let mut node = Node::with_agent().await;
-        let set = |pod: &mut Pod| {
+        let configure = |pod: &mut Pod| {
             let container = &mut pod.spec_mut().containers[0];
             container.liveness_probe = exec_probe("test ! -e /v/sick");
             container.readiness_probe = http_probe("/ready");
         };
         let web = "rm -f /v/sick; httpd -f -p 8080 -h /v";
-        node.api.put(pod("uid-live", set, &[("a:web", web)])).await;
+        node.api.put(pod("uid-live", configure, &[("a:web", web)])).await;
         let status = node.wait_running("uid-live").await;
         assert!(!is_ready(&status), "not before its first good answer");
         let volume = node.data_dir().join("pods/uid-live/volumes/v");
@@ -105,13 +105,13 @@ fn tcp_and_grpc_and_an_exec_that_hangs() {
         node.api.put(pod("uid-open", web(8080), &[("a:web", "httpd -f -p 8080 -h /v")])).await;
         node.api.put(pod("uid-shut", web(8081), &[("a:web", "httpd -f -p 8080 -h /v")])).await;
         let hangs = |pod: &mut Pod| pod.spec_mut().containers[0].liveness_probe = exec_probe("sleep 100");
-        node.api.put(pod("uid-hangs", hangs, &[("a:app", LIVE)])).await;
+        node.api.put(pod("uid-hangs", hangs, &[("a:app", RUN_UNTIL_TERM)])).await;
         let missing = |pod: &mut Pod| {
             let exec = Some(ExecAction { command: vec!["/not/there".to_owned()] });
             let probe = Probe { exec, ..Probe::default() };
             pod.spec_mut().containers[0].liveness_probe = Some(every_second(probe));
         };
-        node.api.put(pod("uid-missing", missing, &[("a:app", LIVE)])).await;
+        node.api.put(pod("uid-missing", missing, &[("a:app", RUN_UNTIL_TERM)])).await;
         let (reporter, service) = tonic_health::server::health_reporter();
         reporter.set_service_status("web", tonic_health::ServingStatus::Serving).await;
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind");
@@ -126,8 +126,8 @@ fn tcp_and_grpc_and_an_exec_that_hangs() {
                 pod.spec_mut().containers[0].readiness_probe = Some(probe);
             }
         };
-        node.api.put(pod("uid-serving", grpc("web"), &[("a:app", LIVE)])).await;
-        node.api.put(pod("uid-unknown", grpc("other"), &[("a:app", LIVE)])).await;
+        node.api.put(pod("uid-serving", grpc("web"), &[("a:app", RUN_UNTIL_TERM)])).await;
+        node.api.put(pod("uid-unknown", grpc("other"), &[("a:app", RUN_UNTIL_TERM)])).await;
         node.wait("uid-open", "ready", is_ready).await;
         node.wait("uid-serving", "ready", is_ready).await;
         node.wait("uid-hangs", "a restart", |status| container(status, "app").restart_count >= 1).await;
@@ -149,7 +149,7 @@ fn tcp_and_grpc_and_an_exec_that_hangs() {
 fn startup_gates_and_hooks_are_in_order() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
-        let set = |pod: &mut Pod| {
+        let configure = |pod: &mut Pod| {
             let spec = pod.spec_mut();
             spec.init_containers[0].startup_probe = exec_probe("test -e /v/go");
             let lifecycle = Lifecycle {
@@ -161,7 +161,9 @@ fn startup_gates_and_hooks_are_in_order() {
         };
         let app = "trap 'echo term >> /v/order; cat /v/order; exit 0' TERM; while :; do sleep 0.05; done";
         let second = "echo second >> /v/order; while :; do sleep 0.05; done";
-        node.api.put(pod("uid-gate", set, &[("s:side", LIVE), ("a:app", app), ("a:second", second)])).await;
+        node.api
+            .put(pod("uid-gate", configure, &[("s:side", RUN_UNTIL_TERM), ("a:app", app), ("a:second", second)]))
+            .await;
         let volume = node.data_dir().join("pods/uid-gate/volumes/v");
         let status =
             node.wait("uid-gate", "the sidecar's process", |status| running(container(status, "side")).is_some()).await;
@@ -170,19 +172,19 @@ fn startup_gates_and_hooks_are_in_order() {
         std::fs::write(volume.join("go"), b"").expect("write");
         node.wait("uid-gate", "ready", is_ready).await;
         let log = node.data_dir().join("logs/default_uid-gate_uid-gate/app/0.log");
-        let kept = node.data_dir().join("kept.log");
-        std::fs::hard_link(&log, &kept).expect("keep the log beyond the pod");
+        let saved_log = node.data_dir().join("kept.log");
+        std::fs::hard_link(&log, &saved_log).expect("keep the log beyond the pod");
         node.api.delete("uid-gate", 5).await;
         node.wait_finished("uid-gate").await;
-        let text = std::fs::read_to_string(&kept).expect("read");
+        let text = std::fs::read_to_string(&saved_log).expect("read");
         let order: Vec<&str> = text.lines().filter_map(|line| line.split(' ').nth(3)).collect();
         assert_eq!(order, ["posted", "second", "prestop", "term"], "{text}");
-        std::fs::remove_file(kept).expect("remove");
+        std::fs::remove_file(saved_log).expect("remove");
         let fails = |pod: &mut Pod| {
             let lifecycle = Lifecycle { post_start: hook("exit 3"), ..Lifecycle::default() };
             pod.spec_mut().containers[0].lifecycle = Some(Box::new(lifecycle));
         };
-        node.api.put(pod("uid-fails", fails, &[("a:app", LIVE)])).await;
+        node.api.put(pod("uid-fails", fails, &[("a:app", RUN_UNTIL_TERM)])).await;
         node.wait("uid-fails", "a restart", |status| container(status, "app").restart_count >= 1).await;
         node.wait_event("uid-fails", "FailedPostStartHook").await;
         let sleeps = |pod: &mut Pod| {
@@ -191,7 +193,7 @@ fn startup_gates_and_hooks_are_in_order() {
                 Lifecycle { post_start: Some(sleep.clone()), pre_stop: Some(sleep), ..Lifecycle::default() };
             pod.spec_mut().containers[0].lifecycle = Some(Box::new(lifecycle));
         };
-        node.api.put(pod("uid-sleeps", sleeps, &[("a:app", LIVE)])).await;
+        node.api.put(pod("uid-sleeps", sleeps, &[("a:app", RUN_UNTIL_TERM)])).await;
         node.wait_running("uid-sleeps").await;
         remove(&node, &["uid-fails", "uid-sleeps"]).await;
     });

@@ -1,4 +1,5 @@
-//! Pulling images: from Debian's docker-registry, and from test servers that answer wrongly, slowly or not at all.
+//! Pulling images: from Debian's docker-registry, and from test servers that answer wrongly, slowly or not at all. Such
+//! a test server is a `Liar`: it has a predefined `Answer` for each path.
 
 mod support;
 
@@ -25,20 +26,20 @@ fn store(dir: &Path) -> Arc<ImageStore> {
 }
 
 fn puller(dir: &Path, registry: &str) -> (Arc<ImageStore>, Puller) {
-    patient(dir, registry, Duration::from_secs(20))
+    puller_with_timeout(dir, registry, Duration::from_secs(20))
 }
 
 /// A puller with a short timeout, for registries that do not answer. For good registries, [`puller`] has a longer one,
 /// because a busy machine can delay their answers.
-fn impatient(dir: &Path, registry: &str) -> (Arc<ImageStore>, Puller) {
-    patient(dir, registry, Duration::from_secs(1))
+fn short_timeout_puller(dir: &Path, registry: &str) -> (Arc<ImageStore>, Puller) {
+    puller_with_timeout(dir, registry, Duration::from_secs(1))
 }
 
-/// A store in `dir` with a puller that uses plain HTTP for `registry` and waits `patience` for an answer.
-fn patient(dir: &Path, registry: &str, patience: Duration) -> (Arc<ImageStore>, Puller) {
+/// A store in `dir` with a puller that uses plain HTTP for `registry` and waits `time_limit` for an answer.
+fn puller_with_timeout(dir: &Path, registry: &str, time_limit: Duration) -> (Arc<ImageStore>, Puller) {
     let store = store(dir);
     let registries =
-        Registries { plain_http: vec![registry.to_owned()], idle_timeout: patience, ..Registries::default() };
+        Registries { plain_http: vec![registry.to_owned()], idle_timeout: time_limit, ..Registries::default() };
     (store.clone(), Puller::new(store, registries))
 }
 
@@ -47,7 +48,7 @@ async fn pull(puller: &Puller, reference: &str) -> Result<ImageRecord, PullError
 }
 
 /// An address on which nothing listens. No other program can use it as long as the socket exists.
-fn nobody() -> (TcpSocket, String) {
+fn unused_address() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
     let host = socket.local_addr().expect("bound").to_string();
@@ -55,7 +56,7 @@ fn nobody() -> (TcpSocket, String) {
 }
 
 /// Checks that an unfinished pull has left nothing: every directory of the store must be a layer of a known image.
-fn no_work_is_left(dir: &Path, store: &ImageStore) {
+fn assert_no_leftovers(dir: &Path, store: &ImageStore) {
     let layers: Vec<String> =
         store.list().iter().flat_map(|image| image.layers.clone()).map(|l| l.hex().to_owned()).collect();
     for entry in std::fs::read_dir(dir.join("layers")).expect("the store is there").flatten() {
@@ -114,7 +115,7 @@ async fn images_come_from_a_real_registry_by_tag_and_digest_and_share_layers() {
     let absent = format!("{}/minipod/nothing:1", registry.host);
     let error = pull(&puller, &absent).await.expect_err("not there");
     assert!(matches!(error, PullError::NotFound { .. }), "{error:?}");
-    no_work_is_left(dir.path(), &store);
+    assert_no_leftovers(dir.path(), &store);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -139,7 +140,7 @@ async fn mirrors_are_asked_first_and_the_registry_hears_what_they_said() {
     registry.push(&archive("busybox"), "cache/library/busybox:1");
     let dir = tempfile::tempdir().expect("a directory");
     let store = store(dir.path());
-    let ((_own, own), (_dead, dead)) = (nobody(), nobody());
+    let ((_own, own), (_dead, dead)) = (unused_address(), unused_address());
     let mirrors = [format!("http://{dead}"), format!("http://{}/cache", registry.host)];
     let mirrors = mirrors.iter().map(|text| Address::parse(text).expect(text)).collect();
     let registries = Registries {
@@ -168,7 +169,7 @@ async fn mirrors_are_asked_first_and_the_registry_hears_what_they_said() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_mirror_serves_several_registries() {
-    let ((_one, one), (_other, other)) = (nobody(), nobody());
+    let ((_one, one), (_other, other)) = (unused_address(), unused_address());
     let (mut answers, mut layers) = (BTreeMap::new(), Vec::new());
     for registry in [&one, &other] {
         let (of_this, _, layer) = image(registry.as_bytes());
@@ -207,14 +208,14 @@ async fn a_registry_over_tls_is_one_that_its_operator_trusts() {
     let registries =
         Registries { certs_dir: certs.path().to_owned(), plain_http_on_loopback: false, ..Registries::default() };
     let puller = Puller::new(store.clone(), registries);
-    let of = |host: &str| format!("{host}/a/busybox:1");
+    let image_name = |host: &str| format!("{host}/a/busybox:1");
     let port = registry.host.rsplit(':').next().expect("a port");
     let by_name = format!("localhost:{port}");
     // `localhost` may first resolve to the IPv6 loopback address, so occupy the port there too.
-    let beside = TcpSocket::new_v6().expect("a socket");
-    beside.bind(format!("[::1]:{port}").parse().expect("an address")).expect("free");
+    let ipv6_socket = TcpSocket::new_v6().expect("a socket");
+    ipv6_socket.bind(format!("[::1]:{port}").parse().expect("an address")).expect("free");
     let refused = async |host: &str, parts: &[&str]| {
-        let error = pull(&puller, &of(host)).await.expect_err(host);
+        let error = pull(&puller, &image_name(host)).await.expect_err(host);
         let text = minipod_nodeagent::report::chain(&error);
         assert!(parts.iter().all(|part| text.contains(part)), "{parts:?}: {text}");
         assert_eq!(error.waiting_reason(), "ErrImagePull");
@@ -236,12 +237,12 @@ async fn a_registry_over_tls_is_one_that_its_operator_trusts() {
     assert!(store.list().is_empty());
     // The next pull uses certificates that were added in the meantime.
     trust(certs.path(), &registry.host, keys.path(), &[("ca.pem", "new.crt")]);
-    pull(&puller, &of(&registry.host)).await.expect("pulled");
+    pull(&puller, &image_name(&registry.host)).await.expect("pulled");
 
     // The error for a registry without TLS must differ from that for an unreachable one.
     let plain = Registry::start();
     refused(&plain.host, &[&format!("{} does not speak TLS", plain.host), "--registry-http"]).await;
-    no_work_is_left(dir.path(), &store);
+    assert_no_leftovers(dir.path(), &store);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -276,7 +277,7 @@ async fn a_registry_on_this_machine_needs_no_tls() {
     let puller = Puller::new(store(dir.path()), Registries::default());
     pull(&puller, &format!("127.0.0.1:{port}/a/b:1")).await.expect("pulled");
     // One request each for manifest, config and layer, and one attempt to use TLS.
-    assert_eq!(liar.asked(), 4);
+    assert_eq!(liar.requests(), 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -325,8 +326,8 @@ fn a_pod_waits_until_its_registry_is_trusted() {
                 support::waiting_reason(container(status, "app")).is_some_and(|reason| reason.contains("Pull"))
             })
             .await;
-        let told = format!("{:?}", container(&status, "app").state);
-        assert!(told.contains(&format!("{} is not trusted", registry.host)), "{told}");
+        let state_text = format!("{:?}", container(&status, "app").state);
+        assert!(state_text.contains(&format!("{} is not trusted", registry.host)), "{state_text}");
         trust(certs.path(), &registry.host, keys.path(), &[("ca.pem", "ca.crt")]);
         let status = node.wait(uid, "its end", ended("app")).await;
         assert_eq!(terminated(container(&status, "app")).map(|end| end.exit_code), Some(0));
@@ -341,12 +342,12 @@ fn a_pod_waits_until_its_registry_is_trusted() {
 async fn pull_from(answers: BTreeMap<String, Answer>, reference: &str) -> (Result<ImageRecord, PullError>, usize) {
     let liar = Liar::start(answers);
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, puller) = impatient(dir.path(), &liar.host);
+    let (store, puller) = short_timeout_puller(dir.path(), &liar.host);
     let outcome = pull(&puller, &reference.replace("HOST", &liar.host)).await;
     // The puller keeps partly fetched blobs for the next attempt. Dropping the puller removes them.
     drop(puller);
-    no_work_is_left(dir.path(), &store);
-    (outcome, liar.asked())
+    assert_no_leftovers(dir.path(), &store);
+    (outcome, liar.requests())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -359,22 +360,22 @@ async fn what_a_registry_gets_wrong_is_told_and_leaves_nothing() {
     let other = layer(b"other");
     let longer = [layer_bytes.clone(), vec![0; 512]].concat();
     let lies = [
-        ("other content", Answer::Is("x/y", other), "but the content is"),
-        ("more than promised", Answer::Is("x/y", longer), "longer"),
-        ("cut short", Answer::Cut(layer_bytes[..100].to_vec(), layer_bytes.len()), "fetch sha256"),
+        ("other content", Answer::Body("x/y", other), "but the content is"),
+        ("more than promised", Answer::Body("x/y", longer), "longer"),
+        ("cut short", Answer::WrongLength(layer_bytes[..100].to_vec(), layer_bytes.len()), "fetch sha256"),
         ("hangs", Answer::Hangs(layer_bytes.clone()), "fetch sha256"),
         (
             "a page of a proxy",
-            Answer::Says("500 Internal Server Error", b"<html>\r\n<h1>500</h1>".to_vec()),
+            Answer::Status("500 Internal Server Error", b"<html>\r\n<h1>500</h1>".to_vec()),
             "it answers 500 Internal Server Error",
         ),
     ];
-    for (what, lie, says) in lies {
+    for (what, lie, expected) in lies {
         let answers = good.clone().into_iter().chain([(blob.clone(), lie)]).collect();
         let (outcome, _) = pull_from(answers, "HOST/a/b:1").await;
         let error = outcome.expect_err(what);
         let text = minipod_nodeagent::report::chain(&error);
-        assert!(text.contains(says) && !text.contains("html"), "{what}: {text}");
+        assert!(text.contains(expected) && !text.contains("html"), "{what}: {text}");
         assert_eq!(error.waiting_reason(), "ErrImagePull");
     }
 
@@ -387,7 +388,7 @@ async fn what_a_registry_gets_wrong_is_told_and_leaves_nothing() {
     let helm = "application/vnd.cncf.helm.config.v1+json";
     let chart = manifest_of(b"{}", 2, &[(digest(&layer_bytes), layer_bytes.len() as u64)]);
     let chart = String::from_utf8(chart).expect("JSON").replace("application/vnd.oci.image.config.v1+json", helm);
-    for (manifest, says) in [
+    for (manifest, expected) in [
         (
             of_types("application/vnd.oci.empty.v1+json", "x/y"),
             "is an artifact of type application/vnd.oci.empty.v1+json",
@@ -396,18 +397,18 @@ async fn what_a_registry_gets_wrong_is_told_and_leaves_nothing() {
         (of_types("x/image", "application/vnd.oci.image.layer.v1.tar+gzip+encrypted"), " is encrypted"),
     ] {
         let mut answers = good.clone();
-        answers.insert(format!("/v2/a/b/blobs/{}", digest(b"{}")), Answer::Is("x/y", b"{}".to_vec()));
-        answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Is(MANIFEST, manifest));
+        answers.insert(format!("/v2/a/b/blobs/{}", digest(b"{}")), Answer::Body("x/y", b"{}".to_vec()));
+        answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Body(MANIFEST, manifest));
         assert!(answers.contains_key(&config_at));
         let (outcome, _) = pull_from(answers, "HOST/a/b:1").await;
-        let text = minipod_nodeagent::report::chain(&outcome.expect_err(says));
-        assert!(text.contains(says), "{text}");
+        let text = minipod_nodeagent::report::chain(&outcome.expect_err(expected));
+        assert!(text.contains(expected), "{text}");
     }
 
     let pinned = format!("HOST/a/b@{}", digest(&manifest));
     let (_, other_manifest, _) = image(b"something else");
     let mut answers = good.clone();
-    answers.insert(format!("/v2/a/b/manifests/{}", digest(&manifest)), Answer::Is(MANIFEST, other_manifest));
+    answers.insert(format!("/v2/a/b/manifests/{}", digest(&manifest)), Answer::Body(MANIFEST, other_manifest));
     let (outcome, _) = pull_from(answers, &pinned).await;
     let text = minipod_nodeagent::report::chain(&outcome.expect_err("not what was pinned"));
     assert!(text.contains("but the content is"), "{text}");
@@ -427,11 +428,11 @@ async fn an_index_gives_this_machines_image_and_its_own_digest() {
         .into_bytes()
     };
     let ours = index(arch);
-    answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Is(INDEX, ours.clone()));
+    answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Body(INDEX, ours.clone()));
     let (outcome, _) = pull_from(answers.clone(), "HOST/a/b:1").await;
     assert_eq!(outcome.expect("pulled").manifest_digest, Some(digest(&ours)));
 
-    answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Is(INDEX, index("riscv64")));
+    answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Body(INDEX, index("riscv64")));
     let (outcome, _) = pull_from(answers, "HOST/a/b:1").await;
     let text = minipod_nodeagent::report::chain(&outcome.expect_err("not for this machine"));
     assert!(text.contains("no image for linux/"), "{text}");
@@ -448,35 +449,42 @@ async fn an_image_is_known_by_all_digests_that_it_came_by() {
     );
     // The same image with a different manifest under another tag.
     let other = [manifest.as_slice(), b"\n"].concat();
-    answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Is(INDEX, index.clone().into_bytes()));
-    answers.insert("/v2/a/b/manifests/2".to_owned(), Answer::Is(MANIFEST, other.clone()));
+    answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Body(INDEX, index.clone().into_bytes()));
+    answers.insert("/v2/a/b/manifests/2".to_owned(), Answer::Body(MANIFEST, other.clone()));
     let liar = Liar::start(answers);
     let dir = tempfile::tempdir().expect("a directory");
     let (store, puller) = puller(dir.path(), &liar.host);
-    let of = |name: &str| format!("{}/a/b{name}", liar.host);
-    let by = [digest(index.as_bytes()), of_platform, digest(&other)].map(|digest| of(&format!("@{digest}")));
+    let image_name = |name: &str| format!("{}/a/b{name}", liar.host);
+    let by_digest =
+        [digest(index.as_bytes()), of_platform, digest(&other)].map(|digest| image_name(&format!("@{digest}")));
     let mut pulled = Vec::new();
-    for name in [of(":1"), by[1].clone(), of(":2")] {
+    for name in [image_name(":1"), by_digest[1].clone(), image_name(":2")] {
         pulled.push(pull(&puller, &name).await.expect(&name));
     }
-    for digest in &by {
+    for digest in &by_digest {
         assert_eq!(store.get(digest).map(|image| image.id).as_ref(), Some(&pulled[0].id), "{digest}");
     }
-    let here = store.get(&of(":1")).expect("here");
-    for name in [of(":1"), of(":2"), by[0].clone()] {
-        assert!(puller.confirm(&name, &Keyring::default(), &here, false).await.expect("asked"), "{name}");
+    let local_image = store.get(&image_name(":1")).expect("here");
+    for name in [image_name(":1"), image_name(":2"), by_digest[0].clone()] {
+        assert!(puller.confirm(&name, &Keyring::default(), &local_image, false).await.expect("asked"), "{name}");
     }
-    assert_eq!(store.get(&by[0].replace("/a/b", "/a/c")), None, "of another repository");
+    assert_eq!(store.get(&by_digest[0].replace("/a/b", "/a/c")), None, "of another repository");
     // A node's status lists the digests of the registry's tags first, then all other names.
-    let mut digests = [by[0].clone(), by[2].clone()];
+    let mut digests = [by_digest[0].clone(), by_digest[2].clone()];
     digests.sort();
-    assert_eq!(here.references(), [&digests[..], &[of(":1"), of(":2"), by[1].clone()]].concat());
+    assert_eq!(
+        local_image.references(),
+        [&digests[..], &[image_name(":1"), image_name(":2"), by_digest[1].clone()]].concat()
+    );
     // A pod's status contains the digest that the registry has for the tag, or the digest that the pod names.
-    let here = store.get(&of(":1")).expect("here");
-    for (name, want) in
-        [(of(":1"), Some(&by[0])), (of(":2"), Some(&by[2])), (by[1].clone(), Some(&by[1])), (of("/c:1"), None)]
-    {
-        assert_eq!(here.pulled_as(&name).as_ref(), want, "{name}");
+    let local_image = store.get(&image_name(":1")).expect("here");
+    for (name, want) in [
+        (image_name(":1"), Some(&by_digest[0])),
+        (image_name(":2"), Some(&by_digest[2])),
+        (by_digest[1].clone(), Some(&by_digest[1])),
+        (image_name("/c:1"), None),
+    ] {
+        assert_eq!(local_image.pulled_as(&name).as_ref(), want, "{name}");
     }
 }
 
@@ -488,17 +496,19 @@ async fn an_image_that_is_the_only_one_may_be_for_another_machine() {
     let manifest = manifest_of(&config, config.len() as u64, &[(digest(&layer), layer.len() as u64)]);
     let index = |platform: &str| {
         let entry = format!(r#"{{"mediaType":"{MANIFEST}","digest":"{}","size":1{platform}}}"#, digest(&manifest));
-        Answer::Is(INDEX, format!(r#"{{"mediaType":"{INDEX}","manifests":[{entry}]}}"#).into_bytes())
+        Answer::Body(INDEX, format!(r#"{{"mediaType":"{INDEX}","manifests":[{entry}]}}"#).into_bytes())
     };
-    answers.insert(format!("/v2/a/b/manifests/{}", digest(&manifest)), Answer::Is(MANIFEST, manifest.clone()));
-    answers.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Is("x/y", config));
-    let says_ours = index(&format!(r#","platform":{{"os":"linux","architecture":"{ours}"}}"#));
-    for (answer, is_taken) in
-        [(Answer::Is(MANIFEST, manifest.clone()), true), (says_ours, true), (index(r#","platform":null"#), false)]
-    {
+    answers.insert(format!("/v2/a/b/manifests/{}", digest(&manifest)), Answer::Body(MANIFEST, manifest.clone()));
+    answers.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Body("x/y", config));
+    let index_for_this_platform = index(&format!(r#","platform":{{"os":"linux","architecture":"{ours}"}}"#));
+    for (answer, is_accepted) in [
+        (Answer::Body(MANIFEST, manifest.clone()), true),
+        (index_for_this_platform, true),
+        (index(r#","platform":null"#), false),
+    ] {
         answers.insert("/v2/a/b/manifests/1".to_owned(), answer);
         let (outcome, _) = pull_from(answers.clone(), "HOST/a/b:1").await;
-        if is_taken {
+        if is_accepted {
             let warning = outcome.expect("pulled").platform_warning().expect("it is for another one");
             assert!(warning.contains("for linux/s390x") && warning.ends_with(ours), "{warning}");
         } else {
@@ -517,10 +527,10 @@ async fn a_layer_that_credentials_brought_is_for_them_alone() {
     let mut add = |repository: &str, blob: &[u8], has_blob: bool| {
         let config = config_of(&[&private], &format!(r#","User":"{}""#, blob.len()));
         let manifest = manifest_of(&config, config.len() as u64, &[(digest(blob), blob.len() as u64)]);
-        answers.insert(format!("/v2/{repository}/manifests/1"), Answer::Is(MANIFEST, manifest));
-        answers.insert(format!("/v2/{repository}/blobs/{}", digest(&config)), Answer::Is("x/y", config));
+        answers.insert(format!("/v2/{repository}/manifests/1"), Answer::Body(MANIFEST, manifest));
+        answers.insert(format!("/v2/{repository}/blobs/{}", digest(&config)), Answer::Body("x/y", config));
         if has_blob {
-            answers.insert(format!("/v2/{repository}/blobs/{}", digest(blob)), Answer::Is("x/y", blob.to_vec()));
+            answers.insert(format!("/v2/{repository}/blobs/{}", digest(blob)), Answer::Body("x/y", blob.to_vec()));
         }
     };
     add("forged/c", &layer(b"anything"), true);
@@ -529,24 +539,24 @@ async fn a_layer_that_credentials_brought_is_for_them_alone() {
     let liar = Liar::start(answers);
     let dir = tempfile::tempdir().expect("a directory");
     let (store, puller) = puller(dir.path(), &liar.host);
-    let of = |repository: &str| format!("{}/{repository}:1", liar.host);
+    let image_name = |repository: &str| format!("{}/{repository}:1", liar.host);
     let text = format!(r#"{{"auths": {{"{}": {{"auth": "dXNlcjp3b3Jk"}}}}}}"#, liar.host);
     let keys = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
     let progress = Progress::default();
-    puller.pull(&of("a/b"), &keys, &progress).await.expect("open");
+    puller.pull(&image_name("a/b"), &keys, &progress).await.expect("open");
     for repository in ["forged/c", "lacks/c"] {
-        pull(&puller, &of(repository)).await.expect_err("it does not have the layer");
+        pull(&puller, &image_name(repository)).await.expect_err("it does not have the layer");
     }
     // A pod with the credentials may use the layer and need not fetch it again. Other pods may not, although this
     // repository claims to have the layer.
-    let lacking = puller.pull(&of("lacks/c"), &keys, &progress).await.expect("the layer is here");
-    assert!(puller.confirm(&of("lacks/c"), &keys, &lacking, true).await.expect("asked"));
-    assert!(!puller.confirm(&of("lacks/c"), &Keyring::default(), &lacking, true).await.expect("asked"));
-    pull(&puller, &of("lacks/c")).await.expect_err("it does not have the layer");
+    let lacking = puller.pull(&image_name("lacks/c"), &keys, &progress).await.expect("the layer is here");
+    assert!(puller.confirm(&image_name("lacks/c"), &keys, &lacking, true).await.expect("asked"));
+    assert!(!puller.confirm(&image_name("lacks/c"), &Keyring::default(), &lacking, true).await.expect("asked"));
+    pull(&puller, &image_name("lacks/c")).await.expect_err("it does not have the layer");
     // A repository that really has the layer sends it to anybody. After that, every pod may use it.
-    pull(&puller, &of("has/c")).await.expect("it has the layer");
-    pull(&puller, &of("lacks/c")).await.expect("everybody has it");
-    no_work_is_left(dir.path(), &store);
+    pull(&puller, &image_name("has/c")).await.expect("it has the layer");
+    pull(&puller, &image_name("lacks/c")).await.expect("everybody has it");
+    assert_no_leftovers(dir.path(), &store);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -556,19 +566,19 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
     let config = config_of(&[&shared, &own], "");
     let layers = [&shared, &own].map(|layer| (digest(layer), layer.len() as u64));
     let manifest = manifest_of(&config, config.len() as u64, &layers);
-    answers.insert("/v2/a/b/manifests/2".to_owned(), Answer::Is(MANIFEST, manifest));
-    answers.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Is("x/y", config));
+    answers.insert("/v2/a/b/manifests/2".to_owned(), Answer::Body(MANIFEST, manifest));
+    answers.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Body("x/y", config));
     let own_at = format!("/v2/a/b/blobs/{}", digest(&own));
     let slow = Answer::Slowly(own.clone(), 4, Duration::from_millis(200));
     for (answer, is_pulled) in [(slow, true), (Answer::Hangs(own), false)] {
         let liar = Liar::start(answers.clone().into_iter().chain([(own_at.clone(), answer)]).collect());
         let dir = tempfile::tempdir().expect("a directory");
-        let make = if is_pulled { puller } else { impatient };
-        let (store, puller) = make(dir.path(), &liar.host);
+        let new_puller = if is_pulled { puller } else { short_timeout_puller };
+        let (store, puller) = new_puller(dir.path(), &liar.host);
         let [first, second] = ["1", "2"].map(|tag| format!("{}/a/b:{tag}", liar.host));
         pull(&puller, &first).await.expect("pulled");
-        let (progress, nothing) = (Progress::default(), Keyring::default());
-        let (outcome, ()) = tokio::join!(puller.pull(&second, &nothing, &progress), async {
+        let (progress, no_credentials) = (Progress::default(), Keyring::default());
+        let (outcome, ()) = tokio::join!(puller.pull(&second, &no_credentials, &progress), async {
             let began = Instant::now();
             // When the first bytes arrive, the pull has already decided which layers to fetch.
             while progress.now().bytes == 0 {
@@ -586,7 +596,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
             assert!(began.elapsed() < Duration::from_secs(20), "a layer stays that nobody needs");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        no_work_is_left(dir.path(), &store);
+        assert_no_leftovers(dir.path(), &store);
     }
 }
 
@@ -606,7 +616,7 @@ fn answers_of(archive: &Path) -> (BTreeMap<String, Answer>, Vec<u8>) {
     let manifest = files[&format!("blobs/{}", digest.replace(':', "/"))].clone();
     let blobs = files.into_iter().filter_map(|(name, bytes)| {
         let hex = name.strip_prefix("blobs/sha256/")?;
-        Some((format!("/v2/a/b/blobs/sha256:{hex}"), Answer::Is("x/y", bytes)))
+        Some((format!("/v2/a/b/blobs/sha256:{hex}"), Answer::Body("x/y", bytes)))
     });
     (blobs.collect(), manifest)
 }
@@ -629,8 +639,8 @@ fn an_image_that_goes_while_its_registry_is_asked_comes_again() {
         let app = &mut pod.spec_mut().containers[0];
         (app.image, app.image_pull_policy) = (image.clone(), "Always".to_owned());
         node.api.put(pod).await;
-        let asked = || (liar.asked() > 0).then_some(());
-        node.api.wait_for("a question to the registry", asked, || node.agent_log()).await;
+        let requests = || (liar.requests() > 0).then_some(());
+        node.api.wait_for("a question to the registry", requests, || node.agent_log()).await;
         let prune = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true });
         let mut tunnel = node.api.open("", prune).await;
         let gone = loop {
@@ -676,20 +686,20 @@ async fn credentials_open_what_is_closed_without_them() {
     assert!(progress.bytes > 0 && progress.bytes == progress.of_bytes, "{progress:?}");
 
     // Pods may use the local image if they have the credentials, or if the registry gives them the image without
-    // credentials. When a pod names the digest, the agent asks the registry only if this access must be checked.
-    let nothing = Keyring::default();
+    // credentials. A digest cannot change, so for a digest the agent contacts the registry only to check this access.
+    let no_credentials = Keyring::default();
     let now = || store.get(record.id.as_str()).expect("it is here").access;
     let allows =
         |has: &Keyring| now().allows(&record.id, &repository, |repository| puller.credentials_for(repository, has));
-    assert!(allows(&credentials) && !allows(&nothing));
-    let error = puller.confirm(&reference, &nothing, &record, true).await.expect_err("closed");
+    assert!(allows(&credentials) && !allows(&no_credentials));
+    let error = puller.confirm(&reference, &no_credentials, &record, true).await.expect_err("closed");
     assert!(matches!(error, PullError::Unauthorized { .. }), "{error:?}");
     let pinned = format!("{repository}@{}", record.manifest_digest.clone().expect("of a registry"));
-    let asked = liar.asked();
-    assert!(puller.confirm(&pinned, &nothing, &record, false).await.expect("it cannot change"));
-    assert!(liar.asked() == asked && !allows(&nothing));
-    assert!(puller.confirm(&pinned, &nothing, &record, true).await.expect("by its digest it is open"));
-    assert!(liar.asked() > asked && allows(&nothing));
+    let requests = liar.requests();
+    assert!(puller.confirm(&pinned, &no_credentials, &record, false).await.expect("it cannot change"));
+    assert!(liar.requests() == requests && !allows(&no_credentials));
+    assert!(puller.confirm(&pinned, &no_credentials, &record, true).await.expect("by its digest it is open"));
+    assert!(liar.requests() > requests && allows(&no_credentials));
     for bad in ["", "7", r#"{"auths": {"x": {"username": "u"}}}"#, r#"{"auths": {"x": {"auth": "%%"}}}"#] {
         assert!(Registries::docker_config(bad.as_bytes()).is_err(), "{bad}");
     }
@@ -699,8 +709,8 @@ async fn credentials_open_what_is_closed_without_them() {
     assert!(read.for_repository("docker.io/a").is_empty() && read.for_repository("x/a") == [&own]);
     // In that case, the error must name the program that has the credentials.
     let text = format!(r#"{{"auths": {{"{}": {{}}}}, "credsStore": "pass"}}"#, liar.host);
-    let kept = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
-    let error = puller.pull(&reference, &kept, &Progress::default()).await.expect_err("closed").to_string();
+    let helper_config = Registries::docker_config(text.as_bytes()).expect("as docker writes it");
+    let error = puller.pull(&reference, &helper_config, &Progress::default()).await.expect_err("closed").to_string();
     assert!(error.contains("leaves the login for it to docker-credential-pass"), "{error}");
 }
 
@@ -821,8 +831,8 @@ fn a_pod_brings_its_own_credentials() {
         // Without the Secret, the registry refuses the pull. The agent must report both problems.
         node.api.put(manifest("uid-closed", "none")).await;
         for reason in ["FailedToRetrieveImagePullSecret", "Failed"] {
-            let told = || node.api.events("uid-closed").iter().any(|event| event == reason).then_some(());
-            node.api.wait_for(reason, told, || node.agent_log()).await;
+            let has_event = || node.api.events("uid-closed").iter().any(|event| event == reason).then_some(());
+            node.api.wait_for(reason, has_event, || node.agent_log()).await;
         }
         let config = format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "word"}}}}}}"#, host);
         let secret = Secret {
@@ -855,8 +865,8 @@ fn a_pod_brings_its_own_credentials() {
             node.api.put(with_policy(uid, "none", policy)).await;
             let waits = |status: &PodStatus| support::waiting_reason(container(status, "app")) == Some(reason);
             let status = node.wait(uid, reason, waits).await;
-            let told = format!("{:?}", container(&status, "app").state);
-            assert!(told.contains(part), "{told}");
+            let state_text = format!("{:?}", container(&status, "app").state);
+            assert!(state_text.contains(part), "{state_text}");
         }
         drop(registry);
         for (uid, policy) in [("uid-twice", "IfNotPresent"), ("uid-never-twice", "Never")] {
@@ -867,8 +877,8 @@ fn a_pod_brings_its_own_credentials() {
         node.api.put(with_policy("uid-asks", "registry", "Always")).await;
         let waits = |status: &PodStatus| support::waiting_reason(container(status, "app")) == Some("ErrImagePull");
         let status = node.wait("uid-asks", "that its image is not confirmed", waits).await;
-        let told = format!("{:?}", container(&status, "app").state);
-        assert!(told.contains("IfNotPresent takes it unasked"), "{told}");
+        let state_text = format!("{:?}", container(&status, "app").state);
+        assert!(state_text.contains("IfNotPresent takes it unasked"), "{state_text}");
         // The same image was also loaded from a file, under another name. Every pod may use it by that name.
         node.api.put(support::scripts("uid-loaded", "Never", 0, &[("a:app", "true")])).await;
         let status = node.wait("uid-loaded", "its end", ended("app")).await;
@@ -904,26 +914,31 @@ fn peak_bytes() -> u64 {
 async fn nothing_that_a_registry_does_goes_on_for_ever() {
     let (good, manifest, layer_bytes) = image(b"hello");
     let config = config_of(&[&layer_bytes], "");
-    let at = |kind: &str, digest: &dyn std::fmt::Display| format!("/v2/a/b/{kind}/{digest}");
-    let (tag, layer_at) = ("/v2/a/b/manifests/1".to_owned(), at("blobs", &digest(&layer_bytes)));
-    let bearer = || Answer::Wants("Bearer realm=\"http://HOST/token\",service=\"x\"".to_owned());
-    let with = |sizes: (u64, u64), count: usize| {
-        Answer::Is(MANIFEST, manifest_of(&config, sizes.0, &vec![(digest(&layer_bytes), sizes.1); count]))
+    let url_path = |kind: &str, digest: &dyn std::fmt::Display| format!("/v2/a/b/{kind}/{digest}");
+    let (tag, layer_at) = ("/v2/a/b/manifests/1".to_owned(), url_path("blobs", &digest(&layer_bytes)));
+    let bearer = || Answer::Unauthorized("Bearer realm=\"http://HOST/token\",service=\"x\"".to_owned());
+    let manifest_with = |sizes: (u64, u64), count: usize| {
+        Answer::Body(MANIFEST, manifest_of(&config, sizes.0, &vec![(digest(&layer_bytes), sizes.1); count]))
     };
     let small = (config.len() as u64, layer_bytes.len() as u64);
-    let token = ("/token".to_owned(), Answer::Is("application/json", br#"{"token": "x"}"#.to_vec()));
+    let token = ("/token".to_owned(), Answer::Body("application/json", br#"{"token": "x"}"#.to_vec()));
     // For each case: a description, the changed answers, the expected error and the maximum number of requests.
     type Lies = Vec<(String, Answer)>;
     let cases: Vec<(&str, Lies, &str, usize)> = vec![
         ("endless manifest", vec![(tag.clone(), Answer::Endless("200 OK"))], "more than 4194304 bytes", 1),
         ("dripping manifest", vec![(tag.clone(), Answer::Drips(manifest.clone()))], "not complete after 4 s", 1),
         ("endless error", vec![(tag.clone(), Answer::Endless("500 Oops"))], "answers 500", 1),
-        ("endless config", vec![(at("blobs", &digest(&config)), Answer::Endless("200 OK"))], "longer", 2),
+        ("endless config", vec![(url_path("blobs", &digest(&config)), Answer::Endless("200 OK"))], "longer", 2),
         ("endless layer", vec![(layer_at.clone(), Answer::Endless("200 OK"))], "longer", 3),
         ("dripping layer", vec![(layer_at.clone(), Answer::Drips(layer_bytes.clone()))], "not complete after 4 s", 3),
-        ("a config of any size", vec![(tag.clone(), with((u64::MAX, small.1), 1))], "limit of 4194304", 1),
-        ("a layer of any size", vec![(tag.clone(), with((small.0, u64::MAX), 2))], "layers of 1844674407370955", 2),
-        ("any number of layers", vec![(tag.clone(), with(small, 5000))], "limit of 128 layers", 2),
+        ("a config of any size", vec![(tag.clone(), manifest_with((u64::MAX, small.1), 1))], "limit of 4194304", 1),
+        (
+            "a layer of any size",
+            vec![(tag.clone(), manifest_with((small.0, u64::MAX), 2))],
+            "layers of 1844674407370955",
+            2,
+        ),
+        ("any number of layers", vec![(tag.clone(), manifest_with(small, 5000))], "limit of 128 layers", 2),
         ("never enough tokens", vec![(tag.clone(), bearer()), token], "credentials", 3),
         (
             "an endless token",
@@ -938,17 +953,17 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
             "answers 503",
             12,
         ),
-        ("a ring", vec![(tag.clone(), Answer::SendsTo("http://HOST/v2/a/b/manifests/1".into()))], "too often", 11),
-        ("nowhere", vec![(tag.clone(), Answer::SendsTo("http://[".into()))], "no URL", 1),
+        ("a ring", vec![(tag.clone(), Answer::Redirect("http://HOST/v2/a/b/manifests/1".into()))], "too often", 11),
+        ("nowhere", vec![(tag.clone(), Answer::Redirect("http://[".into()))], "no URL", 1),
     ];
     let before = peak_bytes();
-    for (what, lies, says, most) in cases {
+    for (what, lies, expected, max_requests) in cases {
         let began = Instant::now();
-        let (outcome, asked) = pull_from(good.clone().into_iter().chain(lies).collect(), "HOST/a/b:1").await;
+        let (outcome, requests) = pull_from(good.clone().into_iter().chain(lies).collect(), "HOST/a/b:1").await;
         let text = minipod_nodeagent::report::chain(&outcome.expect_err(what));
         // A busy machine can cause a timeout instead of the expected error.
-        assert!(text.contains(says) || text.contains("operation timed out"), "{what}: {text}");
-        assert!(asked <= most, "{what}: {asked} requests");
+        assert!(text.contains(expected) || text.contains("operation timed out"), "{what}: {text}");
+        assert!(requests <= max_requests, "{what}: {requests} requests");
         assert!(began.elapsed() < Duration::from_secs(15), "{what}: {:?}", began.elapsed());
     }
     let grown = peak_bytes().saturating_sub(before);
@@ -959,45 +974,47 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
 async fn a_registry_sends_nobody_to_what_only_this_machine_can_reach() {
     let (good, _, layer_bytes) = image(b"hello");
     let layer_at = format!("/v2/a/b/blobs/{}", digest(&layer_bytes));
-    let victim = Liar::start([("/secret".to_owned(), Answer::Is("x/y", layer_bytes.clone()))].into());
+    let victim = Liar::start([("/secret".to_owned(), Answer::Body("x/y", layer_bytes.clone()))].into());
     let port = victim.host.split_once(':').expect("with a port").1.to_owned();
     // Listen on the same port of the IPv6 loopback address too.
-    let beside = std::net::TcpListener::bind(format!("[::1]:{port}")).expect("free");
-    beside.set_nonblocking(true).expect("set");
+    let ipv6_socket = std::net::TcpListener::bind(format!("[::1]:{port}")).expect("free");
+    ipv6_socket.set_nonblocking(true).expect("set");
     for place in ["http://127.0.0.1", "https://127.0.0.1", "http://localhost", "https://localhost", "https://[::1]"] {
         let place = format!("{place}:{port}/secret");
-        let wants = Answer::Wants(format!("Bearer realm=\"{place}\""));
-        for (at, lie) in [(layer_at.clone(), Answer::SendsTo(place.clone())), ("/v2/a/b/manifests/1".to_owned(), wants)]
+        let wants = Answer::Unauthorized(format!("Bearer realm=\"{place}\""));
+        for (url_path, lie) in
+            [(layer_at.clone(), Answer::Redirect(place.clone())), ("/v2/a/b/manifests/1".to_owned(), wants)]
         {
-            let (outcome, _) = pull_from(good.clone().into_iter().chain([(at, lie)]).collect(), "HOST/a/b:1").await;
+            let (outcome, _) =
+                pull_from(good.clone().into_iter().chain([(url_path, lie)]).collect(), "HOST/a/b:1").await;
             let text = minipod_nodeagent::report::chain(&outcome.expect_err(&place));
             assert!(text.contains("sends us on to") || text.contains("this machine itself"), "{place}: {text}");
         }
     }
-    assert_eq!(victim.asked(), 0, "somebody was there");
-    assert!(beside.accept().is_err(), "somebody was there");
+    assert_eq!(victim.requests(), 0, "somebody was there");
+    assert!(ipv6_socket.accept().is_err(), "somebody was there");
 
     // If the operator has listed the address as a registry, the client must follow the redirect.
     let liar = Liar::start(
-        good.into_iter().chain([(layer_at, Answer::SendsTo(format!("http://{}/secret", victim.host)))]).collect(),
+        good.into_iter().chain([(layer_at, Answer::Redirect(format!("http://{}/secret", victim.host)))]).collect(),
     );
     let dir = tempfile::tempdir().expect("a directory");
     let plain_http = vec![liar.host.clone(), victim.host.clone()];
     let puller = Puller::new(store(dir.path()), Registries { plain_http, ..Registries::default() });
     pull(&puller, &format!("{}/a/b:1", liar.host)).await.expect("it is where it was sent to");
-    assert_eq!(victim.asked(), 1);
+    assert_eq!(victim.requests(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_a_registry_sends_us_on_to_gets_no_credentials() {
     let stranger = Liar::start(
         [
-            ("/x".to_owned(), Answer::Wants("Bearer realm=\"http://HOST/token\"".to_owned())),
-            ("/token".to_owned(), Answer::Is("application/json", br#"{"token": "x"}"#.to_vec())),
+            ("/x".to_owned(), Answer::Unauthorized("Bearer realm=\"http://HOST/token\"".to_owned())),
+            ("/token".to_owned(), Answer::Body("application/json", br#"{"token": "x"}"#.to_vec())),
         ]
         .into(),
     );
-    let sends = Answer::SendsTo(format!("http://{}/x", stranger.host));
+    let sends = Answer::Redirect(format!("http://{}/x", stranger.host));
     let liar = Liar::start([("/v2/a/b/manifests/1".to_owned(), sends)].into());
     let dir = tempfile::tempdir().expect("a directory");
     let plain_http = vec![liar.host.clone(), stranger.host.clone()];
@@ -1008,7 +1025,7 @@ async fn who_a_registry_sends_us_on_to_gets_no_credentials() {
     assert!(matches!(refused, Err(PullError::Unauthorized { .. })), "{refused:?}");
     // The client must stop after the other server's first answer, which asks for a token. A request for a token would
     // contain the password.
-    assert_eq!((liar.asked(), stranger.asked()), (1, 1));
+    assert_eq!((liar.requests(), stranger.requests()), (1, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -1018,15 +1035,15 @@ async fn a_registry_that_only_gives_manifests_is_asked_for_them() {
     let liar = Liar::start(answers);
     let dir = tempfile::tempdir().expect("a directory");
     let (_, puller) = puller(dir.path(), &liar.host);
-    let told = puller.digest(&format!("{}/a/b:1", liar.host), &Keyring::default()).await.expect("it has it");
-    assert_eq!(told, digest(&manifest));
+    let found = puller.digest(&format!("{}/a/b:1", liar.host), &Keyring::default()).await.expect("it has it");
+    assert_eq!(found, digest(&manifest));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_blob_can_be_had_by_is_not_told() {
     let (mut answers, _, layer) = image(b"hello");
-    let (_dead, dead) = nobody();
-    let signed = Answer::SendsTo(format!("http://{dead}/blob?signature=secret"));
+    let (_dead, dead) = unused_address();
+    let signed = Answer::Redirect(format!("http://{dead}/blob?signature=secret"));
     answers.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), signed);
     let liar = Liar::start(answers);
     let dir = tempfile::tempdir().expect("a directory");
@@ -1066,7 +1083,7 @@ async fn a_layer_that_another_pull_fetches_counts_as_well() {
     assert!(between.iter().all(|now| now.of_bytes == size && now.bytes < size), "{between:?}");
     assert_eq!([one.now().bytes, two.now().bytes], [size, size]);
     // Two requests for manifests, two for configs, one for the layer.
-    assert_eq!(liar.asked(), 5);
+    assert_eq!(liar.requests(), 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -1080,36 +1097,36 @@ async fn a_layer_that_breaks_off_goes_on_where_it_was() {
     puller.pull(&format!("{}/a/b:1", liar.host), &Keyring::default(), &progress).await.expect("pulled");
     assert_eq!(progress.now().bytes, layer.len() as u64, "nothing counts twice");
     // One request for the manifest, one for the config, and four for parts of the layer.
-    assert_eq!(liar.asked(), 6);
+    assert_eq!(liar.requests(), 6);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_layer_that_ends_untidily_after_its_last_byte_is_complete() {
     let (mut answers, _, layer) = image(b"hello");
-    answers.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), Answer::Untidy(layer));
-    let (outcome, asked) = pull_from(answers, "HOST/a/b:1").await;
+    answers.insert(format!("/v2/a/b/blobs/{}", digest(&layer)), Answer::NoFinalChunk(layer));
+    let (outcome, requests) = pull_from(answers, "HOST/a/b:1").await;
     outcome.expect("all of it is here");
-    assert_eq!(asked, 3);
+    assert_eq!(requests, 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_that_fails_for_a_moment_is_asked_again() {
     let (good, _, _) = image(b"hello");
-    let busy = || Answer::Says("429 Too Many Requests\r\nRetry-After: 0", b"slow down".to_vec());
-    let down = || Answer::Says("503 Service Unavailable", b"<html>".to_vec());
-    let in_turn = |answer: Answer| Answer::InTurn(Arc::default(), vec![busy(), down(), Answer::HangsUp, answer]);
+    let busy = || Answer::Status("429 Too Many Requests\r\nRetry-After: 0", b"slow down".to_vec());
+    let down = || Answer::Status("503 Service Unavailable", b"<html>".to_vec());
+    let in_turn = |answer: Answer| Answer::Sequence(Arc::default(), vec![busy(), down(), Answer::HangsUp, answer]);
     let answers = good.clone().into_iter().map(|(path, answer)| (path, in_turn(answer))).collect();
-    let (outcome, asked) = pull_from(answers, "HOST/a/b:1").await;
+    let (outcome, requests) = pull_from(answers, "HOST/a/b:1").await;
     outcome.expect("it has it in the end");
-    assert_eq!(asked, 12);
+    assert_eq!(requests, 12);
 
     // If a registry asks for a long pause, the pull fails at once. The pod's next attempt comes later.
-    let away = Answer::Says("503 Service Unavailable\r\nRetry-After: 3600", Vec::new());
+    let away = Answer::Status("503 Service Unavailable\r\nRetry-After: 3600", Vec::new());
     let answers = good.into_keys().map(|path| (path, away.clone())).collect();
-    let (outcome, asked) = pull_from(answers, "HOST/a/b:1").await;
+    let (outcome, requests) = pull_from(answers, "HOST/a/b:1").await;
     let text = minipod_nodeagent::report::chain(&outcome.expect_err("away"));
     assert!(text.ends_with("503 Service Unavailable (it wants to be asked again in 3600 s)"), "{text}");
-    assert_eq!(asked, 1);
+    assert_eq!(requests, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -1120,39 +1137,40 @@ async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
     let layers = [&small, &large].map(|layer| (digest(layer), layer.len() as u64));
     let manifest = manifest_of(&config, config.len() as u64, &layers);
     let blob = |bytes: &[u8]| format!("/v2/a/b/blobs/{}", digest(bytes));
-    let (is_time, of_small, of_large): (Arc<AtomicBool>, Arc<AtomicUsize>, Arc<AtomicUsize>) = Default::default();
-    let broken = Answer::Says("500 Internal Server Error", Vec::new());
+    let (may_answer, of_small, of_large): (Arc<AtomicBool>, Arc<AtomicUsize>, Arc<AtomicUsize>) = Default::default();
+    let broken = Answer::Status("500 Internal Server Error", Vec::new());
     // The last answer breaks off after 600,000 bytes. So the pull succeeds only if it asks for the rest of the layer
     // and not for all of it.
     let parts = vec![
         Answer::BreaksOff(large.clone(), CUT),
-        Answer::When(is_time.clone(), Box::new(broken)),
+        Answer::When(may_answer.clone(), Box::new(broken)),
         Answer::BreaksOff(large.clone(), CUT),
     ];
     let liar = Liar::start(BTreeMap::from([
-        ("/v2/a/b/manifests/1".to_owned(), Answer::Is(MANIFEST, manifest)),
-        (blob(&small), Answer::InTurn(of_small.clone(), vec![Answer::Is("x/y", small.clone())])),
-        (blob(&large), Answer::InTurn(of_large.clone(), parts)),
-        (blob(&config), Answer::Is("x/y", config)),
+        ("/v2/a/b/manifests/1".to_owned(), Answer::Body(MANIFEST, manifest)),
+        (blob(&small), Answer::Sequence(of_small.clone(), vec![Answer::Body("x/y", small.clone())])),
+        (blob(&large), Answer::Sequence(of_large.clone(), parts)),
+        (blob(&config), Answer::Body("x/y", config)),
     ]));
     let dir = tempfile::tempdir().expect("a directory");
     let (store, puller) = puller(dir.path(), &liar.host);
-    let (reference, progress, nothing) = (format!("{}/a/b:1", liar.host), Progress::default(), Keyring::default());
+    let (reference, progress, no_credentials) =
+        (format!("{}/a/b:1", liar.host), Progress::default(), Keyring::default());
     let all = (small.len() + large.len()) as u64;
-    let (first, ()) = tokio::join!(puller.pull(&reference, &nothing, &progress), async {
+    let (first, ()) = tokio::join!(puller.pull(&reference, &no_credentials, &progress), async {
         let began = Instant::now();
         while progress.now().bytes < (small.len() + CUT) as u64 {
             assert!(began.elapsed() < Duration::from_secs(20), "{:?}", progress.now());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        is_time.store(true, Ordering::Relaxed);
+        may_answer.store(true, Ordering::Relaxed);
     });
     let text = minipod_nodeagent::report::chain(&first.expect_err("it is broken"));
     assert!(text.contains("it answers 500"), "{text}");
-    puller.pull(&reference, &nothing, &progress).await.expect("pulled");
+    puller.pull(&reference, &no_credentials, &progress).await.expect("pulled");
     assert_eq!((of_small.load(Ordering::Relaxed), of_large.load(Ordering::Relaxed)), (1, 3));
     assert_eq!(progress.now().bytes, all);
-    no_work_is_left(dir.path(), &store);
+    assert_no_leftovers(dir.path(), &store);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -1172,7 +1190,7 @@ async fn a_registry_that_takes_its_time_holds_up_no_other() {
     });
     // Wait for the requests for the manifest, the config and the layer, which never arrives completely.
     let began = Instant::now();
-    while slow.asked() < 3 {
+    while slow.requests() < 3 {
         assert!(began.elapsed() < Duration::from_secs(20) && !stuck.is_finished(), "it does not get to the layer");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

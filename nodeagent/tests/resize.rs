@@ -220,11 +220,14 @@ fn exit_codes_decide_by_the_restart_rules() {
         spec.containers[1].restart_policy_rules = vec![rule("NotIn", 42)];
         node.api.put(pod).await;
         let status = node.wait(uid, "its end", |status| status.phase == "Failed").await;
-        let told = |name: &str| {
+        let restarts_and_exit_code = |name: &str| {
             let one = container(&status, name);
             (one.restart_count, terminated(one).map(|end| end.exit_code))
         };
-        assert_eq!((told("first"), told("again"), told("done")), ((1, Some(0)), (2, Some(7)), (0, Some(42))));
+        assert_eq!(
+            (restarts_and_exit_code("first"), restarts_and_exit_code("again"), restarts_and_exit_code("done")),
+            ((1, Some(0)), (2, Some(7)), (0, Some(42)))
+        );
         node.api.delete(uid, 1).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;

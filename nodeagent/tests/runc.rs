@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use support::*;
 
 /// Prints everything that a program can find out about its restrictions. Both containers run this with the same shell.
-const LOOK: &str = r##"
+const PRINT_ENVIRONMENT: &str = r##"
 echo "# status"; grep -E '^(Uid|Gid|Groups|Cap|NoNewPrivs|Seccomp:|Umask)' /proc/self/status
 echo "# limits"; cat /proc/self/limits
 echo "# devices"; for d in /dev/*; do if [ -L $d ]; then echo "$d -> $(readlink $d)"; else stat -c '%n %F %a %u %g %t %T' $d; fi; done
@@ -28,7 +28,7 @@ echo "# end"
 /// Prints the limits in the files where language runtimes (Java, Go, .NET) look for them. With cgroup version 1, a
 /// runtime takes the controller's cgroup from /proc/self/cgroup and looks for it below the controller's mount in
 /// /proc/self/mountinfo. Java uses the limits only if it finds the first four controllers.
-const LOOK_FOR_LIMITS: &str = r##"
+const PRINT_LIMITS: &str = r##"
 echo "# limits"
 for wanted in memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us cpu/cpu.cfs_period_us cpu/cpu.shares cpuacct/cpuacct.stat \
     cpuset/cpuset.cpus cpuset/cpuset.mems pids/pids.max; do
@@ -55,7 +55,7 @@ struct Case {
 }
 
 /// Capabilities of Kubernetes' containers by default.
-const DEFAULT: &[&str] = &[
+const DEFAULT_CAPABILITIES: &[&str] = &[
     "CHOWN",
     "DAC_OVERRIDE",
     "FSETID",
@@ -73,8 +73,14 @@ const DEFAULT: &[&str] = &[
 ];
 
 const CASES: [Case; 3] = [
-    Case { name: "uid-plain", user: (0, 0), groups: &[], capabilities: DEFAULT, readonly_root: false },
-    Case { name: "uid-somebody", user: (1000, 2000), groups: &[3000], capabilities: DEFAULT, readonly_root: true },
+    Case { name: "uid-plain", user: (0, 0), groups: &[], capabilities: DEFAULT_CAPABILITIES, readonly_root: false },
+    Case {
+        name: "uid-somebody",
+        user: (1000, 2000),
+        groups: &[3000],
+        capabilities: DEFAULT_CAPABILITIES,
+        readonly_root: true,
+    },
     Case { name: "uid-bare", user: (0, 0), groups: &[], capabilities: &["NET_BIND_SERVICE"], readonly_root: true },
 ];
 
@@ -84,8 +90,8 @@ fn a_program_finds_what_it_would_find_under_runc() {
         let node = Node::with_agent().await;
         for case in &CASES {
             node.api.put(our_pod(case)).await;
-            let ours = Found::parse(&node.wait_log(case.name, "app", "# end").await);
-            let theirs = Found::parse(&runc(&node, case, LOOK, &json!({})));
+            let ours = Sections::parse(&node.wait_log(case.name, "app", "# end").await);
+            let theirs = Sections::parse(&runc(&node, case, PRINT_ENVIRONMENT, &json!({})));
             compare(case.name, &ours, &theirs);
             node.api.delete(case.name, 0).await;
             node.wait_finished(case.name).await;
@@ -100,12 +106,12 @@ fn a_program_finds_its_limits_as_under_runc() {
         let node = Node::with_agent().await;
         let uid = "uid-limits";
         let case = Case { name: uid, ..CASES[0] };
-        let mut pod = scripts(uid, "Never", 0, &[("a:app", LOOK_FOR_LIMITS)]);
+        let mut pod = scripts(uid, "Never", 0, &[("a:app", PRINT_LIMITS)]);
         pod.spec_mut().containers[0].resources = requirements("500m", "64Mi");
         node.api.put(pod).await;
-        let ours = Found::parse(&node.wait_log(uid, "app", "# end").await);
+        let ours = Sections::parse(&node.wait_log(uid, "app", "# end").await);
         let limits = json!({"memory": {"limit": 64 << 20}, "cpu": {"quota": 50_000, "period": 100_000, "shares": 512}});
-        let theirs = Found::parse(&runc(&node, &case, LOOK_FOR_LIMITS, &limits));
+        let theirs = Sections::parse(&runc(&node, &case, PRINT_LIMITS, &limits));
         assert_eq!(ours.lines("limits"), theirs.lines("limits"));
         let memory = ours.lines("limits").into_iter().find(|line| line.starts_with("memory."));
         assert!(memory.is_some_and(|line| line.ends_with(" 67108864")), "{memory:?}");
@@ -115,20 +121,20 @@ fn a_program_finds_its_limits_as_under_runc() {
     });
 }
 
-fn compare(case: &str, ours: &Found, theirs: &Found) {
+fn compare(case: &str, ours: &Sections, theirs: &Sections) {
     for section in ["status", "limits", "place", "writable"] {
         assert_eq!(ours.lines(section), theirs.lines(section), "{case}: {section}");
     }
     assert_eq!(ours.lines("writable"), [""; 0], "{case}");
-    let more: Vec<&str> = beyond(&ours.lines("devices"), &theirs.lines("devices"));
+    let more: Vec<&str> = difference(&ours.lines("devices"), &theirs.lines("devices"));
     // Our containers have two additional files: the termination log, and the link /dev/core, which some programs
     // expect. They must have all of runc's.
     assert_eq!(more.len(), 2, "{case}: {more:?}");
     assert!(more[0] == "/dev/core -> /proc/kcore" && more[1].starts_with("/dev/termination-log regular "), "{more:?}");
-    assert_eq!(beyond(&theirs.lines("devices"), &ours.lines("devices")), [""; 0], "{case}");
+    assert_eq!(difference(&theirs.lines("devices"), &ours.lines("devices")), [""; 0], "{case}");
     // runc 1.1 shows the machine's interrupts, which reveal the activity of other containers. containerd hides them
     // since 1.7.26, and so do we.
-    let hidden = |found: &Found| -> Vec<String> {
+    let hidden = |found: &Sections| -> Vec<String> {
         found
             .lines("hidden")
             .into_iter()
@@ -140,46 +146,53 @@ fn compare(case: &str, ours: &Found, theirs: &Found) {
     assert!(ours.lines("hidden").contains(&"/proc/interrupts 0"), "{case}");
 
     let (ours, theirs) = (ours.mounts(), theirs.mounts());
-    for (place, (kind, flags)) in &theirs {
-        match ours.get(place) {
+    for (mount_point, (kind, flags)) in &theirs {
+        match ours.get(mount_point) {
             // Our containers lack the controllers that limit nothing in a pod. The controllers that programs look for
             // must be there.
             None => {
-                let controllers = place.strip_prefix("/sys/fs/cgroup/");
+                let controllers = mount_point.strip_prefix("/sys/fs/cgroup/");
                 let is_used = |name: &str| ["cpu", "cpuacct", "cpuset", "memory", "pids"].contains(&name);
-                let is_spare = controllers.is_some_and(|controllers| !controllers.split(',').any(is_used));
-                assert!(is_spare, "{case}: {place} is missing");
+                let is_unused = controllers.is_some_and(|controllers| !controllers.split(',').any(is_used));
+                assert!(is_unused, "{case}: {mount_point} is missing");
             }
             // To hide a file, we mount the node's /dev/null over it, while runc makes its own null device. The effect
             // is the same.
-            Some((our_kind, _)) if our_kind == "devtmpfs" => assert_eq!(kind, "tmpfs", "{case}: {place}"),
+            Some((our_kind, _)) if our_kind == "devtmpfs" => assert_eq!(kind, "tmpfs", "{case}: {mount_point}"),
             Some((our_kind, our_flags)) => {
                 // Our mounts must be at least as strict as runc's.
-                assert!(our_flags.is_superset(flags), "{case}: {place} is {our_flags:?}, under runc {flags:?}");
+                assert!(our_flags.is_superset(flags), "{case}: {mount_point} is {our_flags:?}, under runc {flags:?}");
                 // In this test, runc's root is a directory and not an overlay.
-                assert!(our_kind == kind || place == "/", "{case}: {place} is {our_kind}, under runc {kind}");
+                assert!(
+                    our_kind == kind || mount_point == "/",
+                    "{case}: {mount_point} is {our_kind}, under runc {kind}"
+                );
             }
         }
     }
     let pods_own =
         ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/dev/termination-log", "/v", "/proc/interrupts"];
-    for place in ours.keys().filter(|place| !theirs.contains_key(*place)) {
+    for mount_point in ours.keys().filter(|mount_point| !theirs.contains_key(*mount_point)) {
         // We bind-mount the host's devices, because a process in a user namespace may not create device nodes.
-        let device =
-            ["null", "zero", "full", "random", "urandom", "tty"].iter().any(|name| *place == format!("/dev/{name}"));
-        assert!(device || pods_own.contains(&place.as_str()), "{case}: {place} is mounted, under runc it is not");
+        let device = ["null", "zero", "full", "random", "urandom", "tty"]
+            .iter()
+            .any(|name| *mount_point == format!("/dev/{name}"));
+        assert!(
+            device || pods_own.contains(&mount_point.as_str()),
+            "{case}: {mount_point} is mounted, under runc it is not"
+        );
     }
 }
 
 /// The lines that `others` does not contain.
-fn beyond<'a>(lines: &[&'a str], others: &[&str]) -> Vec<&'a str> {
+fn difference<'a>(lines: &[&'a str], others: &[&str]) -> Vec<&'a str> {
     lines.iter().copied().filter(|line| !others.contains(line)).collect()
 }
 
 /// The output of a script, by section.
-struct Found(BTreeMap<String, Vec<String>>);
+struct Sections(BTreeMap<String, Vec<String>>);
 
-impl Found {
+impl Sections {
     fn parse(text: &str) -> Self {
         let (mut sections, mut name) = (BTreeMap::<String, Vec<String>>::new(), String::new());
         for line in text.lines() {
@@ -214,7 +227,7 @@ impl Found {
 }
 
 fn our_pod(case: &Case) -> minipod_proto::v1::Pod {
-    let mut pod = scripts(case.name, "Never", 0, &[("a:app", LOOK)]);
+    let mut pod = scripts(case.name, "Never", 0, &[("a:app", PRINT_ENVIRONMENT)]);
     let spec = pod.spec_mut();
     let supplemental_groups = case.groups.iter().map(|group| i64::from(*group)).collect();
     spec.security_context = Some(PodSecurityContext { supplemental_groups, ..PodSecurityContext::default() });
@@ -250,7 +263,8 @@ fn runc(node: &Node, case: &Case, script: &str, limits: &Value) -> String {
     let groups: Vec<u32> = std::iter::once(case.user.1).chain(case.groups.iter().copied()).collect();
     process["user"] = json!({"uid": case.user.0, "gid": case.user.1, "additionalGids": groups});
     process["capabilities"] = json!({"bounding": capabilities, "effective": capabilities, "permitted": capabilities});
-    // Without this, both containers inherit the limits of the process that started them.
+    // Removes the rlimits of runc's default config, so that both containers inherit those of the process that started
+    // them.
     process["rlimits"] = json!([]);
     // The value for a pod without resource requests.
     process["oomScoreAdj"] = json!(1000);

@@ -102,18 +102,18 @@ spec:
         );
         node.api.put(pod(&yaml, uid)).await;
         let plain = node.wait_log(uid, "plain", "end\n").await;
-        let mighty = node.wait_log(uid, "mighty", "written\n").await;
-        let lines: Vec<&str> = mighty.lines().collect();
-        assert_eq!(lines[..3], ["NoNewPrivs: 0", "Seccomp: 0", "mounted"], "{mighty}");
-        let devices = |text: &str| text.parse::<usize>().unwrap_or_else(|_| panic!("{mighty}{plain}"));
-        assert!(devices(lines[3]) > devices(plain.lines().next().expect("a number")), "{mighty}{plain}");
+        let privileged = node.wait_log(uid, "mighty", "written\n").await;
+        let lines: Vec<&str> = privileged.lines().collect();
+        assert_eq!(lines[..3], ["NoNewPrivs: 0", "Seccomp: 0", "mounted"], "{privileged}");
+        let devices = |text: &str| text.parse::<usize>().unwrap_or_else(|_| panic!("{privileged}{plain}"));
+        assert!(devices(lines[3]) > devices(plain.lines().next().expect("a number")), "{privileged}{plain}");
         assert!(plain.contains("permission denied") || plain.contains("Permission denied"), "{plain}");
         assert!(host.path().join("mark/seen").exists(), "its mount is the node's too");
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
-        for place in [host.path().join("mark"), host.path().to_owned()] {
-            nix::mount::umount2(&place, nix::mount::MntFlags::MNT_DETACH).expect("unmount");
+        for mount_point in [host.path().join("mark"), host.path().to_owned()] {
+            nix::mount::umount2(&mount_point, nix::mount::MntFlags::MNT_DETACH).expect("unmount");
         }
     });
 }

@@ -1,4 +1,5 @@
-//! The spare supervisor that an agent starts in advance for the next pod.
+//! The spare supervisor that an agent starts in advance for the next pod. A supervisor is the process that runs one
+//! pod's containers.
 
 mod support;
 
@@ -52,8 +53,8 @@ fn pods_get_the_spare_and_none_misses_it() {
     });
 }
 
-/// A spare supervisor has already prepared what most pods need, such as namespaces. Pods with other needs must get the
-/// same supervisor, and everything that they ask for.
+/// A spare supervisor has already prepared what most pods need, such as namespaces. A pod with other needs must still
+/// get the spare, and also everything that it asks for.
 #[test]
 fn the_spare_serves_pods_of_every_kind() {
     on_a_node(|| async {

@@ -1,4 +1,5 @@
-//! Streams through tunnels: exec, attach, logs and port forwarding.
+//! Streams for exec, attach, logs and port forwarding. Each uses a tunnel: a connection that the agent opens to the API
+//! server for one request. The test plays the API server.
 
 mod support;
 
@@ -104,17 +105,17 @@ fn programs_run_on_terminals() {
         };
         let script = "trap 'stty size; exit 6' WINCH; tty; stty size; echo also >&2; while :; do sleep 0.02; done";
         let mut tunnel = node.api.open(uid, on_terminal(script)).await;
-        let mut shown = String::new();
+        let mut screen = String::new();
         // The kernel writes the end of a line separately, so it can arrive in another frame.
-        while !shown.contains("also\r\n") {
+        while !screen.contains("also\r\n") {
             match tunnel.next().await {
                 Some(Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdout(data)) })) => {
-                    shown.push_str(&String::from_utf8_lossy(&data));
+                    screen.push_str(&String::from_utf8_lossy(&data));
                 }
-                other => panic!("{other:?} after {shown}"),
+                other => panic!("{other:?} after {screen}"),
             }
         }
-        assert_eq!(shown, "/dev/pts/0\r\n30 90\r\nalso\r\n");
+        assert_eq!(screen, "/dev/pts/0\r\n30 90\r\nalso\r\n");
         input(&tunnel, exec_frame::Frame::Resize(TerminalSize { rows: 41, columns: 101 })).await;
         assert_eq!(output(&mut tunnel).await, ("41 101\r\n".into(), String::new(), Ok(6)));
     });
@@ -144,8 +145,8 @@ fn users_take_part_in_a_containers_streams() {
         let mut two = node.api.open(uid, attach(true)).await;
         input(&two, exec_frame::Frame::Resize(TerminalSize { rows: 31, columns: 91 })).await;
         input(&two, exec_frame::Frame::Stdin("bye\n".into())).await;
-        let (shown, _, end) = output(&mut two).await;
-        assert!(shown.contains("got bye\r\n") && !shown.contains("begun") && end == Ok(6), "{end:?} {shown:?}");
+        let (screen, _, end) = output(&mut two).await;
+        assert!(screen.contains("got bye\r\n") && !screen.contains("begun") && end == Ok(6), "{end:?} {screen:?}");
         // The container has ended, so attaching must fail.
         node.wait(uid, "the end", |status| status.phase == "Failed").await;
         let mut late = node.api.open(uid, attach(false)).await;
@@ -168,15 +169,15 @@ fn a_request_waits_until_a_new_agent_has_met_the_pod() {
         node.start(&[]);
         let sessions = || (node.api.sessions() >= 2).then_some(());
         node.api.wait_for("a second session", sessions, || node.agent_log()).await;
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for word in ["one", "two"] {
-            asked.push((word, node.api.open(uid, exec_request("app", &["echo", word], false)).await));
+            requests.push((word, node.api.open(uid, exec_request("app", &["echo", word], false)).await));
         }
         let waiting = "a request waits until the pod's supervisor has answered";
-        let both = || (node.agent_log().matches(waiting).count() >= asked.len()).then_some(());
+        let both = || (node.agent_log().matches(waiting).count() >= requests.len()).then_some(());
         node.api.wait_for("both requests to wait", both, || node.agent_log()).await;
         kill(shim, Signal::SIGCONT).expect("continue the supervisor");
-        for (word, tunnel) in &mut asked {
+        for (word, tunnel) in &mut requests {
             let (stdout, _, end) = output(tunnel).await;
             assert_eq!((stdout, end), (format!("{word}\n"), Ok(0)));
         }
@@ -186,23 +187,23 @@ fn a_request_waits_until_a_new_agent_has_met_the_pod() {
     });
 }
 
-/// Sends data until all buffers before a program that reads nothing are full.
-async fn fill(tunnel: &mut Tunnel, input: impl Fn(Vec<u8>) -> Frame) {
+/// Sends data to a program that reads nothing, until all buffers on the way are full.
+async fn fill_buffers(tunnel: &mut Tunnel, input: impl Fn(Vec<u8>) -> Frame) {
     // Like an API server, send only a limited number of unconfirmed bytes. In the end, no more are confirmed.
     let pause = std::time::Duration::from_millis(500);
-    let (mut sent, mut taken) = (0_u64, 0_u64);
+    let (mut sent, mut confirmed) = (0_u64, 0_u64);
     loop {
-        while sent - taken <= 180_000 {
+        while sent - confirmed <= 180_000 {
             tunnel.send(input(vec![b'x'; 60_000])).await;
             sent += 60_000;
         }
         match tokio::time::timeout(pause, tunnel.next()).await {
-            Ok(Some(Frame::Taken(bytes))) => taken += bytes,
+            Ok(Some(Frame::Taken(bytes))) => confirmed += bytes,
             Ok(other) => panic!("{other:?}"),
             Err(_) => break,
         }
     }
-    assert!(taken < sent, "the program took all of {sent} bytes");
+    assert!(confirmed < sent, "the program took all of {sent} bytes");
 }
 
 #[test]
@@ -215,15 +216,16 @@ fn a_program_that_reads_no_input_ends_with_its_user() {
         let command = ["sh", "-c", "echo go; exec sleep 986"];
         let mut tunnel = node.api.open(uid, exec_request("app", &command, true)).await;
         assert!(matches!(tunnel.next().await, Some(Frame::Exec(_))));
-        fill(&mut tunnel, |data| Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdin(data.into())) })).await;
+        fill_buffers(&mut tunnel, |data| Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdin(data.into())) }))
+            .await;
         drop(tunnel);
         let lives = || {
             let cmdline = |path: &std::path::Path| std::fs::read(path.join("cmdline")).unwrap_or_default();
             entries(std::path::Path::new("/proc")).iter().any(|path| cmdline(path) == b"sleep\x00986\x00")
         };
         node.api.wait_for("the end of the process", || (!lives()).then_some(()), || node.agent_log()).await;
-        let told = || node.agent_log().contains("a user has gone").then_some(());
-        node.api.wait_for("a word on the user's end", told, || node.agent_log()).await;
+        let is_logged = || node.agent_log().contains("a user has gone").then_some(());
+        node.api.wait_for("a word on the user's end", is_logged, || node.agent_log()).await;
         assert!(!node.agent_log().contains("a tunnel broke"), "{}", node.agent_log());
     });
 }
@@ -317,11 +319,12 @@ fn many_programs_at_once_and_a_container_that_dies_under_them() {
             }
         }
         // The agent must refuse more streams than allowed at once, with a clear message.
-        let mut held = Vec::new();
+        let mut open_tunnels = Vec::new();
         for _ in 0..64 {
-            held.push(node.api.open(uid, exec_request("app", &["sh", "-c", "echo go; exec sleep 985"], true)).await);
+            open_tunnels
+                .push(node.api.open(uid, exec_request("app", &["sh", "-c", "echo go; exec sleep 985"], true)).await);
         }
-        for tunnel in &mut held {
+        for tunnel in &mut open_tunnels {
             assert!(matches!(tunnel.next().await, Some(Frame::Exec(_))));
         }
         let (_, _, end) = output(&mut node.api.open(uid, exec_request("app", &["true"], false)).await).await;
@@ -329,7 +332,7 @@ fn many_programs_at_once_and_a_container_that_dies_under_them() {
         // When the container dies, each stream must report it. New requests must fail for this container and work for
         // the other one.
         kill_9(node.pid(uid, "app"));
-        for mut tunnel in held {
+        for mut tunnel in open_tunnels {
             assert_eq!(output(&mut tunnel).await.2, Ok(137));
         }
         let (_, _, end) = output(&mut node.api.open(uid, exec_request("app", &["true"], false)).await).await;
@@ -376,10 +379,10 @@ fn connections_reach_the_pods_localhost() {
         // Open many connections at the same time, several times. The server is in this test, because busybox' nc has a
         // listen queue of one and forks between two accepts. The kernel would drop connections that arrive in between,
         // and reset those that have already sent everything.
-        let (pause, asked) = (node.pause_pid(uid), std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0)));
+        let (pause, requests) = (node.pause_pid(uid), std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0)));
         let netns = minipod_nodeagent::net::Netns::of_pid(pause).expect("the pod's network");
         let listener = netns.run(|| std::net::TcpListener::bind("127.0.0.1:8082")).expect("enter").expect("listen");
-        let served = asked.clone();
+        let served = requests.clone();
         // This thread ends with the test's process.
         std::thread::spawn(move || {
             for connection in listener.incoming() {
@@ -402,7 +405,7 @@ fn connections_reach_the_pods_localhost() {
                 assert!(matches!(end, Some(Frame::End(TunnelEnd { code: 0, .. }))), "{end:?}");
             }
         }
-        assert_eq!(asked.load(std::sync::atomic::Ordering::Relaxed), 100);
+        assert_eq!(requests.load(std::sync::atomic::Ordering::Relaxed), 100);
         // Connect to a server that listens only on localhost, and receive more than all buffers can hold.
         let mut tunnel = port(&node, uid, 8081).await;
         tunnel.send(port_frame(port_frame::Frame::Data("GET /big HTTP/1.0\r\n\r\n".into()))).await;
@@ -420,14 +423,14 @@ fn connections_reach_the_pods_localhost() {
             }
         }
         // When the user disconnects, the program must see the end of the connection.
-        let counts = || {
+        let is_wc_running = || {
             let cmdline = |path: &std::path::Path| std::fs::read(path.join("cmdline")).unwrap_or_default();
             entries(std::path::Path::new("/proc")).iter().any(|path| cmdline(path) == b"wc\0-c\0")
         };
         let tunnel = port(&node, uid, 8080).await;
-        node.api.wait_for("the program to serve", || counts().then_some(()), || node.agent_log()).await;
+        node.api.wait_for("the program to serve", || is_wc_running().then_some(()), || node.agent_log()).await;
         drop(tunnel);
-        node.api.wait_for("the program's end", || (!counts()).then_some(()), || node.agent_log()).await;
+        node.api.wait_for("the program's end", || (!is_wc_running()).then_some(()), || node.agent_log()).await;
     });
 }
 
@@ -446,23 +449,23 @@ fn a_connection_ends_with_its_user_although_the_program_neither_reads_nor_writes
         let (program, _) = accepted.expect("a connection");
         program.shutdown(std::net::Shutdown::Write).expect("no more to say");
         assert_eq!(received(&mut tunnel).await, b"");
-        fill(&mut tunnel, |data| port_frame(port_frame::Frame::Data(data.into()))).await;
+        fill_buffers(&mut tunnel, |data| port_frame(port_frame::Frame::Data(data.into()))).await;
         // Looks for the agent's side of the connection: a socket to this port that a process still holds. The tenth
         // column of /proc/net/tcp is its inode (proc_net(5)).
-        let held = || {
+        let is_open = || {
             let table = std::fs::read_to_string(format!("/proc/{pause}/net/tcp")).expect("connections");
             let rows: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
             rows.iter().any(|row| row[2].ends_with(":1F93") && row[9] != "0")
         };
-        assert!(held());
+        assert!(is_open());
         drop(tunnel);
-        node.api.wait_for("the connection's end", || (!held()).then_some(()), || node.agent_log()).await;
+        node.api.wait_for("the connection's end", || (!is_open()).then_some(()), || node.agent_log()).await;
         drop(program);
     });
 }
 
-/// A web server does this when it answers with status 413: it reads the start of a long request, answers and closes the
-/// connection. The kernel then resets the connection, but the client must still get the answer.
+/// The program reads the start of a long request, answers and closes the connection, like a web server that answers
+/// with status 413. The kernel then resets the connection, but the client must still get the answer.
 #[test]
 fn what_a_program_says_before_it_hangs_up_is_heard() {
     on_a_node(|| async {
@@ -548,13 +551,13 @@ fn a_load_test_and_a_wall_of_logs_keep_nobody_out() {
         let netns = minipod_nodeagent::net::Netns::of_pid(node.pause_pid(uid)).expect("the pod's network");
         let _listener = netns.run(|| std::net::TcpListener::bind("127.0.0.1:8080")).expect("enter").expect("listen");
         // Open more port and log streams than exec streams are allowed.
-        let mut held = Vec::new();
+        let mut open_tunnels = Vec::new();
         for _ in 0..100 {
-            held.push(port(&node, uid, 8080).await);
+            open_tunnels.push(port(&node, uid, 8080).await);
             let follow = LogsRequest { follow: true, ..LogsRequest::default() };
             let mut log = node.api.open(uid, Request::Logs(follow)).await;
             assert!(matches!(log.next().await, Some(Frame::Data(_))));
-            held.push(log);
+            open_tunnels.push(log);
         }
         let (stdout, _, end) = output(&mut node.api.open(uid, exec_request("app", &["echo", "in"], false)).await).await;
         assert_eq!((stdout.as_str(), end), ("in\n", Ok(0)));

@@ -46,11 +46,11 @@ fn user_mounts_and_stop_signal_are_those_of_the_process() {
         node.wait_log(uid, "app", "up").await;
 
         let linux = |name| container(&status, name).user.clone().and_then(|user| user.linux).expect("a user");
-        let told = linux("app");
+        let reported = linux("app");
         let pid = node.pid(uid, "app");
-        assert_eq!((told.uid, told.gid), (Some(1000), Some(2000)));
+        assert_eq!((reported.uid, reported.gid), (Some(1000), Some(2000)));
         assert_eq!((numbers(pid, "Uid")[0], numbers(pid, "Gid")[0]), (1000, 2000));
-        let mut groups = told.supplemental_groups.clone();
+        let mut groups = reported.supplemental_groups.clone();
         groups.sort_unstable();
         // The kernel includes the primary group in the list if it was passed as an additional group.
         assert!(groups.ends_with(&[3000, 4000]), "{groups:?}");

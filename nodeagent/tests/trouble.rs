@@ -1,5 +1,5 @@
-//! Pods that change, get deleted or lose their supervisor while the agent works on them. The tests also check the
-//! reported events.
+//! Pods that change, get deleted or lose their supervisor (the process that runs their containers) while the agent
+//! works on them. The tests also check the reported events. `Liar` is a fake registry with predefined answers.
 
 mod support;
 
@@ -35,7 +35,7 @@ async fn node_with(registry: &Liar) -> Node {
 }
 
 /// A copy of the pod whose last container uses the registry's image.
-fn from(registry: &Liar, mut pod: Pod) -> Pod {
+fn with_image_from(registry: &Liar, mut pod: Pod) -> Pod {
     let last = pod.spec_mut().containers.last_mut().expect("a container");
     last.image = format!("{}/a/b:1", registry.host);
     last.image_pull_policy = "IfNotPresent".to_owned();
@@ -48,7 +48,7 @@ async fn remove(node: &Node, uid: &str) {
     node.wait_gone(uid).await;
 }
 
-const STAYS: &str = "exec sleep 1000";
+const SLEEP: &str = "exec sleep 1000";
 
 #[test]
 fn nothing_waits_for_an_image_that_nobody_wants_any_more() {
@@ -56,22 +56,24 @@ fn nothing_waits_for_an_image_that_nobody_wants_any_more() {
         let registry = endless_registry();
         let mut node = node_with(&registry).await;
         // The third request is for the layer, whose download never ends. Later pulls wait for the same layer.
-        let fetching = || (registry.asked() >= 3).then_some(());
+        let fetching = || (registry.requests() >= 3).then_some(());
 
-        node.api.put(from(&registry, scripts("uid-deleted", "Always", 30, &[("a:app", STAYS)]))).await;
+        node.api.put(with_image_from(&registry, scripts("uid-deleted", "Always", 30, &[("a:app", SLEEP)]))).await;
         node.api.wait_for("the pull", fetching, || node.agent_log()).await;
         node.api.delete("uid-deleted", 30).await;
         node.wait_finished("uid-deleted").await;
         node.wait_gone("uid-deleted").await;
 
-        let right = scripts("uid-corrected", "Always", 0, &[("a:app", STAYS)]);
-        node.api.put(from(&registry, right.clone())).await;
+        let valid_pod = scripts("uid-corrected", "Always", 0, &[("a:app", SLEEP)]);
+        node.api.put(with_image_from(&registry, valid_pod.clone())).await;
         node.wait_event("uid-corrected", "Pulling").await;
-        node.api.put(right).await;
+        node.api.put(valid_pod).await;
         node.wait_running("uid-corrected").await;
 
         let uid = "uid-beside";
-        node.api.put(from(&registry, scripts(uid, "Always", 0, &[("a:app", STAYS), ("a:other", STAYS)]))).await;
+        node.api
+            .put(with_image_from(&registry, scripts(uid, "Always", 0, &[("a:app", SLEEP), ("a:other", SLEEP)])))
+            .await;
         let runs = |restarts: i32| {
             move |status: &PodStatus| {
                 let app = container(status, "app");
@@ -106,7 +108,7 @@ fn a_registry_is_asked_no_more_often_because_something_else_changes() {
         let registry = Liar::start(BTreeMap::new());
         let node = node_with(&registry).await;
         node.api.put_source("settings", settings(0)).await;
-        let shows = |uid: &str| {
+        let pod_with_map = |uid: &str| {
             let mut pod =
                 scripts(uid, "Always", 0, &[("a:app", "while :; do cat /map/colour; echo; sleep 0.05; done")]);
             let spec = pod.spec_mut();
@@ -117,16 +119,16 @@ fn a_registry_is_asked_no_more_often_because_something_else_changes() {
             pod
         };
         let (stuck, runs) = ("uid-stuck", "uid-runs");
-        node.api.put(from(&registry, shows(stuck))).await;
+        node.api.put(with_image_from(&registry, pod_with_map(stuck))).await;
         let fails = |status: &PodStatus| waiting_reason(container(status, "app")) == Some("ErrImagePull");
         node.wait(stuck, "no image", fails).await;
-        let (began, before) = (Instant::now(), registry.asked());
-        node.api.put(shows(runs)).await;
+        let (began, before) = (Instant::now(), registry.requests());
+        node.api.put(pod_with_map(runs)).await;
         for colour in 1..=5 {
             node.api.put_source("settings", settings(colour)).await;
             node.wait_log(runs, "app", &format!("colour-{colour}")).await;
         }
-        let more = registry.asked() - before;
+        let more = registry.requests() - before;
         let due = began.elapsed().as_secs() / 10;
         assert!(more as u64 <= due, "asked {more} times in {:?}, where every 10 s would do", began.elapsed());
         remove(&node, stuck).await;
@@ -139,19 +141,19 @@ fn a_supervisor_that_dies_instead_of_ending_is_cleaned_up_after() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-dies-at-its-end";
-        let mut pod = scripts(uid, "Always", 0, &[("a:app", STAYS)]);
+        let mut pod = scripts(uid, "Always", 0, &[("a:app", SLEEP)]);
         pod.spec_mut().containers[0].image = "minipod.local/not-there".to_owned();
         node.api.put(pod).await;
-        let stands = |status: &PodStatus| {
+        let has_empty_sandbox = |status: &PodStatus| {
             let is_up = |one: &PodCondition| one.r#type == "PodReadyToStartContainers" && one.status == "True";
             status.conditions.iter().any(is_up) && waiting_reason(container(status, "app")) == Some("ErrImageNeverPull")
         };
-        node.wait(uid, "a sandbox in which nothing runs", stands).await;
+        node.wait(uid, "a sandbox in which nothing runs", has_empty_sandbox).await;
         let shim = node.shim_pid(uid);
         kill(Pid::from_raw(shim.cast_signed()), Signal::SIGSTOP).expect("stop it");
         node.api.delete(uid, 0).await;
-        let told = || node.agent_log().contains("step=StopSandbox").then_some(());
-        node.api.wait_for("the word to end", told, || node.agent_log()).await;
+        let is_stopping = || node.agent_log().contains("step=StopSandbox").then_some(());
+        node.api.wait_for("the word to end", is_stopping, || node.agent_log()).await;
         kill_9(shim);
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -163,19 +165,19 @@ fn a_sandbox_that_cannot_begin_says_why_and_is_tried_ever_less_often() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-no-sandbox";
-        let mut pod = scripts(uid, "Always", 0, &[("a:app", STAYS)]);
+        let mut pod = scripts(uid, "Always", 0, &[("a:app", SLEEP)]);
         // Pods may set this kernel parameter, but the kernel refuses this value.
         let sysctls = vec![Sysctl { name: "net.ipv4.ip_local_port_range".into(), value: "x".into() }];
         pod.spec_mut().security_context = Some(PodSecurityContext { sysctls, ..PodSecurityContext::default() });
         node.api.put(pod).await;
-        let made = || node.agent_log().matches("step=CreateSandbox").count();
-        node.api.wait_for("a third sandbox", || (made() >= 3).then_some(()), || node.agent_log()).await;
+        let sandbox_attempts = || node.agent_log().matches("step=CreateSandbox").count();
+        node.api.wait_for("a third sandbox", || (sandbox_attempts() >= 3).then_some(()), || node.agent_log()).await;
         // The fourth attempt comes a second after the third one.
         tokio::time::sleep(Duration::from_millis(700)).await;
-        assert!(made() <= 4, "{} sandboxes\n{}", made(), node.agent_log());
-        let told = || node.api.told(uid, "FailedCreatePodSandBox");
-        let why = || told().iter().any(|why| why.contains("ip_local_port_range")).then_some(());
-        node.api.wait_for("the reason", why, || format!("{:?}", told())).await;
+        assert!(sandbox_attempts() <= 4, "{} sandboxes\n{}", sandbox_attempts(), node.agent_log());
+        let reported = || node.api.told(uid, "FailedCreatePodSandBox");
+        let why = || reported().iter().any(|why| why.contains("ip_local_port_range")).then_some(());
+        node.api.wait_for("the reason", why, || format!("{:?}", reported())).await;
         remove(&node, uid).await;
     });
 }
@@ -219,7 +221,7 @@ fn a_pod_whose_directories_were_made_in_part_leaves_none() {
         let (logs, away) = (node.data_dir().join("logs"), node.data_dir().join("away"));
         std::fs::rename(&logs, &away).expect("put away");
         std::fs::write(&logs, b"").expect("in its place");
-        node.api.put(scripts(uid, "Always", 0, &[("a:app", STAYS)])).await;
+        node.api.put(scripts(uid, "Always", 0, &[("a:app", SLEEP)])).await;
         node.wait_event(uid, "FailedSync").await;
         node.api.delete(uid, 0).await;
         let removes = || (node.api.is_finished(uid) || node.agent_log().contains("step=RemovePodDir")).then_some(());
@@ -235,8 +237,8 @@ fn a_pod_whose_directories_were_made_in_part_leaves_none() {
 fn events_say_what_comes_of_it() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
-        // The sidecar has already failed once, so another failure would normally start a restart delay. But the pod has
-        // finished, so there must be no such event.
+        // The sidecar has already failed once, so its second failure would normally cause a `BackOff` event. But by
+        // then the pod has finished, so there must be no such event.
         let side = "[ -e /v/first ] || { touch /v/first; exit 1; }; touch /v/up; trap 'exit 3' TERM; while :; do sleep 0.05; done";
         let app = "until [ -e /v/up ]; do sleep 0.05; done; sleep 0.2";
         node.api.put(scripts("uid-done", "OnFailure", 30, &[("s:side", side), ("a:app", app)])).await;
@@ -256,14 +258,14 @@ fn events_say_what_comes_of_it() {
             pod.spec_mut().containers[0].liveness_probe = Some(Box::new(probe));
             pod
         };
-        node.api.put(probed("uid-once", "Never", STAYS, "exit 1")).await;
+        node.api.put(probed("uid-once", "Never", SLEEP, "exit 1")).await;
         node.wait("uid-once", "its end", ended("app")).await;
 
         // The probe is still running when the pod is deleted, and fails before the pod has ended.
         let uid = "uid-asked";
         let stubborn = "trap '' TERM; while :; do sleep 0.05; done";
-        let asks = "touch /v/asked; until [ -e /v/answer ]; do sleep 0.05; done; touch /v/answered; exit 1";
-        node.api.put(probed(uid, "Always", stubborn, asks)).await;
+        let slow_probe = "touch /v/asked; until [ -e /v/answer ]; do sleep 0.05; done; touch /v/answered; exit 1";
+        node.api.put(probed(uid, "Always", stubborn, slow_probe)).await;
         let volume = node.data_dir().join("pods").join(uid).join("volumes/v");
         let seen = |name: &'static str| {
             let path = volume.join(name);
@@ -294,7 +296,7 @@ fn an_agent_that_comes_anew_takes_nothing_back() {
         let mut node = Node::with_agent().await;
         let uid = "uid-gated";
         let gate = "example.com/up";
-        let mut pod = scripts(uid, "Always", 0, &[("a:app", STAYS)]);
+        let mut pod = scripts(uid, "Always", 0, &[("a:app", SLEEP)]);
         pod.spec_mut().readiness_gates = vec![PodReadinessGate { condition_type: gate.into() }];
         node.api.put(pod.clone()).await;
         let status = node.wait_running(uid).await;
@@ -309,11 +311,11 @@ fn an_agent_that_comes_anew_takes_nothing_back() {
         let before = ready(&node.wait(uid, "an open gate", is_ready).await);
 
         node.end(Signal::SIGKILL);
-        let told = node.api.reports().len();
+        let old_reports = node.api.reports().len();
         node.start(&[]);
-        let again = || (node.api.reports().len() > told).then_some(());
+        let again = || (node.api.reports().len() > old_reports).then_some(());
         node.api.wait_for("a report of the new agent", again, || node.agent_log()).await;
-        for report in &node.api.reports()[told..] {
+        for report in &node.api.reports()[old_reports..] {
             let status = report.status.as_ref().expect("a status");
             assert_eq!(ready(status), before, "since when it is ready, and that it is");
             assert!(status.conditions.iter().all(|one| one.r#type != gate), "that is its owner's to say");

@@ -16,7 +16,7 @@ use nix::sys::signal::Signal;
 use support::*;
 
 /// The first id of each range that the agent has assigned, by pod.
-fn book(node: &Node) -> BTreeMap<String, u32> {
+fn assigned_ranges(node: &Node) -> BTreeMap<String, u32> {
     let files = entries(&node.data_dir().join("users")).into_iter();
     let line = |path: std::path::PathBuf| {
         let first = path.file_name()?.to_str()?.parse().ok()?;
@@ -26,7 +26,7 @@ fn book(node: &Node) -> BTreeMap<String, u32> {
 }
 
 /// The user and group of a process, as ids of the node.
-fn who(pid: u32) -> (u32, u32) {
+fn ids_on_node(pid: u32) -> (u32, u32) {
     let meta = std::fs::metadata(format!("/proc/{pid}")).unwrap_or_else(|error| panic!("process {pid}: {error}"));
     (meta.uid(), meta.gid())
 }
@@ -111,18 +111,18 @@ fn root_of_a_pod_with_users_of_its_own_is_nobody_on_the_node() {
             let wanted = "1000\n0 4321\n0:4321\nred\n1000:4321\n1000:4321\nrefused\nend\n";
             assert_eq!(user, wanted, "{uid}");
         }
-        let given = book(&node);
-        let (one, two) = (given["uid-one"], given["uid-two"]);
-        assert!(one >= 65_536 && one.abs_diff(two) >= 65_536, "{given:?}");
+        let ranges = assigned_ranges(&node);
+        let (one, two) = (ranges["uid-one"], ranges["uid-two"]);
+        assert!(one >= 65_536 && one.abs_diff(two) >= 65_536, "{ranges:?}");
         for (uid, first) in [("uid-one", one), ("uid-two", two)] {
             let volumes = node.data_dir().join("pods").join(uid).join("volumes");
             let owner = |path: &Path| {
                 let meta = path.metadata().unwrap_or_else(|error| panic!("{}: {error}", path.display()));
                 (meta.uid(), meta.gid())
             };
-            assert_eq!(who(node.pid(uid, "root")), (first, first));
-            assert_eq!(who(node.pid(uid, "user")).0, first + 1000);
-            assert_eq!(who(node.pause_pid(uid)), (first, first));
+            assert_eq!(ids_on_node(node.pid(uid, "root")), (first, first));
+            assert_eq!(ids_on_node(node.pid(uid, "user")).0, first + 1000);
+            assert_eq!(ids_on_node(node.pause_pid(uid)), (first, first));
             // Volumes on disk store the ids that the pod sees. Volumes in memory belong to a single pod and store the
             // node's ids.
             assert_eq!(owner(&volumes.join("disk/file")), (0, 4321));
@@ -142,8 +142,8 @@ fn root_of_a_pod_with_users_of_its_own_is_nobody_on_the_node() {
         };
         node.wait("uid-two", "root running again", again).await;
         assert_eq!(node.processes("uid-one"), before);
-        assert_eq!(book(&node), given);
-        assert_eq!(who(node.pid("uid-two", "root")), (two, two));
+        assert_eq!(assigned_ranges(&node), ranges);
+        assert_eq!(ids_on_node(node.pid("uid-two", "root")), (two, two));
         // Updated values must have the same owner as the previous ones.
         let colour = node.data_dir().join("pods/uid-one/volumes/settings/colour");
         let is_blue = || std::fs::read_to_string(&colour).ok().filter(|text| text == "blue").map(drop);
@@ -153,7 +153,7 @@ fn root_of_a_pod_with_users_of_its_own_is_nobody_on_the_node() {
         // When the infra container dies, the pod gets a new sandbox but must keep its ids.
         kill_9(node.pause_pid("uid-one"));
         node.wait("uid-one", "root running again", again).await;
-        assert_eq!(who(node.pid("uid-one", "root")), (one, one));
+        assert_eq!(ids_on_node(node.pid("uid-one", "root")), (one, one));
 
         for uid in ["uid-one", "uid-two"] {
             node.api.delete(uid, 0).await;
@@ -162,7 +162,7 @@ fn root_of_a_pod_with_users_of_its_own_is_nobody_on_the_node() {
             node.wait_finished(uid).await;
             node.wait_gone(uid).await;
         }
-        assert!(book(&node).is_empty(), "{:?}", book(&node));
+        assert!(assigned_ranges(&node).is_empty(), "{:?}", assigned_ranges(&node));
         assert!(host.path().join("file").exists());
     });
 }
@@ -191,12 +191,12 @@ fn ids_that_are_all_taken_are_waited_for() {
         node.api.delete("uid-first", 0).await;
         node.wait_finished("uid-first").await;
         node.wait_running("uid-second").await;
-        assert_eq!(book(&node), [("uid-second".to_owned(), 200_000)].into());
+        assert_eq!(assigned_ranges(&node), [("uid-second".to_owned(), 200_000)].into());
         // The API server forgets a pod while no agent runs. The next agent must release the pod's ids.
         node.end(Signal::SIGKILL);
         node.api.forget("uid-second").await;
         node.start(&[]);
-        let empty = || book(&node).is_empty().then_some(());
+        let empty = || assigned_ranges(&node).is_empty().then_some(());
         node.api.wait_for("an empty book", empty, || node.agent_log()).await;
         node.wait_gone("uid-second").await;
     });
@@ -241,7 +241,7 @@ fn an_open_procfs_and_a_privileged_container_of_own_users() {
 }
 
 /// Reads a stream until its output contains `last`.
-async fn shown(tunnel: &mut support::fake_api::Tunnel, last: &str) -> String {
+async fn read_until(tunnel: &mut support::fake_api::Tunnel, last: &str) -> String {
     let mut text = String::new();
     while !text.contains(last) {
         match tunnel.next().await {
@@ -255,7 +255,7 @@ async fn shown(tunnel: &mut support::fake_api::Tunnel, last: &str) -> String {
     text
 }
 
-async fn types(tunnel: &support::fake_api::Tunnel, keys: &str) {
+async fn send_keys(tunnel: &support::fake_api::Tunnel, keys: &str) {
     let keys = exec_frame::Frame::Stdin(keys.as_bytes().to_vec().into());
     tunnel.send(Frame::Exec(ExecFrame { frame: Some(keys) })).await;
 }
@@ -277,7 +277,7 @@ fn a_user_takes_part_in_debugs_and_resizes_a_pod_with_users_of_its_own() {
         pod.spec_mut().containers[1].resources = requirements("100m", "16Mi");
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
-        let first = book(&node)[uid];
+        let first = assigned_ranges(&node)[uid];
         let log = node.wait_log(uid, "app", "1000").await;
         assert_eq!(log.replace('\r', ""), "/dev/pts/0\n1000\n", "the terminal is the container's user's");
 
@@ -286,8 +286,8 @@ fn a_user_takes_part_in_debugs_and_resizes_a_pod_with_users_of_its_own() {
         let attach =
             || Request::Attach(AttachStart { container: "app".into(), stdin: true, size, ..Default::default() });
         let mut tunnel = node.api.open(uid, attach()).await;
-        types(&tunnel, "x\n").await;
-        shown(&mut tunnel, "got x\r\n").await;
+        send_keys(&tunnel, "x\n").await;
+        read_until(&mut tunnel, "got x\r\n").await;
         drop(tunnel);
         node.end(Signal::SIGKILL);
         let api = node.api.clone();
@@ -296,17 +296,17 @@ fn a_user_takes_part_in_debugs_and_resizes_a_pod_with_users_of_its_own() {
         node.start(&[]);
         // The new agent reports the pod when it has found the pod's supervisor. Before that, it does not know any
         // running container.
-        let told = || (reports() > before).then_some(());
-        node.api.wait_for("the new agent's word on the pod", told, || node.agent_log()).await;
+        let has_reported = || (reports() > before).then_some(());
+        node.api.wait_for("the new agent's word on the pod", has_reported, || node.agent_log()).await;
         let mut tunnel = node.api.open(uid, attach()).await;
-        types(&tunnel, "y\n").await;
-        shown(&mut tunnel, "got y\r\n").await;
+        send_keys(&tunnel, "y\n").await;
+        read_until(&mut tunnel, "got y\r\n").await;
         drop(tunnel);
         // A program can have its own terminal in the same container.
         let command = ["sh", "-c", "tty; stty size; id -u; cat /proc/self/uid_map"].map(str::to_owned).to_vec();
         let exec = ExecStart { container: "app".into(), command, tty: true, size, ..ExecStart::default() };
         let mut tunnel = node.api.open(uid, Request::Exec(exec)).await;
-        let text = shown(&mut tunnel, "65536\r\n").await;
+        let text = read_until(&mut tunnel, "65536\r\n").await;
         let words: Vec<&str> = text.split_whitespace().collect();
         assert_eq!(words, ["/dev/pts/1", "30", "90", "1000", "0", &first.to_string(), "65536"]);
 
@@ -326,7 +326,7 @@ fn a_user_takes_part_in_debugs_and_resizes_a_pod_with_users_of_its_own() {
         node.api.put(pod.clone()).await;
         let log = node.wait_log(uid, "debug", "may").await;
         assert_eq!(log, "sleep 1234 \n0\n0\nmay\n");
-        assert_eq!(who(node.pid(uid, "debug")), (first, first));
+        assert_eq!(ids_on_node(node.pid(uid, "debug")), (first, first));
 
         // Limits can change while all these containers run.
         node.api.put(resized(&pod, requirements("200m", "96Mi"))).await;
@@ -338,6 +338,6 @@ fn a_user_takes_part_in_debugs_and_resizes_a_pod_with_users_of_its_own() {
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
-        assert!(book(&node).is_empty(), "{:?}", book(&node));
+        assert!(assigned_ranges(&node).is_empty(), "{:?}", assigned_ranges(&node));
     });
 }

@@ -47,16 +47,16 @@ spec:
         );
         node.api.put(pod(&yaml, uid)).await;
         node.wait(uid, "the reader's end", ended("reader")).await;
-        let told = node.wait_log(uid, "reader", "4321\n4321\n").await;
-        let lines: Vec<&str> = told.lines().collect();
-        assert_eq!(lines, ["of the node", "refused", "1000 4321", "4321"], "{told}");
+        let log = node.wait_log(uid, "reader", "4321\n4321\n").await;
+        let lines: Vec<&str> = log.lines().collect();
+        assert_eq!(lines, ["of the node", "refused", "1000 4321", "4321"], "{log}");
         let scratch = node.data_dir().join("pods").join(uid).join("volumes/scratch/logs/volumes/file");
         assert!(scratch.exists(), "{} is not there", scratch.display());
-        // The agent removes the volumes of a pod that has ended.
+        // The writer may end only now, because the agent removes the volumes of a pod that has ended.
         std::fs::write(host.path().join("made/go"), b"").expect("tell it");
         node.wait(uid, "the writer's end", ended("writer")).await;
-        let made = std::fs::read_to_string(host.path().join("made/file")).expect("what the container wrote");
-        assert_eq!(made, "from the container\n");
+        let written = std::fs::read_to_string(host.path().join("made/file")).expect("what the container wrote");
+        assert_eq!(written, "from the container\n");
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -70,7 +70,7 @@ fn what_cannot_be_mounted_says_why_and_is_tried_again() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let host = tempfile::tempdir().expect("tempdir");
-        let place = host.path().join("late");
+        let host_dir = host.path().join("late");
         let uid = "uid-late";
         let yaml = format!(
             r#"
@@ -88,12 +88,12 @@ spec:
       command: ["ls", "/late"]
       volumeMounts: [{{name: late, mountPath: /late}}]
 "#,
-            place.display()
+            host_dir.display()
         );
         node.api.put(pod(&yaml, uid)).await;
         let refused = || node.api.events(uid).iter().any(|reason| reason == "FailedMount").then_some(());
         node.api.wait_for("the refusal", refused, || node.agent_log()).await;
-        std::fs::create_dir(&place).expect("make it");
+        std::fs::create_dir(&host_dir).expect("make it");
         let status = node.wait(uid, "its end", ended("app")).await;
         assert_eq!(terminated(container(&status, "app")).map(|end| end.exit_code), Some(0));
         node.api.delete(uid, 0).await;

@@ -22,18 +22,18 @@ impl Server {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
         let (address, heads) = (listener.local_addr().expect("address"), Arc::<Mutex<Vec<String>>>::default());
-        let kept = heads.clone();
+        let shared_heads = heads.clone();
         // This thread ends with the test's process.
         std::thread::spawn(move || {
             for connection in listener.incoming().flatten() {
                 // An error means that the client has closed the connection.
-                let _ = answer(connection, &kept);
+                let _ = answer(connection, &shared_heads);
             }
         });
         Self { address, heads }
     }
 
-    fn asked(&self, path: &str) -> Vec<String> {
+    fn requests_for(&self, path: &str) -> Vec<String> {
         let line = format!("GET {path} ");
         self.heads.lock().expect("lock").iter().filter(|head| head.starts_with(&line)).cloned().collect()
     }
@@ -129,7 +129,7 @@ fn answers_redirects_and_tls_are_judged_as_kubernetes_does() {
             node.wait_event(&uid_of(path), "Unhealthy").await;
             assert!(!is_ready(&node.wait_running(&uid_of(path)).await), "{path}");
         }
-        assert!(!server.asked("/fine").is_empty());
+        assert!(!server.requests_for("/fine").is_empty());
         let mut uids: Vec<String> = good.iter().chain(&bad).map(|path| uid_of(path)).collect();
         uids.push("uid-tls".to_owned());
         remove(&node, &uids).await;
@@ -148,7 +148,7 @@ fn headers_are_the_manifests_and_hooks_find_ports_by_their_names() {
         };
         node.api.put(ready_when("uid-headers", probe)).await;
         node.wait("uid-headers", "ready", is_ready).await;
-        let head = server.asked("/headers?x=1").remove(0).to_lowercase();
+        let head = server.requests_for("/headers?x=1").remove(0).to_lowercase();
         for line in ["host: shop.example", "x-test: a", "x-test: b", "user-agent: kube-probe/1."] {
             assert!(head.contains(line), "{line} is not in\n{head}");
         }
@@ -176,9 +176,9 @@ fn headers_are_the_manifests_and_hooks_find_ports_by_their_names() {
         });
         node.api.put(hooks).await;
         node.wait("uid-hooks", "ready", is_ready).await;
-        assert!(server.asked("/started").remove(0).to_lowercase().contains("x-hook: yes"));
-        assert!(server.asked("/missing").is_empty());
+        assert!(server.requests_for("/started").remove(0).to_lowercase().contains("x-hook: yes"));
+        assert!(server.requests_for("/missing").is_empty());
         remove(&node, &["uid-headers".to_owned(), "uid-hooks".to_owned()]).await;
-        assert_eq!(server.asked("/missing").len(), 1, "asked once, before the end");
+        assert_eq!(server.requests_for("/missing").len(), 1, "asked once, before the end");
     });
 }

@@ -1,5 +1,8 @@
 //! A small API server for one node. It holds the node's pods, implements the service `Nodes`, and records what the
 //! agent reports.
+//!
+//! The "session" is the agent's permanent stream to the server. A "tunnel" is a further stream that the agent opens for
+//! one request of a user, such as `exec`.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -74,8 +77,12 @@ impl FakeApi {
         Self::start_at("127.0.0.1:0".parse().expect("address"), pod_cidr, Arc::default()).await
     }
 
-    async fn start_at(at: SocketAddr, pod_cidr: &str, state: Arc<Mutex<State>>) -> (Self, tokio::task::JoinHandle<()>) {
-        let listener = tokio::net::TcpListener::bind(at).await.expect("bind");
+    async fn start_at(
+        bind_address: SocketAddr,
+        pod_cidr: &str,
+        state: Arc<Mutex<State>>,
+    ) -> (Self, tokio::task::JoinHandle<()>) {
+        let listener = tokio::net::TcpListener::bind(bind_address).await.expect("bind");
         let address = listener.local_addr().expect("address");
         let api = Self { state, changed: Arc::default(), pod_cidr: pod_cidr.to_owned(), address };
         let server = tonic::transport::Server::builder()
@@ -94,7 +101,7 @@ impl FakeApi {
         format!("http://{}", self.address)
     }
 
-    async fn tell(&self, message: ToAgent) {
+    async fn send_to_agent(&self, message: ToAgent) {
         let session = self.state.lock().expect("lock").session.clone();
         if let Some(session) = session {
             let _ = session.send(Ok(ServerMessage { message: Some(message) })).await;
@@ -104,13 +111,13 @@ impl FakeApi {
     pub async fn put(&self, pod: Pod) {
         let uid = pod.metadata.as_ref().expect("metadata").uid.clone();
         self.state.lock().expect("lock").pods.insert(uid, pod.clone());
-        self.tell(ToAgent::PodUpsert(pod)).await;
+        self.send_to_agent(ToAgent::PodUpsert(pod)).await;
     }
 
     /// Adds or changes a ConfigMap or Secret.
     pub async fn put_source(&self, name: &str, source: ToAgent) {
         self.state.lock().expect("lock").sources.insert(name.to_owned(), source.clone());
-        self.tell(source).await;
+        self.send_to_agent(source).await;
     }
 
     /// Marks the pod for deletion, as a normal delete request does.
@@ -123,14 +130,15 @@ impl FakeApi {
             meta.deletion_grace_period_seconds = Some(grace_s);
             pod.clone()
         };
-        self.tell(ToAgent::PodUpsert(pod)).await;
+        self.send_to_agent(ToAgent::PodUpsert(pod)).await;
     }
 
     /// Removes the pod at once, as a delete request without a grace period does.
     pub async fn forget(&self, uid: &str) {
         let pod = self.state.lock().expect("lock").pods.remove(uid).expect("known pod");
         let meta = pod.metadata.expect("metadata");
-        self.tell(ToAgent::PodGone(PodGone { namespace: meta.namespace, name: meta.name, uid: meta.uid })).await;
+        self.send_to_agent(ToAgent::PodGone(PodGone { namespace: meta.namespace, name: meta.name, uid: meta.uid }))
+            .await;
     }
 
     /// The node's last status report since its registration.
@@ -150,8 +158,8 @@ impl FakeApi {
     /// The messages of all events with this reason.
     pub fn told(&self, uid: &str, reason: &str) -> Vec<String> {
         let state = self.state.lock().expect("lock");
-        let of_it = state.events.iter().filter(|event| event.uid == uid && event.reason == reason);
-        of_it.map(|event| event.message.clone()).collect()
+        let matching = state.events.iter().filter(|event| event.uid == uid && event.reason == reason);
+        matching.map(|event| event.message.clone()).collect()
     }
 
     pub fn is_finished(&self, uid: &str) -> bool {
@@ -204,7 +212,12 @@ impl FakeApi {
             state.tunnels.insert(id.clone(), sender);
             id
         };
-        self.tell(ToAgent::OpenStream(OpenStream { stream_id, pod_uid: pod_uid.into(), request: Some(request) })).await;
+        self.send_to_agent(ToAgent::OpenStream(OpenStream {
+            stream_id,
+            pod_uid: pod_uid.into(),
+            request: Some(request),
+        }))
+        .await;
         // In an emulated machine, the agent can need seconds to connect while sixty programs start.
         tokio::time::timeout(Duration::from_secs(30), receiver).await.expect("a tunnel in time").expect("tunnel")
     }
@@ -222,7 +235,7 @@ impl FakeApi {
         }
     }
 
-    fn take(&self, message: FromAgent) -> Option<ToAgent> {
+    fn handle_message(&self, message: FromAgent) -> Option<ToAgent> {
         let mut state = self.state.lock().expect("lock");
         let answer = match message {
             FromAgent::Heartbeat(Heartbeat { sequence }) => Some(ToAgent::Heartbeat(Heartbeat { sequence })),
@@ -238,8 +251,9 @@ impl FakeApi {
                     }
                 }
                 // Like the real API server, remove the object only if somebody has deleted it.
-                let marked = |pod: &Pod| pod.metadata.as_ref().is_some_and(|meta| meta.deletion_timestamp.is_some());
-                if report.finished && state.pods.get(&report.uid).is_none_or(marked) {
+                let is_deleted =
+                    |pod: &Pod| pod.metadata.as_ref().is_some_and(|meta| meta.deletion_timestamp.is_some());
+                if report.finished && state.pods.get(&report.uid).is_none_or(is_deleted) {
                     state.pods.remove(&report.uid);
                     state.finished.push(report.uid.clone());
                 }
@@ -262,7 +276,7 @@ impl FakeApi {
     }
 }
 
-type Out<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Nodes for FakeApi {
@@ -277,7 +291,7 @@ impl Nodes for FakeApi {
         }))
     }
 
-    type SessionStream = Out<ServerMessage>;
+    type SessionStream = ResponseStream<ServerMessage>;
 
     async fn session(
         &self,
@@ -299,7 +313,7 @@ impl Nodes for FakeApi {
         let api = self.clone();
         tokio::spawn(async move {
             while let Ok(Some(message)) = incoming.message().await {
-                if let Some(answer) = message.message.and_then(|message| api.take(message)) {
+                if let Some(answer) = message.message.and_then(|message| api.handle_message(message)) {
                     let _ = sender.send(Ok(ServerMessage { message: Some(answer) })).await;
                 }
             }
@@ -307,7 +321,7 @@ impl Nodes for FakeApi {
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
-    type TunnelStream = Out<TunnelFrame>;
+    type TunnelStream = ResponseStream<TunnelFrame>;
 
     async fn tunnel(&self, request: Request<Streaming<TunnelFrame>>) -> Result<Response<Self::TunnelStream>, Status> {
         let mut incoming = request.into_inner();

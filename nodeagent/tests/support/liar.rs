@@ -20,11 +20,11 @@ const TLS_HANDSHAKE: u8 = 22;
 #[derive(Clone)]
 pub enum Answer {
     /// Sends this content type and body.
-    Is(&'static str, Vec<u8>),
+    Body(&'static str, Vec<u8>),
     /// A manifest that the server sends for GET requests. It refuses HEAD requests.
     GetOnly(Vec<u8>),
     /// Sends the whole body but announces this length. If the length is greater, the connection ends too early.
-    Cut(Vec<u8>, usize),
+    WrongLength(Vec<u8>, usize),
     /// Ends the connection after this many bytes. Supports requests for the rest (`Range`).
     BreaksOff(Vec<u8>, usize),
     /// Sends half of the body, then nothing for 20 seconds.
@@ -32,7 +32,7 @@ pub enum Answer {
     /// Sends the body only to requests with this `Authorization` header. All others get status 401 with this challenge.
     Secret(String, String, Vec<u8>),
     /// Always answers with status 401 and this challenge.
-    Wants(String),
+    Unauthorized(String),
     /// Answers with this status and an endless body.
     Endless(&'static str),
     /// Sends one byte every 300 ms.
@@ -40,16 +40,16 @@ pub enum Answer {
     /// Sends the body in this many pieces, with a pause after each.
     Slowly(Vec<u8>, usize, Duration),
     /// Redirects the client to this URL.
-    SendsTo(String),
+    Redirect(String),
     /// Answers with this status and body. Further headers can follow the status, separated by a line break.
-    Says(&'static str, Vec<u8>),
+    Status(&'static str, Vec<u8>),
     /// Ends the connection without an answer.
     HangsUp,
     /// Sends the body as one chunk and ends the connection without the final, empty chunk.
-    Untidy(Vec<u8>),
+    NoFinalChunk(Vec<u8>),
     /// Uses the next answer of the list for each request, and then the last one for all others. The counter holds the
     /// number of requests.
-    InTurn(Arc<AtomicUsize>, Vec<Answer>),
+    Sequence(Arc<AtomicUsize>, Vec<Answer>),
     /// Waits until the flag is true, then answers.
     When(Arc<AtomicBool>, Box<Answer>),
     /// Sends the body if the request's form contains all of these texts.
@@ -60,34 +60,34 @@ pub struct Liar {
     /// The server's address, as `host:port`.
     pub host: String,
     /// The number of connections so far.
-    asked: Arc<AtomicUsize>,
+    requests: Arc<AtomicUsize>,
 }
 
 impl Liar {
     pub fn start(answers: BTreeMap<String, Answer>) -> Liar {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let host = listener.local_addr().expect("bound").to_string();
-        let asked = Arc::new(AtomicUsize::new(0));
-        let (own, count) = (host.clone(), asked.clone());
+        let requests = Arc::new(AtomicUsize::new(0));
+        let (own_host, count) = (host.clone(), requests.clone());
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 // Count every connection, even if no request follows.
                 count.fetch_add(1, Ordering::Relaxed);
-                let (own, answers) = (own.clone(), answers.clone());
-                std::thread::spawn(move || answer(stream, &own, &answers));
+                let (own_host, answers) = (own_host.clone(), answers.clone());
+                std::thread::spawn(move || answer(stream, &own_host, &answers));
             }
         });
-        Liar { host, asked }
+        Liar { host, requests }
     }
 
     /// The number of connections so far. Each connection has at most one request.
-    pub fn asked(&self) -> usize {
-        self.asked.load(Ordering::Relaxed)
+    pub fn requests(&self) -> usize {
+        self.requests.load(Ordering::Relaxed)
     }
 }
 
 /// Handles one request on one connection. Returns `None` if the client has closed the connection.
-fn answer(mut stream: TcpStream, own: &str, answers: &BTreeMap<String, Answer>) -> Option<()> {
+fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answer>) -> Option<()> {
     let mut request = Vec::new();
     while !request.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
@@ -102,8 +102,8 @@ fn answer(mut stream: TcpStream, own: &str, answers: &BTreeMap<String, Answer>) 
         }
     }
     let request = String::from_utf8_lossy(&request).into_owned();
-    let whole = request.split(' ').nth(1)?;
-    let path = whole.split('?').next()?;
+    let path_and_query = request.split(' ').nth(1)?;
+    let path = path_and_query.split('?').next()?;
     let header = |wanted: &str| {
         request.lines().find_map(|line| {
             let (name, value) = line.split_once(':')?;
@@ -119,23 +119,23 @@ fn answer(mut stream: TcpStream, own: &str, answers: &BTreeMap<String, Answer>) 
     }
     let mut form = vec![0; header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0)];
     stream.read_exact(&mut form).ok()?;
-    let mut say = |bytes: &[u8]| stream.write_all(bytes).ok();
+    let mut send = |bytes: &[u8]| stream.write_all(bytes).ok();
     let head = |status: &str, more: &str| format!("HTTP/1.1 {status}\r\n{more}\r\nConnection: close\r\n\r\n");
-    let sized =
+    let ok_head =
         |kind: &str, length: usize| head("200 OK", &format!("Content-Type: {kind}\r\nContent-Length: {length}"));
-    let wants = |challenge: &str| {
-        let challenge = challenge.replace("HOST", own);
+    let unauthorized = |challenge: &str| {
+        let challenge = challenge.replace("HOST", own_host);
         head("401 Unauthorized", &format!("WWW-Authenticate: {challenge}\r\nContent-Length: 0"))
     };
     // Prefer an answer for the whole path with its query: a mirror uses the query to choose the registry.
-    let mut answer = answers.get(whole).or_else(|| answers.get(path));
+    let mut answer = answers.get(path_and_query).or_else(|| answers.get(path));
     loop {
         answer = match answer {
-            Some(Answer::InTurn(asked, answers)) => {
-                answers.get(asked.fetch_add(1, Ordering::Relaxed)).or_else(|| answers.last())
+            Some(Answer::Sequence(requests, answers)) => {
+                answers.get(requests.fetch_add(1, Ordering::Relaxed)).or_else(|| answers.last())
             }
-            Some(Answer::When(is_time, answer)) => {
-                while !is_time.load(Ordering::Relaxed) {
+            Some(Answer::When(may_answer, answer)) => {
+                while !may_answer.load(Ordering::Relaxed) {
                     std::thread::sleep(Duration::from_millis(5));
                 }
                 Some(answer.as_ref())
@@ -144,85 +144,87 @@ fn answer(mut stream: TcpStream, own: &str, answers: &BTreeMap<String, Answer>) 
         };
     }
     match answer {
-        Some(Answer::Is(kind, body)) => {
-            say(sized(kind, body.len()).as_bytes())?;
-            say(body)
+        Some(Answer::Body(kind, body)) => {
+            send(ok_head(kind, body.len()).as_bytes())?;
+            send(body)
         }
         Some(Answer::GetOnly(_)) if !request.starts_with("GET ") => {
-            say(head("405 Method Not Allowed", "Content-Length: 0").as_bytes())
+            send(head("405 Method Not Allowed", "Content-Length: 0").as_bytes())
         }
         Some(Answer::GetOnly(body)) => {
-            say(sized(MANIFEST, body.len()).as_bytes())?;
-            say(body)
+            send(ok_head(MANIFEST, body.len()).as_bytes())?;
+            send(body)
         }
-        Some(Answer::Cut(body, promised)) => {
-            say(sized("x/y", *promised).as_bytes())?;
-            say(body)
+        Some(Answer::WrongLength(body, promised)) => {
+            send(ok_head("x/y", *promised).as_bytes())?;
+            send(body)
         }
-        Some(Answer::BreaksOff(body, most)) => {
+        Some(Answer::BreaksOff(body, max_bytes)) => {
             let range = header("range");
             let from = range.and_then(|range| range.strip_prefix("bytes=")?.strip_suffix('-')?.parse::<usize>().ok());
             let status = if from.is_some() { "206 Partial Content" } else { "200 OK" };
             let rest = &body[from.unwrap_or(0)..];
-            say(head(status, &format!("Content-Length: {}", rest.len())).as_bytes())?;
-            say(&rest[..rest.len().min(*most)])
+            send(head(status, &format!("Content-Length: {}", rest.len())).as_bytes())?;
+            send(&rest[..rest.len().min(*max_bytes)])
         }
         Some(Answer::Hangs(body)) => {
-            say(sized("x/y", body.len()).as_bytes())?;
-            say(&body[..body.len() / 2])?;
+            send(ok_head("x/y", body.len()).as_bytes())?;
+            send(&body[..body.len() / 2])?;
             std::thread::sleep(Duration::from_secs(20));
             Some(())
         }
         Some(Answer::Secret(wanted, _, body)) if authorization.as_deref() == Some(wanted) => {
-            say(sized(MANIFEST, body.len()).as_bytes())?;
-            say(body)
+            send(ok_head(MANIFEST, body.len()).as_bytes())?;
+            send(body)
         }
-        Some(Answer::Secret(_, challenge, _) | Answer::Wants(challenge)) => say(wants(challenge).as_bytes()),
+        Some(Answer::Secret(_, challenge, _) | Answer::Unauthorized(challenge)) => {
+            send(unauthorized(challenge).as_bytes())
+        }
         Some(Answer::Endless(status)) => {
-            say(head(status, "Transfer-Encoding: chunked").as_bytes())?;
+            send(head(status, "Transfer-Encoding: chunked").as_bytes())?;
             let chunk = [b"10000\r\n".as_slice(), &[b'x'; 0x1_0000], b"\r\n"].concat();
             loop {
-                say(&chunk)?;
+                send(&chunk)?;
             }
         }
         Some(Answer::Drips(body)) => {
-            say(sized("x/y", body.len()).as_bytes())?;
+            send(ok_head("x/y", body.len()).as_bytes())?;
             for byte in body {
-                say(&[*byte])?;
+                send(&[*byte])?;
                 std::thread::sleep(Duration::from_millis(300));
             }
             Some(())
         }
         Some(Answer::Slowly(body, pieces, pause)) => {
-            say(sized("x/y", body.len()).as_bytes())?;
+            send(ok_head("x/y", body.len()).as_bytes())?;
             for piece in body.chunks(body.len().div_ceil(*pieces)) {
-                say(piece)?;
+                send(piece)?;
                 std::thread::sleep(*pause);
             }
             Some(())
         }
-        Some(Answer::SendsTo(place)) => {
-            let place = place.replace("HOST", own);
-            say(head("307 Temporary Redirect", &format!("Location: {place}\r\nContent-Length: 0")).as_bytes())
+        Some(Answer::Redirect(url)) => {
+            let url = url.replace("HOST", own_host);
+            send(head("307 Temporary Redirect", &format!("Location: {url}\r\nContent-Length: 0")).as_bytes())
         }
-        Some(Answer::Says(status, body)) => {
-            say(head(status, &format!("Content-Type: text/html\r\nContent-Length: {}", body.len())).as_bytes())?;
-            say(body)
+        Some(Answer::Status(status, body)) => {
+            send(head(status, &format!("Content-Type: text/html\r\nContent-Length: {}", body.len())).as_bytes())?;
+            send(body)
         }
         Some(Answer::HangsUp) => None,
-        Some(Answer::Untidy(body)) => {
-            say(head("200 OK", "Transfer-Encoding: chunked").as_bytes())?;
-            say(format!("{:x}\r\n", body.len()).as_bytes())?;
-            say(body)?;
-            say(b"\r\n")
+        Some(Answer::NoFinalChunk(body)) => {
+            send(head("200 OK", "Transfer-Encoding: chunked").as_bytes())?;
+            send(format!("{:x}\r\n", body.len()).as_bytes())?;
+            send(body)?;
+            send(b"\r\n")
         }
         Some(Answer::Form(parts, body)) if parts.iter().all(|part| String::from_utf8_lossy(&form).contains(part)) => {
-            say(sized("application/json", body.len()).as_bytes())?;
-            say(body)
+            send(ok_head("application/json", body.len()).as_bytes())?;
+            send(body)
         }
-        Some(Answer::Form(..)) => say(head("400 Bad Request", "Content-Length: 0").as_bytes()),
-        Some(Answer::InTurn(..) | Answer::When(..)) => unreachable!("they stand for others"),
-        None => say(head("404 Not Found", "Content-Length: 0").as_bytes()),
+        Some(Answer::Form(..)) => send(head("400 Bad Request", "Content-Length: 0").as_bytes()),
+        Some(Answer::Sequence(..) | Answer::When(..)) => unreachable!("they stand for others"),
+        None => send(head("404 Not Found", "Content-Length: 0").as_bytes()),
     }
 }
 
@@ -275,10 +277,10 @@ pub fn image(content: &[u8]) -> (BTreeMap<String, Answer>, Vec<u8>, Vec<u8>) {
     let config = config_of(&[&layer], "");
     let manifest = manifest_of(&config, config.len() as u64, &[(digest(&layer), layer.len() as u64)]);
     let answers = BTreeMap::from([
-        ("/v2/a/b/manifests/1".to_owned(), Answer::Is(MANIFEST, manifest.clone())),
-        (format!("/v2/a/b/manifests/{}", digest(&manifest)), Answer::Is(MANIFEST, manifest.clone())),
-        (format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Is("x/y", config)),
-        (format!("/v2/a/b/blobs/{}", digest(&layer)), Answer::Is("x/y", layer.clone())),
+        ("/v2/a/b/manifests/1".to_owned(), Answer::Body(MANIFEST, manifest.clone())),
+        (format!("/v2/a/b/manifests/{}", digest(&manifest)), Answer::Body(MANIFEST, manifest.clone())),
+        (format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Body("x/y", config)),
+        (format!("/v2/a/b/blobs/{}", digest(&layer)), Answer::Body("x/y", layer.clone())),
     ]);
     (answers, manifest, layer)
 }
