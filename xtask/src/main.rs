@@ -1,12 +1,12 @@
 //! `cargo xtask`: the project's commands for developers and CI, such as `demo` and `test`. It uses only the standard
 //! library, so that it compiles in a second.
 
-mod again;
 mod bench;
 mod compose;
 mod docker;
 mod fuzz;
 mod images;
+mod lanes;
 mod programs;
 mod run;
 mod setup;

@@ -8,7 +8,7 @@ use std::process::Stdio;
 pub struct Program {
     /// The directory of its package. The tests expect to run there.
     pub dir: PathBuf,
-    /// The name of its file in `tests/`; empty for a library's own tests.
+    /// The name of its file in `tests/` or of its binary; empty for a library's own tests.
     pub name: String,
     /// The compiled file.
     pub executable: PathBuf,
@@ -33,8 +33,8 @@ pub fn build() -> Result<Vec<Program>, String> {
     if programs.is_empty() { Err("cargo test --no-run names no test program".to_owned()) } else { Ok(programs) }
 }
 
-/// Reads a line of cargo's JSON report. Returns the test program that the line describes, if it belongs to a file of
-/// `tests/` or to a library. Format: doc.rust-lang.org/cargo/reference/external-tools.html.
+/// Reads a line of cargo's JSON report. Returns the test program that the line describes, if any.
+/// Format: doc.rust-lang.org/cargo/reference/external-tools.html.
 fn program(line: &str) -> Option<Program> {
     let profile = line.split_once(r#""profile":{"#)?.1.split('}').next()?;
     if !line.contains(r#""reason":"compiler-artifact""#) || !profile.contains(r#""test":true"#) {
@@ -42,9 +42,8 @@ fn program(line: &str) -> Option<Program> {
     }
     let target = &line[line.find(r#""target":{"#)?..];
     let name = match text(target, r#""kind":[""#)? {
-        "test" => text(target, r#""name":""#)?,
         "lib" => "",
-        _ => return None,
+        _ => text(target, r#""name":""#)?,
     };
     let dir = Path::new(text(line, r#""manifest_path":""#)?).parent()?.to_path_buf();
     Some(Program { dir, name: name.to_owned(), executable: text(line, r#""executable":""#)?.into() })
@@ -69,7 +68,8 @@ mod tests {
         let found = program(&line("test", "true")).map(|found| (found.dir, found.name, found.executable));
         assert_eq!(found, Some(("/w/store".into(), "crash".to_owned(), "/t/crash-1".into())));
         assert_eq!(program(&line("lib", "true")).map(|found| found.name).as_deref(), Some(""));
-        for (kind, test) in [("bin", "true"), ("test", "false")] {
+        assert_eq!(program(&line("bin", "true")).map(|found| found.name).as_deref(), Some("crash"));
+        for (kind, test) in [("bin", "false"), ("test", "false")] {
             assert!(program(&line(kind, test)).is_none(), "{kind} {test}");
         }
         assert!(program(r#"{"reason":"build-finished","success":true}"#).is_none());

@@ -90,21 +90,26 @@ pub fn cargo_with(args: &[&str], environment: &[(&str, &str)]) -> Result<(), Str
     command(cargo_command().args(args).envs(environment.iter().copied()))
 }
 
-/// The same cargo that started xtask, in the root of the source tree, without the variables that cargo sets for xtask's
-/// own package.
+/// The same cargo that started xtask, in the root of the source tree.
+pub fn cargo_command() -> Command {
+    let mut cargo = outside_of_xtask(std::env::var("CARGO").unwrap_or_else(|_| "cargo".into()));
+    cargo.current_dir(root());
+    cargo
+}
+
+/// A command without the variables that cargo sets for xtask's own package.
 ///
 /// Some build scripts (ring's) depend on these variables. With them, a switch between `cargo xtask` and `cargo build`
 /// would rebuild ring and every crate that uses it.
-pub fn cargo_command() -> Command {
-    let mut cargo = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".into()));
+pub fn outside_of_xtask(program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = Command::new(program);
     let of_package = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(of_package) {
-            cargo.env_remove(name);
+            command.env_remove(name);
         }
     }
-    cargo.current_dir(root());
-    cargo
+    command
 }
 
 /// The command line, as a user would type it.

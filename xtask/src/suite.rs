@@ -1,9 +1,14 @@
 //! `cargo xtask test`: everything that CI runs. The fast stages come first, so that most mistakes show early. Each
 //! stage prints how long it took.
 
-use crate::{again, compose, images, programs, run, setup, vm};
+use crate::lanes::{self, Job};
+use crate::programs::{self, Program};
+use crate::{compose, images, run, setup, vm};
 use std::process::Command;
 use std::time::Instant;
+
+/// The programs of the crate `tests` that do not depend on `MINIPOD_TEST_STORE`. All others run with both stores.
+const WITH_ONE_STORE: &[&str] = &["", "minipod-bench", "floors", "secure_etcd", "store"];
 
 /// `cargo xtask test [FILTER]`. With a filter, it builds only what the tests need and runs only the matching tests.
 ///
@@ -25,12 +30,9 @@ pub fn test(filter: &[&str]) -> Result<(), String> {
         stage("the cluster in containers", || compose::run("test", compose::Store::Embedded))?;
         stage("the cluster in containers, on etcd", || compose::run("test", compose::Store::Etcd))?;
         stage("a node with cgroup version 2", vm::quick)?;
+        stage("examples in the documentation", || run::command(cargo_test().arg("--doc")))?;
     }
-    if all {
-        // The last stage runs the same tests of whole clusters with the embedded store.
-        stage("whole clusters on etcd", on_etcd)?;
-    }
-    // The tests run last, so that cargo's summary is the end of the output.
+    // The tests run last, so that their summary is the end of the output.
     let tested = stage("tests", || if all { all_tests() } else { run::command(cargo_test().arg("--").args(filter)) });
     eprintln!("==> all stages: {:.0} s", start.elapsed().as_secs_f64());
     tested
@@ -44,31 +46,40 @@ fn cargo_test() -> Command {
     cargo
 }
 
+/// Runs all test programs in three lanes: whole clusters, the node, and all other crates.
 fn all_tests() -> Result<(), String> {
-    again::tests(cargo_test().arg("--no-fail-fast"), |failed| {
-        let mut again = cargo_test();
-        again.args(["--", "--exact", "--test-threads=1"]).args(failed);
-        again
-    })
+    let mut programs = programs::build()?;
+    programs.sort_by(|a, b| (&a.dir, &a.name).cmp(&(&b.dir, &b.name)));
+    let [mut clusters, mut node, mut others] = [Vec::new(), Vec::new(), Vec::new()];
+    for program in &programs {
+        let is_in = |dir: &str| program.dir.starts_with(run::root().join(dir));
+        if is_in("tests") {
+            clusters.push(job(program, None));
+            if !WITH_ONE_STORE.contains(&program.name.as_str()) {
+                clusters.push(job(program, Some("etcd")));
+            }
+        } else if is_in("nodeagent") {
+            node.push(job(program, None));
+        } else {
+            others.push(job(program, None));
+        }
+    }
+    let passed = lanes::run(&[clusters, node, others], |text| print!("{text}"))?;
+    println!("{passed} passed, 0 failed");
+    Ok(())
 }
 
-/// Runs the tests of whole clusters (the crate `tests`) with Debian's etcd as the store.
-fn on_etcd() -> Result<(), String> {
-    let of_clusters = run::root().join("tests");
-    for program in programs::build()?.iter().filter(|program| program.dir == of_clusters && !program.name.is_empty()) {
-        run::step(&format!("on etcd: {}", program.name));
-        let tests = || {
-            let mut tests = Command::new(&program.executable);
-            tests.current_dir(&program.dir).env("MINIPOD_TEST_STORE", "etcd");
-            tests
-        };
-        again::tests(&mut tests(), |failed| {
-            let mut again = tests();
-            again.args(["--exact", "--test-threads=1"]).args(failed);
-            again
-        })?;
-    }
-    Ok(())
+/// A run of a program. `store`: the store of its clusters, if not the default.
+fn job<'a>(program: &'a Program, store: Option<&'a str>) -> Job<'a> {
+    let package = program.dir.strip_prefix(run::root()).unwrap_or(&program.dir).display();
+    let name = if program.name.is_empty() { "library" } else { &program.name };
+    let title = format!("{package} {name}{}", store.map(|store| format!(" on {store}")).unwrap_or_default());
+    let command = move || {
+        let mut command = run::outside_of_xtask(&program.executable);
+        command.current_dir(&program.dir).envs(store.map(|store| ("MINIPOD_TEST_STORE", store)));
+        command
+    };
+    Job { title, command: Box::new(command) }
 }
 
 /// Builds the documentation, because rustdoc finds broken links. Private items are included: public docs link to them.

@@ -1,0 +1,142 @@
+//! Runs test programs side by side, and repeats the failed tests alone if they are few.
+//!
+//! Most tests wait for processes and timers, so one program alone leaves the cores idle. A *lane* is a list of programs
+//! that run one after the other. All lanes run at the same time.
+//!
+//! On a slow and shared machine, a test with many real processes can fail by chance. So each failed test runs a second
+//! time, alone. If it fails again, the whole run fails. If it passes, the run succeeds, but the output names the test
+//! as unsteady: this is a defect too.
+
+use std::process::{Command, Stdio};
+
+/// Maximum number of failed tests that are repeated. If more tests fail, this is no chance: the code is broken.
+const MAX_REPEATED: usize = 5;
+
+/// A test program.
+pub struct Job<'a> {
+    /// The program's name in the output.
+    pub title: String,
+    /// Makes the command that runs all tests of the program.
+    pub command: Box<dyn Fn() -> Command + Sync + 'a>,
+}
+
+/// The result of one run of a program.
+#[derive(Default)]
+struct Outcome {
+    passed: usize,
+    /// The names of the failed tests.
+    failed: Vec<String>,
+    /// Whether the program failed in another way than by these tests, for example by a signal.
+    is_broken: bool,
+}
+
+/// Runs all jobs, and returns the number of passed tests. `print` gets the whole output of a program when it has ended.
+///
+/// # Errors
+/// When more than [`MAX_REPEATED`] tests fail, when a test fails twice, or when a program ends without a result.
+pub fn run(lanes: &[Vec<Job<'_>>], print: fn(&str)) -> Result<usize, String> {
+    let outcomes: Vec<Outcome> = std::thread::scope(|scope| {
+        let run_lane = |lane: &[Job<'_>]| lane.iter().map(|job| job.run(&[], print)).collect::<Vec<_>>();
+        let threads: Vec<_> = lanes.iter().map(|lane| scope.spawn(move || run_lane(lane))).collect();
+        threads.into_iter().flat_map(|thread| thread.join().expect("a lane has panicked")).collect()
+    });
+    let failures: Vec<_> = lanes.iter().flatten().zip(&outcomes).filter(|(_, outcome)| !outcome.is_good()).collect();
+    let repeated: usize = outcomes.iter().map(|outcome| outcome.failed.len()).sum();
+    if repeated > MAX_REPEATED || outcomes.iter().any(|outcome| outcome.is_broken) {
+        return Err(failures.iter().map(|(job, outcome)| format!("\n  {}", job.failure(outcome))).collect());
+    }
+    for (job, first) in failures {
+        let second = job.run(&first.failed, print);
+        if !second.is_good() || second.passed != first.failed.len() {
+            return Err(format!("failed twice: {}", job.failure(first)));
+        }
+        print(&format!("==> UNSTEADY, to be mended: {}\n", job.failure(first)));
+    }
+    Ok(outcomes.iter().map(|outcome| outcome.passed).sum::<usize>() + repeated)
+}
+
+impl Job<'_> {
+    /// Runs the named tests one by one, or all tests if there are no names.
+    fn run(&self, names: &[String], print: fn(&str)) -> Outcome {
+        let mut command = (self.command)();
+        if !names.is_empty() {
+            command.args(["--exact", "--test-threads=1"]).args(names);
+        }
+        // The title comes first, so that the output names a program that hangs.
+        print(&format!("==> start {}\n", self.title));
+        match command.stdin(Stdio::null()).stderr(Stdio::inherit()).output() {
+            Ok(output) => {
+                let text = String::from_utf8_lossy(&output.stdout);
+                print(&format!("==> {} ({}){text}", self.title, output.status));
+                Outcome::read(&text, output.status.success())
+            }
+            Err(error) => {
+                print(&format!("==> {} does not start: {error}\n", self.title));
+                Outcome { is_broken: true, ..Outcome::default() }
+            }
+        }
+    }
+
+    fn failure(&self, outcome: &Outcome) -> String {
+        let end = if outcome.is_broken { " (the program ended without a valid result)" } else { "" };
+        format!("{}: {}{end}", self.title, outcome.failed.join(", "))
+    }
+}
+
+impl Outcome {
+    /// Reads the output of a test program. `succeeded`: its exit code was 0.
+    fn read(output: &str, succeeded: bool) -> Outcome {
+        let failed: Vec<String> = output.lines().filter_map(name_of_failed).map(str::to_owned).collect();
+        // The last line is like `test result: FAILED. 7 passed; 1 failed; 0 ignored`.
+        let result = output.lines().rev().find_map(|line| line.strip_prefix("test result: ")).unwrap_or_default();
+        let count = |word: &str| result.split_once(word)?.0.rsplit(' ').next()?.parse::<usize>().ok();
+        let is_broken = count(" failed;") != Some(failed.len()) || succeeded != failed.is_empty();
+        Outcome { passed: count(" passed;").unwrap_or(0), failed, is_broken }
+    }
+
+    fn is_good(&self) -> bool {
+        !self.is_broken && self.failed.is_empty()
+    }
+}
+
+/// The test's name, from a line such as `test module::name ... FAILED`.
+fn name_of_failed(line: &str) -> Option<&str> {
+    let name = line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?;
+    Some(name.strip_suffix(" - should panic").unwrap_or(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A script that acts like a test program in which one test passes and these tests fail.
+    fn failing(names: &[&str]) -> String {
+        let lines: String = names.iter().map(|name| format!("echo 'test {name} ... FAILED';")).collect();
+        format!("{lines} echo 'test result: done. 1 passed; {0} failed; 0 ignored'; exit {0}", names.len())
+    }
+
+    /// A job that runs the script `first` for all tests, and `second` when it has to repeat the test `c::d`.
+    fn job(first: &str, second: &str) -> Job<'static> {
+        let script = format!("if [ \"$*\" = '--exact --test-threads=1 c::d' ]; then {second}; else {first}; fi");
+        let command = move || {
+            let mut command = Command::new("sh");
+            command.args(["-c", &script, "sh"]);
+            command
+        };
+        Job { title: "job".to_owned(), command: Box::new(command) }
+    }
+
+    #[test]
+    fn what_fails_once_is_run_again_and_what_fails_twice_fails() {
+        let (good, one) = (&failing(&[]), &failing(&["c::d"]));
+        // The output is discarded: on the console it would look like real failures.
+        let passed = |lanes: &[Vec<Job<'_>>]| run(lanes, |_| {}).ok();
+        assert_eq!(passed(&[vec![job(good, "false")]]), Some(1));
+        assert_eq!(passed(&[vec![job(good, "false")], vec![job(one, good)]]), Some(3));
+        assert_eq!(passed(&[vec![job(one, one)]]), None);
+        for broken in ["exit 101", "true", "echo 'test c::d ... FAILED'; exit 101"] {
+            assert_eq!(passed(&[vec![job(one, good), job(broken, good)]]), None, "{broken}");
+        }
+        assert_eq!(passed(&[(0..=MAX_REPEATED).map(|_| job(one, good)).collect()]), None);
+    }
+}
