@@ -39,7 +39,16 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("minipod-nodeagent-image", &["minipod-nodeagent", "minipod-tests"]),
     ("minipod-nodeagent-logs", &["minipod-nodeagent", "minipod-tests"]),
     ("minipod-nodeagent-network", &["minipod-nodeagent", "minipod-tests"]),
-    ("minipod-podshim", &["minipod-nodeagent", "minipod-nodeagent-image", "minipod-nodeagent-logs", "minipod-tests"]),
+    (
+        "minipod-podshim",
+        &[
+            "minipod-nodeagent",
+            "minipod-nodeagent-image",
+            "minipod-nodeagent-logs",
+            "minipod-nodeagent-network",
+            "minipod-tests",
+        ],
+    ),
     ("minipod-pause", &["minipod-nodeagent", "minipod-tests"]),
     ("minipod-nodeagent-seccomp", &["minipod-nodeagent", "minipod-tests"]),
 ];

@@ -3,7 +3,7 @@
 //!
 //! A pod can name any registry, so the agent trusts none of them. Every answer except a layer has a limit in bytes and
 //! in time. A registry may ask for credentials once per request. The agent checks the target of each redirection: it
-//! must speak TLS, and must not be this machine itself (its services, a cloud's metadata address). Hosts that the
+//! must speak TLS, and must not have a loopback or link-local address, such as a cloud's metadata. Hosts that the
 //! node's operator has configured are exempt from this check.
 //!
 //! The *idle timeout* is how long a registry may send nothing. The other time limits are derived from it.
