@@ -2,6 +2,7 @@
 
 #[allow(unsafe_code, reason = "the one module that may: see there")]
 pub mod identity;
+pub mod nobody;
 pub mod sysctls;
 pub mod users;
 

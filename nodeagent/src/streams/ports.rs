@@ -1,14 +1,14 @@
 //! Connects users to ports in a pod.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream as StdTcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{PortFrame, PortStart, TunnelFrame, port_frame};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
@@ -16,6 +16,7 @@ use super::tunnel::{Tunnel, frame};
 use crate::net::Netns;
 use crate::pod::shim::{Shim, ShimError};
 use crate::pod::state::PodState;
+use crate::security::nobody;
 
 /// How long a program in the pod may take to accept a connection. The connection uses the loopback interface, so it
 /// takes time only if the program's queue of new connections is full.
@@ -29,15 +30,13 @@ pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortSta
     let port = u16::try_from(start.port).ok().filter(|port| *port != 0).ok_or_else(wrong)?;
     let not_running = || Status::failed_precondition("the pod is not running");
     let netns = netns(pod.shim.as_ref().ok_or_else(not_running)?).await?.ok_or_else(not_running)?;
-    let connected = tokio::task::spawn_blocking(move || connect(&netns, port)).await;
-    let connected = connected.map_err(|error| Status::internal(error.to_string()))?;
     let refused = |error: io::Error| match error.kind() {
         io::ErrorKind::ConnectionRefused => {
             Status::failed_precondition(format!("port {port}: nothing in the pod listens there on localhost"))
         }
         _ => Status::unavailable(format!("port {port}: connect in the pod: {error}")),
     };
-    let (reader, writer) = connected.and_then(TcpStream::from_std).map_err(refused)?.into_split();
+    let (reader, writer) = connect(netns, port).await.map_err(refused)?.into_split();
     let Tunnel { sender, incoming } = tunnel;
     // Both directions run in one task and do not wait for each other, because a program may answer before it has read
     // everything.
@@ -61,20 +60,21 @@ async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
 
 /// Connects inside the pod's network namespace. The socket stays in that namespace, even if another thread uses it
 /// later.
-fn connect(netns: &Netns, port: u16) -> io::Result<StdTcpStream> {
-    let to = |address: IpAddr| StdTcpStream::connect_timeout(&SocketAddr::new(address, port), CONNECT_TIMEOUT);
-    let connected = netns.run(|| match to(Ipv4Addr::LOCALHOST.into()) {
+async fn connect(netns: Netns, port: u16) -> io::Result<TcpStream> {
+    let (v4, v6) = (IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST));
+    let [first, second] = tokio::task::spawn_blocking(move || netns.run(|| [v4, v6].map(nobody::socket))).await??;
+    match connect_socket(first, SocketAddr::new(v4, port)).await {
         // The program may listen only on IPv6, so the agent tries both addresses, as clients do with the name
         // localhost.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            to(Ipv6Addr::LOCALHOST.into()).map_err(|_| error)
+            connect_socket(second, SocketAddr::new(v6, port)).await.map_err(|_| error)
         }
         answer => answer,
-    })?;
-    let stream = connected?;
-    stream.set_nonblocking(true)?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
+    }
+}
+
+async fn connect_socket(socket: io::Result<TcpSocket>, to: SocketAddr) -> io::Result<TcpStream> {
+    tokio::time::timeout(CONNECT_TIMEOUT, socket?.connect(to)).await?
 }
 
 async fn to_user(mut reader: OwnedReadHalf, sender: &mpsc::Sender<TunnelFrame>) -> Result<(), Status> {

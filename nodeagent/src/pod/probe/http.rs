@@ -11,7 +11,8 @@ use hyper_util::rt::TokioIo;
 use reqwest::header::{ACCEPT, CONNECTION, HOST, HeaderMap, HeaderValue, LOCATION, USER_AGENT};
 use reqwest::{StatusCode, Url};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+
+use crate::security::nobody;
 
 /// How many redirects are followed, as in Kubernetes.
 const MAX_REDIRECTS: usize = 10;
@@ -66,7 +67,7 @@ async fn send_without_tls(url: &Url, mut headers: HeaderMap) -> Result<(StatusCo
     let path = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
     let mut request = http::Request::get(path).body(String::new()).map_err(|error| failed(&error))?;
     *request.headers_mut() = headers;
-    let stream = TcpStream::connect((host.trim_matches(['[', ']']), port)).await.map_err(|error| failed(&error))?;
+    let stream = nobody::connect(host.trim_matches(['[', ']']), port).await.map_err(|error| failed(&error))?;
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(WriteFirst::new(stream))).await;
     let (mut sender, connection) = handshake.map_err(|error| failed(&error))?;
     // If the connection fails, the answer has the error.
@@ -79,7 +80,7 @@ async fn send_without_tls(url: &Url, mut headers: HeaderMap) -> Result<(StatusCo
 }
 
 /// The client for all HTTPS requests. It keeps no connections, because a probe must test whether the server accepts new
-/// ones.
+/// ones. Its connections belong to root, but an API server's plain port speaks no TLS and so gets no request.
 fn tls_client() -> Result<&'static reqwest::Client, String> {
     static CLIENT: OnceLock<Result<reqwest::Client, String>> = OnceLock::new();
     let made = CLIENT.get_or_init(|| {

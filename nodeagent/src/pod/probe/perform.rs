@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hyper_util::rt::TokioIo;
 use minipod_proto::v1::int_or_string::Value as Port;
 use minipod_proto::v1::{
     Container, ExecAction, GrpcAction, HttpGetAction, IntOrString, LifecycleHandler, Probe, TcpSocketAction,
@@ -15,6 +16,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 use super::Outcome;
 use crate::pod::shim::{ExecOutput, ExecStreams, Shim};
+use crate::security::nobody;
 
 /// Maximum number of bytes of a program's output that are kept for messages, as in Kubernetes.
 const MAX_OUTPUT_BYTES: usize = 10 << 10;
@@ -141,7 +143,7 @@ async fn tcp(target: &Target, action: &TcpSocketAction) -> Outcome {
         Err(why) => return Outcome::Failure(why),
     };
     let host = if action.host.is_empty() { &target.address } else { &action.host };
-    match tokio::net::TcpStream::connect((host.as_str(), port)).await {
+    match nobody::connect(host, port).await {
         Ok(_) => Outcome::Success(String::new()),
         Err(error) => Outcome::Failure(format!("connect to {host}:{port}: {error}")),
     }
@@ -154,7 +156,11 @@ async fn grpc(target: &Target, action: &GrpcAction) -> Outcome {
         Ok(endpoint) => endpoint,
         Err(error) => return failure(&error),
     };
-    let channel = match endpoint.connect().await {
+    let connector = tower::service_fn(|url: http::Uri| async move {
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        nobody::connect(host, url.port_u16().unwrap_or_default()).await.map(TokioIo::new)
+    });
+    let channel = match endpoint.connect_with_connector(connector).await {
         Ok(channel) => channel,
         Err(error) => return failure(&error),
     };
