@@ -11,7 +11,7 @@ use clap::Parser;
 use minipod_apiserver::{
     auth::door::PlainRule,
     cache::Limits,
-    nodes::cidr::ClusterCidr,
+    nodes::{cidr::ClusterCidr, servers::ServiceArgs},
     pki,
     pod_security::Level,
     serve::{self, Config, Replica, SecureListen, ServeError, StartError, StoreAt, StoreListen},
@@ -126,6 +126,8 @@ struct Args {
     /// the life of the cluster.
     #[arg(long, env = "MINIPOD_NODE_CIDR_MASK_SIZE", default_value_t = minipod_apiserver::nodes::cidr::NODE_BITS)]
     node_cidr_mask_size: u32,
+    #[command(flatten)]
+    service: ServiceArgs,
     /// How long a node may be silent before it counts as not ready: for example 15s, 500ms or 2m.
     #[arg(long, env = "MINIPOD_NODE_GRACE", default_value = "15s", value_parser = duration)]
     node_grace: Duration,
@@ -304,6 +306,8 @@ enum MainError {
     Telemetry(#[from] TelemetryError),
     #[error("{0}")]
     NodeCidr(String),
+    #[error("{0}")]
+    ServiceCidr(String),
     #[error("--node-grace: at least 100ms is needed to tell silence from a slow network")]
     Grace,
     #[error("--peers: they are the members of --store=embedded; an etcd knows its own")]
@@ -361,6 +365,7 @@ async fn serve(args: Args) -> Result<(), MainError> {
         advertise: args.advertise,
         metrics_listen: args.metrics_listen,
         cluster_cidr: args.cluster_cidr.with_node_bits(args.node_cidr_mask_size).map_err(MainError::NodeCidr)?,
+        service_address: args.service.address(args.cluster_cidr).map_err(MainError::ServiceCidr)?,
         node_grace: args.node_grace,
         keep_history: Some(args.keep_history).filter(|keep| !keep.is_zero()),
         pod_security: args.pod_security,

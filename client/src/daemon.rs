@@ -82,6 +82,11 @@ impl DaemonLogin {
 
     /// Renews the certificate in time, for ever. Connections that begin later use the new one.
     pub async fn keep_renewed(&self) {
+        self.keep_renewed_at(Vec::new).await;
+    }
+
+    /// As [`DaemonLogin::keep_renewed`]. If no server of the file answers, it asks those that `more_servers` returns.
+    pub async fn keep_renewed_at(&self, more_servers: impl Fn() -> Vec<String>) {
         loop {
             let renew_at = self
                 .read()
@@ -92,7 +97,7 @@ impl DaemonLogin {
                 return;
             };
             tokio::time::sleep(renew_at.duration_since(SystemTime::now()).unwrap_or_default()).await;
-            match self.renew().await {
+            match self.renew(&more_servers()).await {
                 Ok(()) => tracing::info!("the daemon's certificate is renewed"),
                 Err(error) => {
                     tracing::warn!(%error, "the daemon's certificate is not renewed yet");
@@ -106,10 +111,10 @@ impl DaemonLogin {
         Kubeconfig::read(&self.path).and_then(|file| file.login(None, &self.path)).ok()
     }
 
-    async fn renew(&self) -> Result<(), JoinError> {
+    async fn renew(&self, more_servers: &[String]) -> Result<(), JoinError> {
         let (key, signing_request) = signing_request()?;
         let mut last = Status::unavailable("the file names no API server");
-        for server in &self.servers {
+        for server in self.servers.iter().chain(more_servers) {
             let mut api = IdentitiesClient::new(self.credentials.channel(server, set_up)?);
             match api.renew(RenewRequest { signing_request: signing_request.clone() }).await {
                 Ok(answer) => {

@@ -80,6 +80,9 @@ pub struct Config {
     /// Longest delay before a container that ends again and again is restarted, in milliseconds.
     #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u64).range(1..=300_000))]
     pub max_restart_backoff_ms: u64,
+    /// The agent renews the token of a pod after half of its life, and at this age at the latest, in milliseconds.
+    #[arg(long, default_value_t = 86_400_000, value_parser = clap::value_parser!(u64).range(100..))]
+    pub max_token_age_ms: u64,
     /// A registry, `HOST[:PORT]`, that the agent contacts without TLS. May be given several times.
     #[arg(long = "registry-http", value_parser = parse_plain)]
     pub registry_http: Vec<String>,

@@ -68,7 +68,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     let dialer = Dialer { credentials: login.as_ref().map(|login| login.credentials.clone()) };
     let agent = Arc::new(Agent::new(&config, dialer).map_err(|error| report::chain(&error))?);
     if let Some(login) = login {
-        tokio::spawn(async move { login.keep_renewed().await });
+        let agent = agent.clone();
+        tokio::spawn(async move { login.keep_renewed_at(|| agent.known_servers()).await });
     }
     serve_metrics(&agent, &config, shutdown.clone()).await.map_err(|error| report::chain(&error))?;
     agent.enforce_allocatable(&config);

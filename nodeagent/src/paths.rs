@@ -44,8 +44,8 @@ impl Paths {
     /// The lowest layer of each container's root file system. It contains mount points, see
     /// [`crate::pod::execute::make_mount_points`].
     #[must_use]
-    pub fn mount_points(&self) -> PathBuf {
-        self.data.join("mount-points")
+    pub fn mount_points(&self, has_token: bool) -> PathBuf {
+        self.data.join(if has_token { "mount-points-token" } else { "mount-points" })
     }
 
     /// The agent's directories below `run` and `data`.
@@ -100,6 +100,12 @@ impl Paths {
     #[must_use]
     pub fn cluster(&self) -> PathBuf {
         self.data.join("cluster")
+    }
+
+    /// The API servers that the agent has learned of, see [`crate::api::servers`].
+    #[must_use]
+    pub fn api_servers(&self) -> PathBuf {
+        self.data.join("api-servers")
     }
 
     /// The ids of the agent's starts, see [`crate::api::starts`].

@@ -2,12 +2,14 @@
 //! pod and its node, resources, ConfigMaps and Secrets.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
 use std::path::PathBuf;
 
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{Container, Pod, PodSpec};
 
 use crate::api::sources::KnownObjects;
+use crate::api::tokens::PodTokens;
 
 /// Facts about the node and the sandbox that a manifest can refer to.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +26,12 @@ pub struct PodFacts {
     pub allocatable: BTreeMap<String, Quantity>,
     /// The ConfigMaps and Secrets of the pod's namespace.
     pub sources: KnownObjects,
+    /// The tokens of the pod's service account.
+    pub tokens: PodTokens,
+    /// The directory that the container gets as its service account's volume, if it gets one.
+    pub account_volume: Option<PathBuf>,
+    /// The address at which the pod reaches the API.
+    pub api: Option<SocketAddrV4>,
     /// The directories of the pod's emptyDir volumes, by volume name.
     pub volumes: BTreeMap<String, PathBuf>,
 }

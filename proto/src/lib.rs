@@ -18,6 +18,7 @@
 //! - [`conditions`] merges the conditions that a node reports with those of other writers.
 #![forbid(unsafe_code)]
 
+pub mod accounts;
 pub mod apparmor;
 pub mod base64;
 pub mod claims;

@@ -5,8 +5,6 @@
 //! that adds support deletes the row. `FOREIGN` has the fields that core.proto lacks. [`markdown`] prints [`REFUSED`]
 //! for docs/kubernetes-differences.md.
 
-use std::borrow::Cow;
-
 use serde_json::Value as Json;
 
 use crate::{
@@ -33,23 +31,16 @@ enum Accepted {
     Empty,
     /// Absent and empty values, and objects in which no field is set.
     Unset,
-    /// Absent and empty values, and these scalars.
-    Values(&'static [&'static str]),
 }
 
-use Accepted::{Empty, Unset, Values};
+use Accepted::{Empty, Unset};
 
 const fn row(message: &'static str, field: &'static str, accepted: Accepted, why: &'static str) -> Row {
     Row { message, field, why, accepted }
 }
 
-const NO_ACCOUNTS: &str = "there are no service accounts";
-
 /// The fields of core.proto that are refused, in the order of core.proto.
 pub const REFUSED: &[Row] = &[
-    row("PodSpec", "serviceAccountName", Values(&["default"]), NO_ACCOUNTS),
-    row("PodSpec", "serviceAccount", Values(&["default"]), NO_ACCOUNTS),
-    row("PodSpec", "automountServiceAccountToken", Values(&["false"]), NO_ACCOUNTS),
     row("PodSpec", "runtimeClassName", Empty, "there is one runtime"),
     row("PodSpec", "hostnameOverride", Empty, "use hostname"),
     row("Container", "volumeDevices", Empty, "there are no block volumes"),
@@ -61,8 +52,6 @@ pub const REFUSED: &[Row] = &[
 
 /// A value that is checked for support. It comes from a manifest (`Node`) or from an object (`Json`).
 pub(crate) trait Seen: Sized {
-    /// The scalar as text; `None` for lists and maps.
-    fn scalar(&self) -> Option<Cow<'_, str>>;
     /// Whether the value counts as absent. An empty map does not, because it can choose something (`emptyDir: {}`).
     fn is_nothing(&self) -> bool;
     /// Like `is_nothing`, for fields where an empty map chooses nothing. A map without any set field counts as absent
@@ -70,18 +59,7 @@ pub(crate) trait Seen: Sized {
     fn is_unset(&self) -> bool;
 }
 
-fn truth(value: bool) -> &'static str {
-    if value { "true" } else { "false" }
-}
-
 impl Seen for Node {
-    fn scalar(&self) -> Option<Cow<'_, str>> {
-        match &self.tree {
-            Tree::Bool(value) => Some(truth(*value).into()),
-            Tree::Text(text) | Tree::Number(text) => Some(text.into()),
-            _ => None,
-        }
-    }
     fn is_nothing(&self) -> bool {
         match &self.tree {
             Tree::Null => true,
@@ -99,14 +77,6 @@ impl Seen for Node {
 }
 
 impl Seen for Json {
-    fn scalar(&self) -> Option<Cow<'_, str>> {
-        match self {
-            Json::Bool(value) => Some(truth(*value).into()),
-            Json::String(text) => Some(text.into()),
-            Json::Number(number) => Some(number.to_string().into()),
-            _ => None,
-        }
-    }
     fn is_nothing(&self) -> bool {
         match self {
             Json::Null => true,
@@ -132,7 +102,6 @@ pub(crate) fn refused<V: Seen>(message: &str, field: &str, value: &V) -> Option<
         || match &row.accepted {
             Empty => false,
             Unset => value.is_unset(),
-            Values(values) => value.scalar().is_some_and(|found| values.contains(&found.as_ref())),
         };
     (!accepted).then_some(row.why)
 }
@@ -158,10 +127,7 @@ pub fn check(object: &Object) -> Vec<Problem> {
 fn may_be_refused(spec: &PodSpec) -> bool {
     let containers = spec.init_containers.iter().chain(&spec.containers);
     let of_pod = spec.security_context.as_ref();
-    !spec.service_account_name.is_empty()
-        || !spec.service_account.is_empty()
-        || spec.automount_service_account_token.is_some()
-        || !spec.runtime_class_name.is_empty()
+    !spec.runtime_class_name.is_empty()
         || !spec.hostname_override.is_empty()
         // Ephemeral containers have another type, and few pods have them, so they always need the full check.
         || !spec.ephemeral_containers.is_empty()
@@ -219,7 +185,6 @@ pub fn markdown() -> String {
         let accepted = match &row.accepted {
             Empty => String::new(),
             Unset => "`{}`".to_owned(),
-            Values(values) => format!("`{}`", values.join("`, `")),
         };
         text += &format!("| `{}.{}` | {accepted} | {} |\n", row.message, row.field, row.why);
     }
@@ -278,7 +243,7 @@ const FOREIGN: &[(&str, &[&str], &str)] = &[
         STATUS_ONLY,
     ),
     ("Volume", &["gitRepo"], "Kubernetes removed it too: clone in an init container"),
-    ("VolumeProjection", &["serviceAccountToken", "clusterTrustBundle", "podCertificate"], NO_ACCOUNTS),
+    ("VolumeProjection", &["clusterTrustBundle", "podCertificate"], "nobody issues certificates to pods: use a Secret"),
     ("PodSpec", &["resourceClaims"], NO_DEVICES),
     ("PodSpec", &["workloadRef", "schedulingGroup"], "there are no workload objects"),
     ("ResourceRequirements", &["claims"], NO_DEVICES),
@@ -436,7 +401,6 @@ spec:
     fn every_row_is_found_in_an_object() {
         for row in REFUSED {
             let value = match row.field {
-                "automountServiceAccountToken" => serde_json::json!(true),
                 "volumeDevices" => serde_json::json!([{"name": "d", "devicePath": "/d"}]),
                 "tcpSocket" => serde_json::json!({"port": 1}),
                 "seLinuxOptions" => serde_json::json!({"level": "x"}),

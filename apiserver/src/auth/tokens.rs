@@ -9,16 +9,13 @@ use minipod_identity::{
 };
 use minipod_proto::{
     Kind,
+    accounts::{DEFAULT_LIFE_S, LIFE_S},
     v1::{Time, TokenResponse},
 };
 use tonic::Status;
 
 use super::Access;
 
-/// Shortest and longest life of a token, seconds. The limits are those of Kubernetes.
-const LIFE_S: std::ops::RangeInclusive<i64> = 600..=1 << 32;
-/// Life of a token if the request names none, seconds.
-const DEFAULT_LIFE_S: i64 = 3_600;
 /// How long a request waits for an account or a pod that another API server may have created a moment ago.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
@@ -59,7 +56,8 @@ impl Access {
             nbf: now,
         };
         let token = pki.tokens.sign(&claims).ok_or_else(|| Status::internal("the system has no randomness"))?;
-        Ok(TokenResponse { token, expires: Some(Time::from_unix(claims.exp, 0)) })
+        let authority = pki.authority.certificate().to_owned();
+        Ok(TokenResponse { token, authority, expires: Some(Time::from_unix(claims.exp, 0)) })
     }
 
     /// Checks a token for one of these services; none: for the API server. The objects of the token must exist.

@@ -1,25 +1,28 @@
 //! Gives each namespace the objects that pods need to call the API: the service account `default`, and the ConfigMap
 //! `kube-root-ca.crt` with the certificate of the cluster's CA.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::select_all;
 use minipod_proto::{
     Kind,
-    v1::{ConfigMap, CreateRequest, Document, Object, ObjectMeta, UpdateRequest, object},
+    accounts::DEFAULT_ACCOUNT,
+    v1::{ConfigMap, ObjectMeta, UpdateRequest, object},
 };
 
 use crate::{
     cache::{Filter, Subscription},
     error::ApiError,
     pki::PkiSlot,
-    registry::{ANY_WRITE, Registry, namespace::DEFAULT_ACCOUNT},
+    registry::{ANY_WRITE, Registry},
 };
 
 /// The ConfigMap with the CA's certificate, as in Kubernetes.
 const AUTHORITY: &str = "kube-root-ca.crt";
 /// The key in this ConfigMap.
 const AUTHORITY_KEY: &str = "ca.crt";
+/// Pause after a failure.
+const AGAIN: Duration = Duration::from_secs(2);
 
 /// Follows the namespaces, and creates the objects that one of them lacks.
 pub async fn run(registry: Arc<Registry>, pki: PkiSlot) {
@@ -28,6 +31,7 @@ pub async fn run(registry: Arc<Registry>, pki: PkiSlot) {
         // If a watch is cut, new ones begin.
         if let Err(error) = follow(&registry, &authority).await {
             tracing::debug!(%error, "the namespaces are read again");
+            tokio::time::sleep(AGAIN).await;
         }
     }
 }
@@ -45,13 +49,22 @@ async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
         let from = if kind == Kind::Namespace { 0 } else { registry.cache.revision() };
         watches.push(registry.cache.subscribe(kind, Filter::parse(kind, "", "", &fields)?, from)?);
     }
+    let mut incomplete = BTreeSet::new();
     loop {
-        let deliveries = select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))).await.0?;
+        // Both arms are cancel safe.
+        let deliveries = tokio::select! {
+            (next, ..) = select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))) => next?,
+            () = tokio::time::sleep(AGAIN), if !incomplete.is_empty() => Vec::new(),
+        };
         for entry in deliveries.into_iter().filter_map(|delivery| delivery.entry) {
             let meta = entry.object.meta();
             let namespace = if entry.object.kind_of() == Some(Kind::Namespace) { &meta.name } else { &meta.namespace };
-            if let Err(error) = complete(registry, namespace, authority).await {
+            incomplete.insert(namespace.clone());
+        }
+        for namespace in std::mem::take(&mut incomplete) {
+            if let Err(error) = complete(registry, &namespace, authority).await {
                 tracing::warn!(namespace, %error, "pods of this namespace may not be able to call the API");
+                incomplete.insert(namespace);
             }
         }
     }
@@ -63,29 +76,17 @@ async fn complete(registry: &Registry, namespace: &str, authority: &str) -> Resu
     if known.is_none_or(|known| known.object.meta().deletion_timestamp.is_some()) {
         return Ok(());
     }
-    let named =
-        |name: &str| ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() };
-    if registry.cache.get(Kind::ServiceAccount, &format!("{namespace}/{DEFAULT_ACCOUNT}")).is_none() {
-        let account = Document { metadata: Some(named(DEFAULT_ACCOUNT)), ..Document::empty(Kind::ServiceAccount) };
-        create(registry, account.into()).await?;
-    }
+    registry.ensure_default_account(namespace).await?;
+    let meta = ObjectMeta { namespace: namespace.to_owned(), name: AUTHORITY.to_owned(), ..ObjectMeta::default() };
     let data = [(AUTHORITY_KEY.to_owned(), authority.to_owned())].into();
-    let map = ConfigMap { metadata: Some(named(AUTHORITY)), data, ..ConfigMap::default() };
+    let map = ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() };
     match registry.cache.get(Kind::ConfigMap, &format!("{namespace}/{AUTHORITY}")) {
-        None => create(registry, map.into()).await,
+        None => registry.create_if_missing(map.into()).await,
         Some(entry) => match &entry.object.kind {
             Some(object::Kind::ConfigMap(known)) if known.data != map.data => {
                 registry.update(UpdateRequest { object: Some(map.into()), dry_run: false }, ANY_WRITE).await.map(drop)
             }
             _ => Ok(()),
         },
-    }
-}
-
-async fn create(registry: &Registry, object: Object) -> Result<(), ApiError> {
-    match registry.create(CreateRequest { object: Some(object), dry_run: false }).await {
-        // Another API server has created it, or the namespace is being deleted.
-        Ok(_) | Err(ApiError::Exists { .. } | ApiError::Precondition(_)) => Ok(()),
-        Err(error) => Err(error),
     }
 }

@@ -113,6 +113,8 @@ impl Watcher<'_> {
             if broken_since.take().is_some() || waiting.elapsed() > every + grace / 2 {
                 sessions.reset_contacts();
             }
+            sessions.end_revoked();
+            sessions.tell_servers();
             if let Err(error) = self.mark_silent().await {
                 tracing::warn!(%error, "a silent node cannot be marked yet");
             }

@@ -18,19 +18,19 @@ pub struct ClusterCidr {
 #[error("{0:?} is no cluster CIDR: an IPv4 network of 8 to 24 bits such as 10.42.0.0/16")]
 pub struct CidrError(String);
 
+/// The lowest address and the prefix length of an IPv4 network with a prefix of 8 to `most_bits` bits.
+pub(super) fn network(text: &str, most_bits: u32) -> Option<(u32, u32)> {
+    let (address, bits) = text.split_once('/')?;
+    let (base, bits) = (u32::from(address.parse::<Ipv4Addr>().ok()?), bits.parse().ok()?);
+    let host = u32::MAX.checked_shr(bits).unwrap_or(0);
+    ((8..=most_bits).contains(&bits) && base & host == 0).then_some((base, bits))
+}
+
 impl FromStr for ClusterCidr {
     type Err = CidrError;
 
     fn from_str(text: &str) -> Result<ClusterCidr, CidrError> {
-        let wrong = || CidrError(text.to_owned());
-        let (address, bits) = text.split_once('/').ok_or_else(wrong)?;
-        let address: Ipv4Addr = address.parse().map_err(|_| wrong())?;
-        let bits: u32 = bits.parse().map_err(|_| wrong())?;
-        let base = u32::from(address);
-        let host = u32::MAX.checked_shr(bits).unwrap_or(0);
-        if !(8..=NODE_BITS).contains(&bits) || base & host != 0 {
-            return Err(wrong());
-        }
+        let (base, bits) = network(text, NODE_BITS).ok_or_else(|| CidrError(text.to_owned()))?;
         Ok(ClusterCidr { base, bits, node_bits: NODE_BITS })
     }
 }
@@ -54,6 +54,11 @@ impl ClusterCidr {
             ));
         }
         Ok(ClusterCidr { node_bits, ..self })
+    }
+
+    /// Whether the network with this lowest address and prefix length has addresses of pods.
+    pub(super) fn overlaps(self, base: u32, bits: u32) -> bool {
+        (self.base ^ base).leading_zeros() >= self.bits.min(bits)
     }
 
     /// The number of ranges, and so of nodes.

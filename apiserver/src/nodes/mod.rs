@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`register`] | creates and refreshes Node objects, and gives each its pod addresses ([`cidr`], [`ranges`]) |
 //! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
+//! | [`servers`] | the addresses at which agents and pods reach the API |
 //! | [`outage`] | records events about silent nodes |
 //! | [`copies`] | refuses a second machine with the name of a node |
 //! | [`other_cluster`] | detects a node whose pods belong to another cluster |
@@ -19,6 +20,7 @@ pub mod outage;
 pub mod pressure;
 mod ranges;
 pub mod register;
+pub mod servers;
 pub mod session;
 pub mod sources;
 
@@ -91,6 +93,8 @@ pub struct Sessions {
     open: Mutex<HashMap<String, Handle>>,
     /// The time of the last contact, by node. The clock is monotonic.
     contacts: Mutex<HashMap<String, Instant>>,
+    /// The secure ports of the API servers that run. Sessions send them to the agents.
+    servers: watch::Sender<Vec<String>>,
     count: Arc<Gauge>,
 }
 
@@ -100,6 +104,8 @@ struct Handle {
     revision: i64,
     /// Whether the agent knows that its Node object was deleted.
     is_told_deleted: bool,
+    /// [`Cache::revoked_before_us`] at the session's beginning; `None`: the agent has no certificate of a node.
+    revoked_before_us: Option<i64>,
     control: mpsc::Sender<ServerMessage>,
     /// Gets the reason when the session must end.
     end: watch::Sender<Option<Ending>>,
@@ -112,6 +118,8 @@ pub enum Ending {
     Replaced,
     /// This server cannot reach the store. Another API server may reach it.
     NoStore,
+    /// The agent's certificate was revoked.
+    Revoked,
 }
 
 /// A session's slot in the list of open sessions ([`Sessions`]). The session's task holds it, and dropping it removes
@@ -133,6 +141,7 @@ impl Sessions {
     /// A list without sessions.
     pub fn new(identity: Identity, cache: Arc<Cache>, metrics: &Metrics) -> Arc<Sessions> {
         Arc::new(Sessions {
+            servers: watch::Sender::new(servers::running(&identity, &cache)),
             identity,
             cache,
             open: Mutex::default(),
@@ -162,10 +171,15 @@ impl Sessions {
     ///
     /// # Errors
     /// When a later session of the node is in the list.
-    pub fn open(self: &Arc<Sessions>, node: &str, revision: i64) -> Result<SessionSlot, ApiError> {
+    pub fn open(
+        self: &Arc<Sessions>,
+        node: &str,
+        revision: i64,
+        revoked_before_us: Option<i64>,
+    ) -> Result<SessionSlot, ApiError> {
         let (sender, control) = mpsc::channel(CONTROL);
         let (end, receiver) = watch::channel(None);
-        let handle = Handle { revision, is_told_deleted: false, control: sender.clone(), end };
+        let handle = Handle { revision, is_told_deleted: false, revoked_before_us, control: sender.clone(), end };
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         if open.get(node).is_some_and(|other| other.revision > revision) {
             return Err(ApiError::Overtaken(format!("another session of node {node} has begun")));
@@ -200,6 +214,23 @@ impl Sessions {
         let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         for handle in open.values() {
             handle.end.send_replace(Some(why));
+        }
+    }
+
+    /// Ends the sessions whose certificates were revoked after they began.
+    pub(crate) fn end_revoked(&self) {
+        for (node, handle) in self.open.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            if handle.revoked_before_us.is_some_and(|then| then != self.cache.revoked_before_us(node)) {
+                handle.end.send_replace(Some(Ending::Revoked));
+            }
+        }
+    }
+
+    /// Tells all agents with a session here if API servers have come or gone.
+    pub(crate) fn tell_servers(&self) {
+        let running = servers::running(&self.identity, &self.cache);
+        if *self.servers.borrow() != running {
+            self.servers.send_replace(running);
         }
     }
 

@@ -66,6 +66,7 @@ impl Registrar {
             .map_err(|_| ApiError::Unavailable("the store holds no node under the node's key".into()))?;
         let pod_cidr = node.spec().pod_cidr.clone();
         Ok(RegisterResponse {
+            api_servers: None,
             node: Some(node),
             pod_cidr,
             heartbeat_interval_ms: self.heartbeat_interval_ms,

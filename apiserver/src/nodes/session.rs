@@ -8,6 +8,7 @@
 
 use std::{
     collections::{HashMap, VecDeque},
+    net::Ipv4Addr,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -17,8 +18,8 @@ use minipod_daemon::backoff::Backoff;
 use minipod_proto::{
     Kind, Resource as _,
     v1::{
-        AgentMessage, Heartbeat, NodeStatus, Object, PodGone, PodStatusAck, PodStatusReport, Routes, ServerMessage,
-        agent_message, server_message, watch_event::Type,
+        AgentMessage, ApiServers, Heartbeat, NodeStatus, Object, PodGone, PodStatusAck, PodStatusReport, Routes,
+        ServerMessage, agent_message, server_message, watch_event::Type,
     },
 };
 use tokio::sync::{Notify, mpsc, watch};
@@ -69,13 +70,29 @@ pub struct Shared {
     pub routes: watch::Receiver<RouteTable>,
     /// A session ends when its agent is silent for this long.
     pub grace: Duration,
+    /// The address at which pods reach the API.
+    pub service_address: Ipv4Addr,
 }
 
-/// Begins a session.
+impl Shared {
+    /// How agents and pods reach the API now.
+    pub fn api_servers(&self) -> ApiServers {
+        ApiServers {
+            addresses: self.sessions.servers.borrow().clone(),
+            service_address: self.service_address.to_string(),
+        }
+    }
+}
+
+/// Begins a session. `is_node`: the agent has shown the node's certificate, and the session ends with it.
 ///
 /// # Errors
 /// When the first message is not a hello from a registered node, or the cache does not have the newest pods.
-pub async fn open(shared: Arc<Shared>, mut inbound: Streaming<AgentMessage>) -> Result<MessageStream, ApiError> {
+pub async fn open(
+    shared: Arc<Shared>,
+    mut inbound: Streaming<AgentMessage>,
+    is_node: bool,
+) -> Result<MessageStream, ApiError> {
     let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
     let hello = match first {
         Ok(Ok(Some(AgentMessage { message: Some(agent_message::Message::Hello(hello)) }))) => hello,
@@ -87,13 +104,14 @@ pub async fn open(shared: Arc<Shared>, mut inbound: Streaming<AgentMessage>) -> 
     // snapshot is taken.
     let now = shared.registry.storage.revision().await?;
     shared.registry.cache.reach(now).await?;
+    let revoked_before_us = is_node.then(|| shared.registry.cache.revoked_before_us(&node));
     if shared.registry.cache.get(Kind::Node, &node).is_none() {
         return Err(ApiError::Precondition(format!("node {node} is not registered; call Register first")));
     }
     let filter = Filter::parse(Kind::Pod, "", "", &format!("spec.nodeName={node}"))?;
     let pods = shared.registry.cache.subscribe(Kind::Pod, filter, 0)?;
     let guard = shared.sessions.write_record(&shared.registry.storage, &node).await?;
-    let slot = shared.sessions.open(&node, guard.revision)?;
+    let slot = shared.sessions.open(&node, guard.revision, revoked_before_us)?;
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
     let (out, receiver) = mpsc::channel(READY);
     tokio::spawn(run(shared, slot, guard, inbound, pods, out));
@@ -132,6 +150,8 @@ async fn run(
     let must_end = async {
         Some(match must_end(&mut ended).await {
             Ending::Replaced => Status::aborted(format!("another session of node {node} has begun")),
+            // The agent registers again, and the refusal makes it end its pods.
+            Ending::Revoked => Status::unauthenticated(format!("node {node} was deleted, and its certificate with it")),
             Ending::NoStore => Status::unavailable("this API server cannot reach its store: try another one"),
         })
     };
@@ -231,6 +251,11 @@ impl Session<'_> {
         // The clone reports the present table as changed, because nobody has read the original receiver. So each
         // session sends the table at its start.
         let mut routes = self.shared.routes.clone();
+        let mut servers = self.shared.sessions.servers.subscribe();
+        // The agent knows this server from its registration. Another one may have come since then.
+        if servers.borrow().len() > 1 {
+            servers.mark_changed();
+        }
         let mut first = true;
         let mut sources = Sources::new(Arc::clone(&self.shared.registry.cache));
         loop {
@@ -256,6 +281,10 @@ impl Session<'_> {
                     let table = Arc::clone(&routes.borrow_and_update());
                     let others = table.iter().filter(|route| route.node != self.node).cloned().collect();
                     let message = server_message::Message::Routes(Routes { routes: others });
+                    vec![EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))]
+                }
+                Ok(()) = servers.changed(), if !first => {
+                    let message = server_message::Message::ApiServers(self.shared.api_servers());
                     vec![EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))]
                 }
                 () = out.closed() => return None,

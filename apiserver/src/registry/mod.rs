@@ -6,6 +6,7 @@
 //! the function decides again. The first attempt uses the state in the cache. If it ends with an error or with
 //! [`Verdict::Keep`], the function decides again with the state in the store.
 
+mod accounts;
 pub mod admission;
 mod commit;
 pub mod delete;
@@ -231,6 +232,7 @@ impl Registry {
         }
         admission::validate(&object)?;
         let key = keys::object_key(kind, &object.meta().namespace, &object.meta().name)?;
+        self.resolve_account(&mut object).await?;
         self.check_pod_security(&object).await?;
         Ok((kind, key, object))
     }

@@ -13,9 +13,6 @@ use crate::{error::ApiError, keys, storage::Guard};
 /// The namespace that always exists.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
-/// The service account that every namespace has. Pods that name none have this one.
-pub const DEFAULT_ACCOUNT: &str = "default";
-
 /// Creates the namespace `default` unless it exists.
 ///
 /// # Errors

@@ -143,6 +143,7 @@ fn with_new_spec(old: &Object, mut new: Object) -> Result<Verdict, ApiError> {
             if spec.ephemeral_containers.is_empty() {
                 spec.ephemeral_containers.clone_from(&was.ephemeral_containers);
             }
+            minipod_proto::accounts::carry_over(was, spec);
             spec.priority = spec.priority.or(was.priority);
             if spec.priority_class_name.is_empty() {
                 spec.priority_class_name.clone_from(&was.priority_class_name);

@@ -105,6 +105,8 @@ pub struct Config {
     pub metrics_listen: Option<SocketAddr>,
     /// The addresses of all pods.
     pub cluster_cidr: ClusterCidr,
+    /// The address at which pods reach the API.
+    pub service_address: std::net::Ipv4Addr,
     /// How long a node may be silent before it is not ready.
     pub node_grace: Duration,
     /// How long the store keeps its history; `None`: somebody else compacts the store.

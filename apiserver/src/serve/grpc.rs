@@ -126,6 +126,7 @@ fn nodes(parts: &Parts, config: &Config, routes: watch::Receiver<RouteTable>) ->
         recorder: recorder.clone(),
         routes,
         grace: config.node_grace,
+        service_address: config.service_address,
     };
     NodesApi::new(registrar, Arc::new(shared), Arc::clone(&parts.tunnels))
 }

@@ -78,7 +78,8 @@ struct Parts {
 ///
 /// # Errors
 /// When it cannot listen, or its configuration is invalid.
-pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
+pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
+    config.pki.names.push(config.service_address.to_string());
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
     let ports = Ports::bind(&config).await?;
     let metrics = Arc::new(Metrics::default());

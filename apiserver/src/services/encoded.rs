@@ -198,7 +198,7 @@ impl StreamingService<AgentMessage> for Session {
 
     fn call(&mut self, request: Request<tonic::Streaming<AgentMessage>>) -> Self::Future {
         let api = Arc::clone(&self.0);
-        Box::pin(async move { Ok(Response::new(api.open_session(request.into_inner()).await?)) })
+        Box::pin(async move { Ok(Response::new(api.open_session(request).await?)) })
     }
 }
 

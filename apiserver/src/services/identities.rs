@@ -16,6 +16,7 @@ use minipod_identity::{
 };
 use minipod_proto::{
     Kind,
+    accounts::{self, DEFAULT_ACCOUNT, DEFAULT_LIFE_S, TokenSpec},
     v1::{
         CanIRequest, CanIResponse, CreateJoinTokenRequest, CreateJoinTokenResponse, CreateTokenRequest,
         DeleteJoinTokenRequest, DeleteJoinTokenResponse, JoinRequest, JoinResponse, JoinTokenInfo,
@@ -39,7 +40,7 @@ use crate::{
     keys,
     nodes::Identity,
     pki::{Pki, PkiSlot},
-    registry::{Registry, namespace::DEFAULT_ACCOUNT},
+    registry::Registry,
     storage::{Guard, Item, Outcome, Write},
 };
 
@@ -51,6 +52,8 @@ const LONGEST_S: i64 = 365 * DAY_S;
 const MOST_USES: i32 = 10_000;
 /// Attempts to write the use of a token, because other machines may use it at the same time.
 const ATTEMPTS: usize = 20;
+/// How long a pod's token waits for the keys of a server that has just started.
+const KEY_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The claim of a machine to be a node.
 struct NodeClaim {
@@ -168,6 +171,15 @@ impl IdentitiesApi {
         }
     }
 
+    /// The name and uid of a service account. A new namespace gets its account `default` here at the latest.
+    async fn account_id(&self, namespace: &str, name: &str) -> Result<ObjectId, ApiError> {
+        keys::object_key(Kind::ServiceAccount, namespace, name)?;
+        if name == DEFAULT_ACCOUNT {
+            self.registry.ensure_default_account(namespace).await?;
+        }
+        self.object_id(Kind::ServiceAccount, namespace, name, "").await
+    }
+
     /// Signs a machine's request. `user`: the name and the group in the certificate.
     fn sign(
         &self,
@@ -233,7 +245,7 @@ impl identities_server::Identities for IdentitiesApi {
 
     async fn create_token(&self, request: Request<CreateTokenRequest>) -> Result<Response<TokenResponse>, Status> {
         let request = request.into_inner();
-        let account = self.object_id(Kind::ServiceAccount, &request.namespace, &request.name, "").await?;
+        let account = self.account_id(&request.namespace, &request.name).await?;
         let mut objects = Bound { namespace: request.namespace.clone(), serviceaccount: account, ..Bound::default() };
         if !request.bound_kind.is_empty() {
             let wrong = || {
@@ -270,9 +282,18 @@ impl identities_server::Identities for IdentitiesApi {
                 )
             }
         };
-        let account = pod.object.as_pod().map_or("", |pod| pod.spec().service_account_name.as_str());
-        let account = if account.is_empty() { DEFAULT_ACCOUNT } else { account };
-        let serviceaccount = self.object_id(Kind::ServiceAccount, &namespace, account, "").await?;
+        let life_s = if expiration_seconds == 0 { DEFAULT_LIFE_S } else { expiration_seconds };
+        let asked = TokenSpec { audience: audience.clone(), life_s };
+        let spec = pod.object.as_pod().map(|pod| pod.spec()).filter(|spec| accounts::tokens(spec).contains(&asked));
+        let spec = spec.ok_or_else(|| {
+            Status::invalid_argument(format!(
+                "audience, expirationSeconds: found {audience:?}, {life_s}: want those of a token that pod {key} mounts"
+            ))
+        })?;
+        // By this code the agent tells a server without a key from one that it cannot reach.
+        let no_key = |_| Status::failed_precondition("this API server has no key for tokens yet");
+        tokio::time::timeout(KEY_PATIENCE, self.pki.wait()).await.map_err(no_key)?;
+        let serviceaccount = self.account_id(&namespace, &spec.service_account_name).await?;
         let (pod, node) = (Some(ObjectId { name, uid }), self.object_id(Kind::Node, "", &node, "").await.ok());
         let objects = Bound { namespace, node, pod, serviceaccount, ..Bound::default() };
         let audiences = Some(audience).filter(|audience| !audience.is_empty()).into_iter().collect();

@@ -14,6 +14,7 @@ use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
+    auth::Caller,
     error::ApiError,
     keys,
     nodes::{
@@ -73,8 +74,9 @@ impl NodesApi {
     ///
     /// # Errors
     /// See [`session::open`].
-    pub async fn open_session(&self, inbound: Streaming<AgentMessage>) -> Result<MessageStream, ApiError> {
-        session::open(Arc::clone(&self.shared), inbound).await
+    pub async fn open_session(&self, request: Request<Streaming<AgentMessage>>) -> Result<MessageStream, ApiError> {
+        let is_node = Caller::of(&request).user.node_name().is_some();
+        session::open(Arc::clone(&self.shared), request.into_inner(), is_node).await
     }
 }
 
@@ -84,14 +86,15 @@ impl nodes_server::Nodes for NodesApi {
     type TunnelStream = ReceiverStream<Result<TunnelFrame, Status>>;
 
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
-        Ok(Response::new(self.registrar.register(request.into_inner()).await?))
+        let registered = self.registrar.register(request.into_inner()).await?;
+        Ok(Response::new(RegisterResponse { api_servers: Some(self.shared.api_servers()), ..registered }))
     }
 
     async fn session(
         &self,
         request: Request<Streaming<AgentMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let messages = self.open_session(request.into_inner()).await?;
+        let messages = self.open_session(request).await?;
         Ok(Response::new(Box::pin(messages.map(|message| wire::decoded(&message?)))))
     }
 

@@ -151,6 +151,7 @@ pub fn config(etcd: &Etcd) -> Config {
         advertise: String::new(),
         metrics_listen: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
         cluster_cidr: "10.42.0.0/16".parse().expect("a good range"),
+        service_address: [10, 43, 0, 1].into(),
         node_grace: Duration::from_secs(600),
         keep_history: None,
         pod_security: minipod_apiserver::pod_security::Level::Privileged,

@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::io::{self, Write as _};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -17,6 +17,15 @@ const IPV6: &str = "/proc/net/if_inet6";
 /// The directories of `nft` and `iptables`. The `PATH` that a minimal init process sets may lack them.
 const PROGRAM_DIRS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 
+/// Leads the address at which pods call the API to an API server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ApiForward {
+    /// The address that pods call.
+    pub service: SocketAddrV4,
+    /// The secure port of the API server.
+    pub server: SocketAddrV4,
+}
+
 /// The inputs of the packet rules.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RuleInputs {
@@ -26,6 +35,8 @@ pub(super) struct RuleInputs {
     pub(super) forwards: Vec<PortForward>,
     /// The nodes that may send through the tunnel.
     pub(super) peers: Vec<Ipv4Addr>,
+    /// The way of pods to the API.
+    pub(super) api: Option<ApiForward>,
 }
 
 /// Turns on forwarding and masquerade for the pods of this node.
@@ -53,7 +64,8 @@ pub(super) fn enable_forwarding(config: &NetConfig) {
 pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
     nft(&rules(config, wanted, Path::new(IPV6).exists()))?;
     // The rules must exist first: `route_localnet` without the chain `guard` would let pods reach the node's 127.0.0.1.
-    route_localnet(&config.bridge, !wanted.forwards.is_empty());
+    let is_api_local = wanted.api.is_some_and(|api| api.server.ip().is_loopback());
+    route_localnet(&config.bridge, is_api_local || !wanted.forwards.is_empty());
     Ok(())
 }
 
@@ -66,8 +78,8 @@ pub(super) fn table_exists(bridge: &str) -> io::Result<bool> {
     Ok(run_nft(&["list", "tables"], "")?.lines().any(|line| line == ours))
 }
 
-/// Lets the node itself reach `hostPort`s at 127.0.0.1, if a pod has any. The kernel then also accepts packets to
-/// 127.0.0.1 from the bridge, but the chain `guard` drops these.
+/// Lets the node itself reach `hostPort`s at 127.0.0.1, and pods an API server that listens only there. The kernel
+/// then also accepts packets to 127.0.0.1 from the bridge, but the chain `guard` drops these.
 fn route_localnet(bridge: &str, is_needed: bool) {
     let file = format!("/proc/sys/net/ipv4/conf/{bridge}/route_localnet");
     let value = if is_needed { "1" } else { "0" };
@@ -164,7 +176,8 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// Chain `tunnel`: accepts packets to the tunnel's port only from nodes. Any other sender could send packets into the
 /// pod network under a false address.
 fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
-    let RuleInputs { cluster, forwards, peers } = wanted;
+    let RuleInputs { cluster, forwards, peers, api } = wanted;
+    let api = api.map(|api| api_chains(api, &config.bridge)).unwrap_or_default();
     let (bridge, pods, table) = (&config.bridge, config.pod_cidr, table_name(&config.bridge));
     let beyond = cluster.map_or_else(String::new, |cidr| format!("ip daddr != {cidr} "));
     let ports: String = forwards.iter().map(port_rule).collect();
@@ -224,12 +237,34 @@ table ip {table} {{
         type filter hook forward priority mangle; policy accept;
         iifname "{bridge}" tcp flags syn tcp option maxseg size set rt mtu
     }}
-{forwarding}{tunnel}    chain postrouting {{
+{api}{forwarding}{tunnel}    chain postrouting {{
         type nat hook postrouting priority srcnat; policy accept;
 {back}        ip saddr {pods} oifname != "{bridge}" {beyond}ip daddr != 224.0.0.0/4 masquerade
     }}
 }}
 {ipv6}"#
+    )
+}
+
+/// The chains that lead to the API: for pods on the bridge, and for pods in the node's network. The kernel has chosen
+/// the source address of the latter for another destination, so they need masquerade too.
+fn api_chains(ApiForward { service, server }: ApiForward, bridge: &str) -> String {
+    let to = |address: SocketAddrV4| format!("ip daddr {} tcp dport {}", address.ip(), address.port());
+    let (to_service, to_server) = (to(service), to(server));
+    format!(
+        r#"    chain api_prerouting {{
+        type nat hook prerouting priority dstnat; policy accept;
+        iifname "{bridge}" {to_service} dnat to {server}
+    }}
+    chain api_output {{
+        type nat hook output priority -100; policy accept;
+        {to_service} dnat to {server}
+    }}
+    chain api_postrouting {{
+        type nat hook postrouting priority srcnat; policy accept;
+        {to_server} oifname != "lo" ct status dnat masquerade
+    }}
+"#
     )
 }
 

@@ -39,6 +39,7 @@ mod routes;
 pub use changes::Changes;
 pub use cidr::{Cidr, mac_of};
 pub use error::NetError;
+pub use firewall::ApiForward;
 pub use netns::Netns;
 pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome};
 pub use ports::{PortMapping, Protocol};

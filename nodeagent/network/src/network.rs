@@ -24,7 +24,7 @@ use super::ports::{PortForward, PortForwards, PortMapping};
 use super::reachability::{ProbedNodes, Reachability};
 use super::requests::{all_links, delete_link, find_link, is_errno, netlink_error};
 use super::routes::{self, NodeRoute, Tunnel};
-use super::{Cidr, NetError, Netns, conntrack, echo, firewall};
+use super::{ApiForward, Cidr, NetError, Netns, conntrack, echo, firewall};
 
 /// The name of the interface inside every pod.
 const POD_IFNAME: &str = "eth0";
@@ -58,6 +58,8 @@ pub struct NetConfig {
     pub data_dir: PathBuf,
     /// MTU of the pods' interfaces, in bytes; `None`: the kernel's default (1500).
     pub mtu: Option<u32>,
+    /// The way of pods to the API, if known.
+    pub api: Option<ApiForward>,
 }
 
 #[cfg(test)]
@@ -73,6 +75,7 @@ impl NetConfig {
             tunnel_port: 7659,
             data_dir: data_dir.to_owned(),
             mtu: None,
+            api: None,
         }
     }
 }
@@ -128,6 +131,7 @@ struct State {
     ipam: Ipam,
     ports: PortForwards,
     cluster: Option<Cidr>,
+    api: Option<ApiForward>,
     node_ip: Option<IpAddr>,
     /// The other nodes, from the last [`Network::set_routes`]; `None`: there was none since this agent started. Until
     /// then the existing routes stay.
@@ -166,6 +170,7 @@ impl Network {
             ipam,
             ports,
             cluster: config.cluster_cidr,
+            api: config.api,
             node_ip: config.node_ip,
             nodes: None,
             peers,
@@ -291,6 +296,18 @@ impl Network {
         firewall::apply(&self.shared.config, &state.rules()).map_err(NetError::Rules)
     }
 
+    /// Sets the way of pods to the API. Open connections keep their API server.
+    ///
+    /// # Errors
+    /// An error of nft. [`Network::repair`] tries again.
+    pub fn set_api(&self, api: Option<ApiForward>) -> Result<(), NetError> {
+        let mut state = self.shared.lock();
+        if std::mem::replace(&mut state.api, api) == api {
+            return Ok(());
+        }
+        firewall::apply(&self.shared.config, &state.rules()).map_err(NetError::Rules)
+    }
+
     /// Sets the address that other nodes use for this node. It takes effect when the agent makes the routes the next
     /// time.
     pub fn set_node_ip(&self, node_ip: Option<IpAddr>) {
@@ -402,7 +419,12 @@ impl Drop for Network {
 
 impl State {
     fn rules(&self) -> firewall::RuleInputs {
-        firewall::RuleInputs { cluster: self.cluster, forwards: self.ports.all(), peers: self.peers.clone() }
+        firewall::RuleInputs {
+            cluster: self.cluster,
+            forwards: self.ports.all(),
+            peers: self.peers.clone(),
+            api: self.api,
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Puts the parts of the agent together.
 
 mod session;
+mod tokens;
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
@@ -16,9 +17,11 @@ use tokio::sync::watch;
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
 use crate::api::outbox::Outbox;
+use crate::api::servers::KnownServers;
 use crate::api::session::Sessions;
 use crate::api::sources::Sources;
 use crate::api::starts::Starts;
+use crate::api::tokens::Tokens;
 use crate::apparmor;
 use crate::config::Config;
 use crate::housekeeping::{Housekeeper, HousekeepingSettings};
@@ -129,7 +132,8 @@ impl Agent {
         let machine = Machine::read(&config.data_dir, config.stated_allocatable());
         let name = config.node_name(&machine.hostname);
         let settings = node_settings(config);
-        let network = Arc::new(NodeNetwork::new(net_config(config, &settings), paths.pod_cidr()));
+        let known = KnownServers::load(paths.api_servers());
+        let network = Arc::new(NodeNetwork::new(net_config(config, &settings, &known), paths.pod_cidr()));
         let cluster = Arc::new(Membership::load(paths.cluster()));
         let outbox = Arc::<Outbox>::default();
         let inputs = StatusInputs {
@@ -158,6 +162,8 @@ impl Agent {
             node: node.clone(),
             network: network.clone(),
             sources: sources.clone(),
+            tokens: Arc::new(Tokens::new(config.max_token_age_ms)),
+            refreshing: Mutex::default(),
             outbox: outbox.clone(),
             images: images.clone(),
             security: security.clone(),
@@ -182,6 +188,8 @@ impl Agent {
         });
         let sessions = Sessions {
             servers: config.server.clone(),
+            known,
+            tokens: host.tokens.clone(),
             dialer,
             node: node.name.clone(),
             boot_id: node.machine.info.boot_id.clone(),
@@ -225,9 +233,15 @@ impl Agent {
         adopt_pods(&self.host.paths, &self.pods)
     }
 
-    /// Keeps a session with one of the API servers. Never returns.
+    /// Keeps a session with one of the API servers, and renews the pods' tokens there. Never returns.
     pub async fn keep_session(&self) {
-        self.sessions.run(self).await;
+        tokio::join!(self.sessions.run(self), self.keep_tokens());
+    }
+
+    /// The API servers that the agent has learned of in its sessions, `https://HOST:PORT` each.
+    #[must_use]
+    pub fn known_servers(&self) -> Vec<String> {
+        self.sessions.known.urls()
     }
 
     /// Keeps a spare supervisor ready, so that the next pod starts faster. Never returns.
@@ -268,8 +282,11 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
     // root may enter the parent directory. Otherwise all users of the node could change the claims' data.
     let (claims, only_root) = (paths.claims(), std::fs::Permissions::from_mode(0o700));
     std::fs::set_permissions(&claims, only_root).map_err(file_error("create", &claims))?;
-    let mount_points = paths.mount_points();
-    make_mount_points(&mount_points).map_err(file_error("create", &mount_points))
+    for has_token in [false, true] {
+        let mount_points = paths.mount_points(has_token);
+        make_mount_points(&mount_points, has_token).map_err(file_error("create", &mount_points))?;
+    }
+    Ok(())
 }
 
 /// Locks the run directory. Two agents with the same run directory would both start every pod.
@@ -338,7 +355,7 @@ fn node_settings(config: &Config) -> NodeSettings {
 
 /// The configuration of the pod network from the flags. The address ranges are only placeholders: the API server
 /// assigns them.
-fn net_config(config: &Config, node: &NodeSettings) -> NetConfig {
+fn net_config(config: &Config, node: &NodeSettings, known: &KnownServers) -> NetConfig {
     NetConfig {
         bridge: config.bridge.clone(),
         pod_cidr: Cidr { base: Ipv4Addr::UNSPECIFIED, prefix: 32 },
@@ -348,5 +365,6 @@ fn net_config(config: &Config, node: &NodeSettings) -> NetConfig {
         tunnel_port: config.tunnel_port,
         data_dir: config.data_dir.clone(),
         mtu: None,
+        api: known.forward(),
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::routes::Route;
 use minipod_proto::v1::server_message::Message;
-use minipod_proto::v1::{Pod, PodStatusAck, RegisterRequest, RegisterResponse, Routes, ServerMessage};
+use minipod_proto::v1::{ApiServers, Pod, PodStatusAck, RegisterRequest, RegisterResponse, Routes, ServerMessage};
 use tokio::task::spawn_blocking;
 
 use super::Agent;
@@ -33,7 +33,10 @@ impl SessionHandler for Agent {
         }
     }
 
-    async fn use_registration(&self, answer: &RegisterResponse) -> Result<(), String> {
+    async fn use_registration(&self, server: &str, answer: &RegisterResponse) -> Result<(), String> {
+        if let Some(told) = &answer.api_servers {
+            self.use_servers(server, told).await;
+        }
         let ranges = Ranges::parse(&answer.pod_cidr, &answer.cluster_cidr).map_err(|error| error.to_string())?;
         self.network.use_ranges(ranges).await
     }
@@ -79,6 +82,7 @@ impl SessionHandler for Agent {
             Some(Message::PodGone(gone)) => self.pods.remove(&gone),
             Some(Message::PodStatusAck(ack)) => self.take_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
+            Some(Message::ApiServers(told)) => self.use_servers(server, &told).await,
             Some(Message::Heartbeat(_)) | None => {}
         }
     }
@@ -150,12 +154,17 @@ impl Agent {
         }
     }
 
-    /// Writes new contents into the volumes of the pods that `concerns` selects. The session handles no other message
-    /// until this is done, so there is only one refresh at a time.
-    async fn refresh_volumes(&self, concerns: impl Fn(&Pod) -> bool + Send + 'static) {
+    /// Writes new contents into the volumes of the pods that `concerns` selects.
+    pub(super) async fn refresh_volumes(&self, concerns: impl Fn(&Pod) -> bool + Send + 'static) {
         let (host, pods) = (Arc::clone(&self.host), Arc::clone(&self.pods));
         // An error means that the agent is ending.
         let _ = spawn_blocking(move || host.refresh_volumes(&pods, concerns)).await;
+    }
+
+    /// Remembers the API servers, and leads the calls of pods to the one that has the session.
+    async fn use_servers(&self, server: &str, told: &ApiServers) {
+        self.sessions.known.learn(server, told).await;
+        self.network.use_api(self.sessions.known.forward()).await;
     }
 
     /// Sets the routes to the pods of the other nodes.

@@ -6,9 +6,11 @@ pub mod dialer;
 pub mod events;
 pub mod outbox;
 mod rotation;
+pub mod servers;
 pub mod session;
 pub mod sources;
 pub mod starts;
+pub mod tokens;
 
 use minipod_proto::v1::Time;
 

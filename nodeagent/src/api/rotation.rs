@@ -13,6 +13,8 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 #[derive(Debug)]
 pub(super) struct Rotation {
     servers: Vec<String>,
+    /// Number of servers from the command line. They come first.
+    given: usize,
     /// Index of the present server.
     at: usize,
     /// Servers that have failed since the last long session or the last pause.
@@ -30,7 +32,19 @@ impl Rotation {
             (node, server).hash(&mut hasher);
             hasher.finish()
         });
-        Rotation { servers, at: 0, failed: 0, pauses: Backoff::new(RETRY.0, RETRY.1) }
+        Rotation { given: servers.len(), servers, at: 0, failed: 0, pauses: Backoff::new(RETRY.0, RETRY.1) }
+    }
+
+    /// Replaces the servers that the agent has learned of. Those that it knew keep their order.
+    pub(super) fn set_learned(&mut self, learned: &[String]) {
+        let current = self.current().to_owned();
+        let before = self.servers.split_off(self.given);
+        for server in before.iter().filter(|server| learned.contains(server)).chain(learned) {
+            if !self.servers.contains(server) {
+                self.servers.push(server.clone());
+            }
+        }
+        self.at = self.servers.iter().position(|server| *server == current).unwrap_or(0);
     }
 
     pub(super) fn current(&self) -> &str {

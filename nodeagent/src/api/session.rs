@@ -23,7 +23,9 @@ use super::cluster::Membership;
 use super::dialer::{CONNECT_TIMEOUT, DialError, Dialer};
 use super::outbox::Outbox;
 use super::rotation::Rotation;
+use super::servers::KnownServers;
 use super::sources::Sources;
+use super::tokens::Tokens;
 
 /// Maximum number of messages that wait between the session and the connection. They are few, so that the reports stay
 /// in the outbox while the connection stalls. There a newer report replaces an older one.
@@ -85,7 +87,7 @@ pub trait SessionHandler {
     ///
     /// # Errors
     /// When the node cannot use the address ranges in the answer.
-    fn use_registration(&self, answer: &RegisterResponse) -> impl Future<Output = Result<(), String>>;
+    fn use_registration(&self, server: &str, answer: &RegisterResponse) -> impl Future<Output = Result<(), String>>;
 
     /// Called when a session begins (`true`), and when it has ended or could not begin (`false`).
     fn connected(&self, is_connected: bool);
@@ -110,6 +112,10 @@ pub trait SessionHandler {
 pub struct Sessions {
     /// The addresses of the API servers.
     pub servers: Servers,
+    /// The API servers that the agent has learned of.
+    pub known: KnownServers,
+    /// The pods' tokens, which come on the session's connection.
+    pub tokens: Arc<Tokens>,
     /// Connects to them.
     pub dialer: Dialer,
     /// The node's name.
@@ -133,6 +139,11 @@ impl Sessions {
             let (began, server) = (Instant::now(), rotation.current().to_owned());
             let Err(error) = self.session(handler, &server, rotation.is_last()).await;
             handler.connected(false);
+            self.tokens.use_session(None);
+            // The learned addresses are secure ports, which need a login.
+            if self.dialer.credentials.is_some() {
+                rotation.set_learned(&self.known.urls());
+            }
             if error.is_node_removed() {
                 handler.node_removed().await;
             }
@@ -165,8 +176,8 @@ impl Sessions {
         is_last: bool,
     ) -> Result<Infallible, SessionError> {
         let channel = self.dialer.connect(server).await?;
-        let mut client = NodesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let registered = self.register(handler, &mut client).await?;
+        let mut client = NodesClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let registered = self.register(handler, server, &mut client).await?;
         let is_other_cluster = self.cluster.is_connected_to_other_cluster();
         if is_other_cluster && !is_last {
             return Err(SessionError::OtherCluster);
@@ -195,6 +206,7 @@ impl Sessions {
             let visit = self.serve(handler, server, incoming, sender, heartbeat_ms);
             return timeout(patience, visit).await.unwrap_or(Err(SessionError::OtherCluster));
         }
+        self.tokens.use_session(Some(channel));
         self.outbox.rewind();
         self.sources.begin();
         tracing::info!(server, "session with the API server is up");
@@ -204,6 +216,7 @@ impl Sessions {
     async fn register(
         &self,
         handler: &impl SessionHandler,
+        server: &str,
         client: &mut NodesClient<Channel>,
     ) -> Result<RegisterResponse, SessionError> {
         let registered = timeout(CONNECT_TIMEOUT, client.register(handler.registration()))
@@ -214,7 +227,7 @@ impl Sessions {
         // An API server of another cluster assigns another pod CIDR. The node keeps its pods, and so it also keeps its
         // pod CIDR.
         if !self.cluster.registered(&registered) {
-            handler.use_registration(&registered).await.map_err(SessionError::Registration)?;
+            handler.use_registration(server, &registered).await.map_err(SessionError::Registration)?;
         }
         Ok(registered)
     }

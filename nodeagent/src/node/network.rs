@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::lock;
-use crate::net::{Changes, Cidr, NetConfig, NetError, Network, NodeRoute, Reachability};
+use crate::net::{ApiForward, Changes, Cidr, NetConfig, NetError, Network, NodeRoute, Reachability};
 use crate::report::chain;
 
 /// How long a new pod waits until the agent knows the node's pod CIDR. The API server sends it at the first
@@ -81,6 +81,8 @@ pub struct NodeNetwork {
     next: tokio::sync::Mutex<Option<Ranges>>,
     /// The address that other nodes use for this node.
     node_ip: Mutex<Option<IpAddr>>,
+    /// The way of pods to the API.
+    api: Mutex<Option<ApiForward>>,
     /// The other nodes, so that a network that is opened later also gets routes to them.
     nodes: Mutex<Option<Vec<NodeRoute>>>,
     /// The last problem with the routes; empty: there is none.
@@ -101,6 +103,7 @@ impl NodeNetwork {
     pub fn new(config: NetConfig, file: PathBuf) -> Self {
         Self {
             node_ip: Mutex::new(config.node_ip),
+            api: Mutex::new(config.api),
             config,
             file,
             now: watch::Sender::new(None),
@@ -207,7 +210,12 @@ impl NodeNetwork {
             _ => true,
         };
         if is_new {
-            let config = NetConfig { pod_cidr: ranges.node, cluster_cidr: ranges.cluster, ..self.config.clone() };
+            let config = NetConfig {
+                pod_cidr: ranges.node,
+                cluster_cidr: ranges.cluster,
+                api: self.api(),
+                ..self.config.clone()
+            };
             let opened = tokio::task::spawn_blocking(move || Network::open(config)).await;
             let network = opened
                 .map_err(|error| error.to_string())?
@@ -237,6 +245,22 @@ impl NodeNetwork {
     /// Sets the address with which this node registers. It takes effect with the next [`NodeNetwork::use_routes`].
     pub fn set_node_ip(&self, node_ip: IpAddr) {
         *lock(&self.node_ip) = Some(node_ip);
+    }
+
+    /// The way of pods to the API; `None`: the agent knows no secure port.
+    #[must_use]
+    pub fn api(&self) -> Option<ApiForward> {
+        *lock(&self.api)
+    }
+
+    /// Sets the way of pods to the API, also for a network that is opened later.
+    pub async fn use_api(&self, api: Option<ApiForward>) {
+        let _no_other_network = self.next.lock().await;
+        *lock(&self.api) = api;
+        let Some(network) = self.now() else { return };
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || network.set_api(api)).await {
+            tracing::warn!(error = chain(&error), "pods may not reach the API");
+        }
     }
 
     /// Makes the routes to the other nodes' pods.
@@ -390,6 +414,7 @@ mod tests {
             tunnel_port: 7659,
             data_dir: data_dir.to_owned(),
             mtu: None,
+            api: None,
         }
     }
 

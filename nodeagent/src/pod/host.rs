@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use minipod_proto::v1::Pod;
 use tokio::sync::watch;
@@ -14,6 +14,7 @@ use super::state::PodStates;
 use super::step_permits::StepPermits;
 use crate::api::outbox::Outbox;
 use crate::api::sources::Sources;
+use crate::api::tokens::Tokens;
 use crate::manifest::{Uid, key_of};
 use crate::metrics::Metrics;
 use crate::node::local::LocalNode;
@@ -52,6 +53,10 @@ pub struct PodHost {
     pub network: Arc<NodeNetwork>,
     /// The ConfigMaps, Secrets and volume claims that the pods refer to.
     pub sources: Arc<Sources>,
+    /// The tokens of the pods' service accounts.
+    pub tokens: Arc<Tokens>,
+    /// Held while volumes are updated, so that older contents never replace newer ones.
+    pub refreshing: Mutex<()>,
     /// Takes the reports and events of pods.
     pub outbox: Arc<Outbox>,
     /// The node's images.
@@ -89,14 +94,18 @@ impl PodHost {
             host_ip: self.node.ip().to_string(),
             allocatable: self.node.machine.allocatable.clone(),
             sources: self.sources.known(&key_of(pod).0),
+            tokens: Uid::of(pod).map(|uid| self.tokens.of(&uid)).unwrap_or_default(),
+            // Pods of version 0.1.0 have no account, and their environment stays as it was.
+            api: self.network.api().map(|api| api.service).filter(|_| !pod.spec().service_account_name.is_empty()),
             ..PodFacts::default()
         }
     }
 
-    /// Updates the volumes that show ConfigMaps, Secrets or fields of the pod, for the pods that `concerns` selects.
+    /// Updates the volumes that show ConfigMaps, Secrets, tokens or fields of the pod, for pods that `concerns` selects.
     /// Call this after a change of one of these objects. Also wakes the pods whose start has failed, so that they check
     /// whether another attempt makes sense. Blocks.
     pub fn refresh_volumes(&self, pods: &Pods, concerns: impl Fn(&Pod) -> bool) {
+        let _one = self.refreshing.lock().unwrap_or_else(PoisonError::into_inner);
         for uid in pods.uids() {
             let Some(pod) = pods.get(&uid).filter(|pod| concerns(pod)) else { continue };
             let how = (&self.sources.writing, self.security.users_of(&uid));
@@ -139,6 +148,7 @@ pub(super) mod tests {
             tunnel_port: 7659,
             data_dir: data_dir.clone(),
             mtu: None,
+            api: None,
         };
         let network = Arc::new(NodeNetwork::new(net_config, paths.pod_cidr()));
         let cluster = Arc::new(Membership::load(paths.cluster()));
@@ -173,6 +183,8 @@ pub(super) mod tests {
         };
         let helper = PathBuf::from("/bin/true");
         Arc::new(PodHost {
+            tokens: Arc::new(Tokens::new(1_000)),
+            refreshing: Mutex::default(),
             settings: PodSettings { max_restart_backoff_ms: 300_000, ..PodSettings::default() },
             node,
             network,

@@ -2,6 +2,7 @@
 //! files ([`projection`]: configMap, secret, downwardAPI, projected). A hostPath is only checked here. The container
 //! mounts it directly from the node.
 
+pub mod account;
 pub mod claims;
 mod mounts;
 pub mod projection;
@@ -87,6 +88,9 @@ pub struct VolumeInputs<'a> {
     pub users: Option<IdRange>,
 }
 
+/// What the generated files of a volume need: the fields `facts`, `writing` and `users` of [`VolumeInputs`].
+type Writing<'a> = (&'a PodFacts, &'a Mutex<()>, Option<IdRange>);
+
 /// Whether the volume is in memory. This matters for pods with their own user namespace. Files in memory belong to the
 /// node's ids for the pod's users. Files on disk belong to the ids that the pod sees, and an idmapped mount translates
 /// them.
@@ -108,6 +112,7 @@ pub fn empty_dirs(pod: &Pod, paths: &PodPaths) -> BTreeMap<String, PathBuf> {
 /// When a volume cannot be created. The remaining ones are then not tried.
 pub fn prepare(pod: &Pod, paths: &PodPaths, inputs: &VolumeInputs<'_>) -> Result<(), VolumeError> {
     let VolumeInputs { facts, writing, claims: all_claims, images, users } = *inputs;
+    account::prepare(pod, paths, (facts, writing, users))?;
     for volume in pod.spec.iter().flat_map(|spec| &spec.volumes) {
         if let Some(source) = &volume.host_path {
             check_host_path(&volume.name, source)?;
@@ -151,10 +156,13 @@ pub fn refresh(
     let mut errors = Vec::new();
     for volume in pod.spec().volumes.iter().filter(|volume| projection::is_projection(volume)) {
         let dir = paths.volume(&volume.name);
-        if dir.join("..data").symlink_metadata().is_ok() {
+        if publish::is_published(&dir) {
             errors.extend(write_files(pod, volume, &dir, (facts, writing, users)).err());
         }
     }
+    // A restarted agent updates these volumes when it has got new tokens.
+    errors.retain(|error| !matches!(error, VolumeError::Projection { source: ProjectionError::NoToken(_), .. }));
+    errors.extend(account::refresh(pod, paths, (facts, writing, users)).err().map(VolumeError::from));
     errors
 }
 
@@ -188,7 +196,7 @@ fn write_files(
     pod: &Pod,
     volume: &Volume,
     dir: &Path,
-    (facts, writing, users): (&PodFacts, &Mutex<()>, Option<IdRange>),
+    (facts, writing, users): Writing<'_>,
 ) -> Result<(), VolumeError> {
     let wrong = |source| VolumeError::Projection { volume: volume.name.clone(), source };
     let mut files = projection::files(pod, volume, facts).map_err(wrong)?;

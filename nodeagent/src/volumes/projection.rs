@@ -3,6 +3,7 @@
 
 use std::path::{Component, Path};
 
+use minipod_proto::accounts::TokenSpec;
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{DownwardApiVolumeFile, KeyToPath, Pod, Volume};
 
@@ -41,6 +42,9 @@ pub enum ProjectionError {
         /// The field or resource.
         field: String,
     },
+    /// The agent does not have the token for this file.
+    #[error("file {0:?}: the API server has made no token: it has version 0.1.0, or lacks the cluster's keys")]
+    NoToken(String),
     /// The path of a file leads out of the volume.
     #[error("file path {0:?} must be relative, without `..`")]
     BadPath(String),
@@ -81,6 +85,11 @@ pub fn files(pod: &Pod, volume: &Volume, facts: &PodFacts) -> Result<Files, Proj
             }
             if let Some(secret) = &source.secret {
                 SourceKeys::secret(&secret.name, &secret.items, secret.optional).add(known, mode, &mut out)?;
+            }
+            if let Some(wanted) = &source.service_account_token {
+                let token = facts.tokens.get(&TokenSpec::of(wanted));
+                let token = token.ok_or_else(|| ProjectionError::NoToken(wanted.path.clone()))?;
+                out.insert(wanted.path.clone(), File { bytes: token.text.clone().into(), mode: self::mode(mode) });
             }
             if let Some(downward) = &source.downward_api {
                 downward_files(pod, &downward.items, mode, facts, &mut out)?;

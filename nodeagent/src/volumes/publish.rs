@@ -77,6 +77,12 @@ pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
     Ok(true)
 }
 
+/// Whether [`publish`] has written files into the directory.
+#[must_use]
+pub fn is_published(dir: &Path) -> bool {
+    dir.join(DATA).is_symlink()
+}
+
 fn remove_if_there(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -103,10 +103,12 @@ pub fn load_images(data_dir: &Path, durable: bool) {
 /// A node: directories, an API server and usually an agent.
 pub struct Node {
     pub api: FakeApi,
+    /// The agent's `--server`, if it is not `api`.
+    pub server: Option<String>,
     /// The agent's data directory is below this one. It holds images, volumes and logs.
     dir: PathBuf,
     /// The agent's directory for data that does not survive a reboot.
-    run: PathBuf,
+    pub run: PathBuf,
     /// Set if both directories are temporary and must be removed with the node.
     owned: Option<tempfile::TempDir>,
     /// The parent cgroup of all pods.
@@ -146,6 +148,7 @@ impl Node {
         ];
         Self {
             api,
+            server: None,
             cgroup_root,
             agent: None,
             program: PathBuf::from(env!("CARGO_BIN_EXE_minipod-nodeagent")),
@@ -178,7 +181,7 @@ impl Node {
         let log = fs::OpenOptions::new().create(true).append(true).open(&self.log).expect("a log file");
         let mut command = Command::new(&self.program);
         command
-            .arg(format!("--server={}", self.api.url()))
+            .arg(format!("--server={}", self.server.clone().unwrap_or_else(|| self.api.url())))
             .args([
                 "--name=node-a",
                 "--bridge=mptest0",

@@ -1,13 +1,12 @@
 //! Objects that come from a running cluster (`kubectl get -o yaml`). They contain more than their author wrote, because
 //! the server has added fields.
 //!
-//! Kubernetes adds a volume with the token of a service account to each pod. minipod has no service accounts, so the
-//! volume is left out.
+//! Kubernetes adds a volume with the token of a service account to each pod. In minipod the agent adds it, so the
+//! volume is left out. A volume with a name that Kubernetes does not give comes from the author, and stays.
 
 use super::tree::{self, Map, Node, Tree};
+use crate::accounts::TOKEN_PATH;
 
-/// Path at which Kubernetes mounts the token.
-const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Fields of a pod's spec that hold containers.
 const CONTAINERS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
 
@@ -31,7 +30,8 @@ pub(super) fn without_token(node: &Node) -> Option<Node> {
         let name = text(volume, "name");
         let sources =
             field(volume, "projected").map(|projected| items(field(projected, "sources"))).unwrap_or_default();
-        let is_projected = sources.iter().any(|source| field(source, "serviceAccountToken").is_some());
+        let is_projected = name.starts_with("kube-api-access-")
+            && sources.iter().any(|source| field(source, "serviceAccountToken").is_some());
         // Before Kubernetes 1.21 the token was in a Secret with the same name as the volume.
         let is_secret = field(volume, "secret").is_some_and(|secret| text(secret, "secretName") == name);
         names.contains(&name) && (is_projected || is_secret && name.contains("-token-"))

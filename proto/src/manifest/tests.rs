@@ -178,9 +178,11 @@ metadata: {resourceVersion: \"\"}
         parse(&old).unwrap_or_else(|problems| panic!("{problems}"))[0].as_pod().unwrap().spec().volumes.len(),
         1
     );
-    // Without a uid the manifest comes from its author, who has asked for the token. So the parser refuses it.
+    let own = parse(&export.replace("kube-api-access-7xk2p", "own")).unwrap_or_else(|problems| panic!("{problems}"));
+    assert_eq!(own[0].as_pod().unwrap().spec().volumes.len(), 2, "a token of the author stays");
+    // Without a uid the manifest comes from its author. So the parser refuses the fields of servers.
     let said = refused(&export.replace("    uid: 1c4b6f6e-0000-4000-8000-000000000000\n", ""));
-    for field in ["serviceAccountToken", "managedFields", "status.somethingNew"] {
+    for field in ["managedFields", "status.somethingNew"] {
         assert!(said.contains(field), "{field}: {said}");
     }
 }

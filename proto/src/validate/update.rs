@@ -89,7 +89,7 @@ pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
 }
 
 /// Copies the fields to `new` that the system has set in `old` and that a manifest lacks: uid, times, generation, the
-/// binding, the priority and debug containers.
+/// binding, the priority, the service account and debug containers.
 pub fn carry_over(old: &Object, new: &mut Object) {
     let before = old.meta();
     if let Some(meta) = new.meta_mut() {
@@ -103,6 +103,7 @@ pub fn carry_over(old: &Object, new: &mut Object) {
     }
     if let (Some(old), Some(object::Kind::Pod(new))) = (old.as_pod(), &mut new.kind) {
         let (old, new) = (old.spec(), new.spec_mut());
+        crate::accounts::carry_over(old, new);
         if new.node_name.is_empty() {
             new.node_name.clone_from(&old.node_name);
         }

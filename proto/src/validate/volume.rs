@@ -5,6 +5,7 @@ use super::{
     walk::{Walk, absolute, relative},
 };
 use crate::{
+    accounts::LIFE_S,
     claims,
     names::{config_key, dns_label, dns_subdomain},
     quantity::Quantity,
@@ -171,8 +172,16 @@ fn projected(walk: &mut Walk, source: &ProjectedVolumeSource, spec: &PodSpec) {
                 ("secret", one.secret.is_some()),
                 ("downwardAPI", one.downward_api.is_some()),
                 ("configMap", one.config_map.is_some()),
+                ("serviceAccountToken", one.service_account_token.is_some()),
             ],
         );
+        if let Some(token) = &one.service_account_token {
+            walk.form("serviceAccountToken.path", &token.path, relative);
+            if let Some(seconds) = token.expiration_seconds.filter(|seconds| !LIFE_S.contains(seconds)) {
+                let wanted = format!("want {} to {}", LIFE_S.start(), LIFE_S.end());
+                walk.bad("serviceAccountToken.expirationSeconds", seconds, wanted);
+            }
+        }
         if let Some(secret) = &one.secret {
             walk.form("secret.name", &secret.name, dns_subdomain);
             walk.within("secret", |walk| keys(walk, &secret.items));

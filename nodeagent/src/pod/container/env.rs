@@ -1,6 +1,7 @@
 //! Builds a container's environment variables: first those of the image, then those of the manifest.
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddrV4;
 
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{Container, EnvVarSource, FileKeySelector, Pod};
@@ -19,7 +20,7 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 pub struct Environment {
     /// The variables of the image and of the manifest. The process gets all of these.
     pub all: Vec<(String, String)>,
-    /// Only the variables of the manifest. `$(NAME)` can refer to these.
+    /// Only the variables of the manifest and of the API's address. `$(NAME)` can refer to these.
     pub own: BTreeMap<String, String>,
 }
 
@@ -50,7 +51,7 @@ pub fn environment(
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         set(name, value.to_owned());
     }
-    for (name, value) in from_sources(container, &facts.sources)? {
+    for (name, value) in facts.api.into_iter().flat_map(of_api).chain(from_sources(container, &facts.sources)?) {
         set(&name, value.clone());
         out.own.insert(name, value);
     }
@@ -67,6 +68,22 @@ pub fn environment(
         set(&var.name, value);
     }
     Ok(out)
+}
+
+/// The variables by which Kubernetes' client libraries find the API.
+fn of_api(address: SocketAddrV4) -> [(String, String); 8] {
+    let (host, port, url) = (address.ip().to_string(), address.port().to_string(), format!("tcp://{address}"));
+    let variable = |name: &str, value: &str| (format!("KUBERNETES_{name}"), value.to_owned());
+    [
+        variable("SERVICE_HOST", &host),
+        variable("SERVICE_PORT", &port),
+        variable("SERVICE_PORT_HTTPS", &port),
+        variable("PORT", &url),
+        variable(&format!("PORT_{port}_TCP"), &url),
+        variable(&format!("PORT_{port}_TCP_PROTO"), "tcp"),
+        variable(&format!("PORT_{port}_TCP_PORT"), &port),
+        variable(&format!("PORT_{port}_TCP_ADDR"), &host),
+    ]
 }
 
 fn referred(
@@ -264,6 +281,7 @@ mod tests {
             allocatable: [("cpu".to_owned(), Quantity::from_units(2))].into(),
             sources: sources(),
             volumes: BTreeMap::new(),
+            ..PodFacts::default()
         }
     }
 

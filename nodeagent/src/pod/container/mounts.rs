@@ -4,6 +4,7 @@ use std::path::{Component, Path};
 
 use minipod_nodeagent_seccomp::privileges::is_privileged;
 use minipod_podshim::protocol::{Mount, MountKind, Propagation};
+use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::{Volume, VolumeMount};
 
 use super::ConfigError;
@@ -105,11 +106,26 @@ pub(super) fn all(
         volumes.push(made);
     }
     others.extend(volumes);
+    if let Some(dir) = &input.facts.account_volume
+        && !others.iter().any(is_in_way_of_token)
+    {
+        others.push(Mount { idmapped: false, ..bind(dir, TOKEN_PATH, true) });
+    }
     // Outer mounts come first, whatever the order in the manifest, as in other container runtimes. An outer mount that
     // came later would hide the inner one.
     others.sort_by_key(|mount| mount.target.split('/').count());
     kernels.extend(others);
     Ok(kernels)
+}
+
+/// Whether a mount leaves no place for the service account's volume. The supervisor cannot create a mount point in a
+/// read-only volume, and a shared volume would carry the token's mount to the node.
+fn is_in_way_of_token(mount: &Mount) -> bool {
+    let target = Path::new(&mount.target);
+    let is_closed = mount.readonly || mount.propagation() == Propagation::Bidirectional;
+    // In most images /var/run is a link to /run.
+    let places = [TOKEN_PATH, TOKEN_PATH.trim_start_matches("/var")].map(Path::new);
+    places.iter().any(|token| target.starts_with(token) || is_closed && token.starts_with(target))
 }
 
 /// The volumes that the image declares, except those with a mount at the same path or above it.

@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use minipod_podshim::protocol::{ContainerSpec, LogSpec, Resize, ResizeContainer};
+use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::Container;
 
 use super::sandbox::{blame_limit, hostnames, shared_memory};
@@ -35,14 +36,20 @@ pub(super) fn make_run_dirs(job: &Job, name: &str, attempt: u32) -> Result<(), F
 
 /// Creates, in the directory `top`, the mount points that most images lack, such as `/etc/resolv.conf`. This directory
 /// is the lowest layer of each container's root file system. Without it, the supervisor would have to create the
-/// missing files in the upper layer of each container.
+/// missing files in the upper layer of each container. `has_token`: for containers with a service account's volume.
 ///
 /// # Errors
 /// When the directory cannot be written to.
-pub fn make_mount_points(top: &Path) -> std::io::Result<()> {
+pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
     // Sets each mode explicitly, because the agent's umask restricts the modes of new files.
     let permit = |place: &Path, mode| std::fs::set_permissions(place, std::fs::Permissions::from_mode(mode));
-    for dir in ["", "dev", "proc", "sys", "etc"].map(|name| top.join(name)) {
+    let mut dirs = Vec::from(["", "dev", "proc", "sys", "etc"].map(Path::new));
+    if has_token {
+        // In most images /var/run is a link to /run.
+        let both = ["/", "/var/"].map(|prefix| Path::new(TOKEN_PATH.trim_start_matches(prefix)));
+        dirs.extend(both.into_iter().flat_map(Path::ancestors));
+    }
+    for dir in dirs.into_iter().map(|name| top.join(name)) {
         std::fs::create_dir_all(&dir)?;
         permit(&dir, 0o755)?;
     }
@@ -57,7 +64,10 @@ pub fn make_mount_points(top: &Path) -> std::io::Result<()> {
 fn prepare_run(job: &Job, name: &str, attempt: u32) -> Result<(ContainerSpec, Box<ProcessSettings>), StepError> {
     let container = container(job, name)?;
     let image = job.image.as_ref().ok_or_else(|| StepError::Config(format!("no image was prepared for {name}")))?;
+    // Debug containers get no token, as in Kubernetes.
+    let is_debug = job.pod.spec().ephemeral_container(name).is_some();
     let facts = PodFacts {
+        account_volume: volumes::account::find(&job.host.paths.pod(&job.uid)).filter(|_| !is_debug),
         pod_ip: if job.pod_ip.is_empty() { job.host.node.ip().to_string() } else { job.pod_ip.clone() },
         hostname: hostnames(job)?.uts,
         volumes: volumes::empty_dirs(&job.pod, &job.host.paths.pod(&job.uid)),
@@ -78,14 +88,12 @@ fn prepare_run(job: &Job, name: &str, attempt: u32) -> Result<(ContainerSpec, Bo
     if !profile.is_empty() {
         apparmor::check_loaded(&profile).map_err(ConfigError::from)?;
     }
-    let mut lowers = images.lower_dirs(image);
-    lowers.push(job.host.paths.mount_points());
     let input = spec::Input {
         pod: &job.pod,
         container: &container,
         image: &image.config,
         image_user: &user,
-        lowers,
+        lowers: images.lower_dirs(image),
         facts: &facts,
         paths: &pod_paths,
         log: LogSpec {
@@ -102,6 +110,10 @@ fn prepare_run(job: &Job, name: &str, attempt: u32) -> Result<(ContainerSpec, Bo
         open_files: job.host.settings.open_files,
     };
     let mut spec = spec::container(&input)?;
+    if let Some(root) = &mut spec.root {
+        let has_token = spec.mounts.iter().any(|mount| mount.target == TOKEN_PATH);
+        root.lowers.push(job.host.paths.mount_points(has_token).to_string_lossy().into_owned());
+    }
     if let Some(debug) = job.pod.spec().ephemeral_container(name) {
         spec.pid_of.clone_from(&debug.target_container_name);
     }

@@ -32,6 +32,7 @@ pub(super) fn remove_data(job: &Job) -> Result<(), StepError> {
     remove_cgroups(&job.host.launch(&job.uid)).map_err(StepError::Shim)?;
     failpoint("remove-pod-data:before-files");
     remove_tree(&job.host.paths.pod(&job.uid).data)?;
+    crate::volumes::account::remove(&job.host.paths.pod(&job.uid))?;
     // No process, mount or file uses the pod's user ids any more.
     Ok(job.host.security.release_users(&job.uid)?)
 }

@@ -1,5 +1,6 @@
 //! The errors of steps, and the waiting reasons that containers get from them.
 
+use crate::api::tokens::TokenError;
 use crate::image::pull::PullError;
 use crate::net::NetError;
 use crate::pod::container::ConfigError;
@@ -73,6 +74,9 @@ pub enum StepError {
     /// An error with the pod's volumes or directories.
     #[error(transparent)]
     Volume(#[from] VolumeError),
+    /// The API server has given no token for the pod's service account.
+    #[error(transparent)]
+    Token(#[from] TokenError),
     /// An error with the ids of the pod's user namespace.
     #[error(transparent)]
     Users(#[from] UsersError),

@@ -161,8 +161,8 @@ async fn perform_now(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     }
 }
 
-/// Waits for `fetched`, which fetches an image, until the worker gives up this step. A pull that is dropped leaves
-/// nothing behind.
+/// Waits for `fetched`, which fetches an image or tokens, until the worker gives up this step. A pull that is dropped
+/// leaves nothing behind.
 async fn unless_given_up<T>(job: &Job, fetched: impl Future<Output = Result<T, StepError>>) -> Result<T, StepError> {
     tokio::select! {
         fetched = fetched => fetched,
@@ -186,7 +186,7 @@ fn container<'a>(job: &'a Job, name: &str) -> Result<Cow<'a, Container>, StepErr
     any_container(&job.pod, name).ok_or_else(|| StepError::Config(format!("container {name} is not in the pod's spec")))
 }
 
-/// Fetches the images that volumes show, and then creates all volumes.
+/// Fetches the images and tokens that volumes show, and then creates all volumes.
 async fn prepare_volumes(job: Job) -> Result<StepOutput, StepError> {
     let (mut images, mut lowers) = (BTreeMap::new(), BTreeMap::new());
     for volume in &job.pod.spec().volumes {
@@ -199,6 +199,7 @@ async fn prepare_volumes(job: Job) -> Result<StepOutput, StepError> {
         lowers.insert(volume.name.clone(), job.host.images.store.lower_dirs(&image));
         images.insert(volume.name.clone(), image.id.as_str().to_owned());
     }
+    unless_given_up(&job, fetch_tokens(&job)).await?;
     let host = job.host.clone();
     let _permit = host.steps.acquire(&Step::PrepareVolumes).await.ok_or(StepError::Interrupted)?;
     blocking(move || {
@@ -214,6 +215,20 @@ async fn prepare_volumes(job: Job) -> Result<StepOutput, StepError> {
     })
     .await?;
     Ok(StepOutput::Volumes(images))
+}
+
+async fn fetch_tokens(job: &Job) -> Result<(), StepError> {
+    match job.host.tokens.fetch(&job.pod, &job.uid).await {
+        Err(error) if error.allows_start() => {
+            job.add_event(
+                "",
+                "TokenDelayed",
+                "The API server cannot make tokens yet: the pod gets its own later".into(),
+            );
+            Ok(())
+        }
+        fetched => Ok(fetched?),
+    }
 }
 
 async fn spawn_shim(job: &Job) -> Result<StepOutput, StepError> {

@@ -1,0 +1,73 @@
+//! The addresses at which agents and pods reach the API.
+
+use std::{collections::BTreeSet, net::Ipv4Addr, time::Duration};
+
+use super::{Identity, cidr::ClusterCidr};
+use crate::cache::Cache;
+
+/// An API server counts as gone when it has written no summary for this long. It writes one every five seconds.
+const SILENCE: Duration = Duration::from_secs(15);
+/// The default of `--service-cidr`, and the one for clusters whose pods use that range.
+const DEFAULTS: (&str, &str) = ("10.43.0.0/16", "172.30.0.0/16");
+
+/// The secure ports of the API servers that run. That of this server comes first.
+pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
+    let is_other = |address: &String| *address != own.secure;
+    let fresh = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SILENCE);
+    let others: BTreeSet<String> = fresh.map(|seen| seen.secure).filter(is_other).collect();
+    std::iter::once(own.secure.clone()).chain(others).filter(|address| !address.is_empty()).collect()
+}
+
+/// The flag for the address at which pods reach the API.
+#[derive(Debug, Clone, clap::Args)]
+pub struct ServiceArgs {
+    /// An address range that no machine and no pod uses, the same on all API servers. Pods reach the API at its first
+    /// address [default: 10.43.0.0/16, or 172.30.0.0/16 if --cluster-cidr overlaps that].
+    #[arg(long, env = "MINIPOD_SERVICE_CIDR")]
+    service_cidr: Option<String>,
+}
+
+impl ServiceArgs {
+    /// The address at which pods reach the API.
+    ///
+    /// # Errors
+    /// When the operator has named a range that is invalid or overlaps that of the pods.
+    pub fn address(&self, pods: ClusterCidr) -> Result<Ipv4Addr, String> {
+        match &self.service_cidr {
+            Some(given) => first_address(given, pods),
+            None => first_address(DEFAULTS.0, pods).or_else(|_| first_address(DEFAULTS.1, pods)),
+        }
+    }
+}
+
+fn first_address(range: &str, pods: ClusterCidr) -> Result<Ipv4Addr, String> {
+    let wrong = |wanted: String| format!("--service-cidr: {range:?}, want {wanted}");
+    let (base, bits) = super::cidr::network(range, 30)
+        .ok_or_else(|| wrong(format!("an IPv4 network of 8 to 30 bits such as {}", DEFAULTS.0)))?;
+    if pods.overlaps(base, bits) {
+        return Err(wrong(format!("a range outside of --cluster-cidr {pods}")));
+    }
+    Ok(Ipv4Addr::from(base + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_range_that_somebody_gave_is_refused() {
+        for (given, pods, expected) in [
+            (None, "10.42.0.0/16", "10.43.0.1"),
+            (None, "10.0.0.0/8", "172.30.0.1"),
+            (None, "10.43.7.0/24", "172.30.0.1"),
+            (Some("10.96.0.16/28"), "10.42.0.0/16", "10.96.0.17"),
+            (Some("10.43.0.0/16"), "10.0.0.0/8", "outside of --cluster-cidr 10.0.0.0/8"),
+            (Some("10.43.0.1/16"), "10.42.0.0/16", "such as 10.43.0.0/16"),
+            (Some("10.43.0.0/32"), "10.42.0.0/16", "such as 10.43.0.0/16"),
+        ] {
+            let found = ServiceArgs { service_cidr: given.map(str::to_owned) }.address(pods.parse().expect("a range"));
+            let found = found.map_or_else(|error| error, |address| address.to_string());
+            assert!(found.ends_with(expected), "{given:?} {pods}: {found}");
+        }
+    }
+}

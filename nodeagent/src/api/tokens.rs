@@ -1,0 +1,166 @@
+//! The tokens of the pods' service accounts. The agent asks for them on the connection of its session, and keeps them
+//! in memory. A restarted agent knows none and asks for new ones; meanwhile the old ones stay in the pods' volumes.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use minipod_proto::accounts::{self, DEFAULT_ACCOUNT, TokenSpec};
+use minipod_proto::v1::identities_client::IdentitiesClient;
+use minipod_proto::v1::{Pod, PodTokenRequest};
+use tokio::sync::watch;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::clock::boot_ms;
+use crate::manifest::{Uid, key_of};
+
+/// Time limit for a token, including the wait for a session.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Longest pause between two searches for tokens to renew, milliseconds. A token that is due has five minutes left.
+const CHECK_MS: u64 = 10_000;
+
+/// A token of a pod.
+pub struct Token {
+    /// The JSON Web Token.
+    pub text: String,
+    /// The certificate of the cluster's CA, PEM.
+    pub authority: String,
+    /// When to ask for the next one, on the boot clock. So the clocks of node and API server need not agree.
+    renew_at_ms: u64,
+}
+
+impl std::fmt::Debug for Token {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Token").finish_non_exhaustive()
+    }
+}
+
+/// The tokens of one pod.
+pub type PodTokens = BTreeMap<TokenSpec, Arc<Token>>;
+
+/// The agent did not get a token.
+#[derive(Debug, thiserror::Error)]
+#[error("get a token of service account {account:?}: {}", status.message())]
+pub struct TokenError {
+    account: String,
+    status: Box<Status>,
+}
+
+impl TokenError {
+    /// Whether the pod starts all the same and gets its token later. This keeps ordinary pods starting with an API
+    /// server that cannot make tokens: one of version 0.1.0, or one without the cluster's keys.
+    #[must_use]
+    pub fn allows_start(&self) -> bool {
+        self.account == DEFAULT_ACCOUNT && matches!(self.status.code(), Code::Unimplemented | Code::FailedPrecondition)
+    }
+}
+
+/// The tokens of all pods of the node.
+#[derive(Debug)]
+pub struct Tokens {
+    max_age_ms: u64,
+    session: watch::Sender<Option<Channel>>,
+    pods: Mutex<HashMap<Uid, PodTokens>>,
+}
+
+impl Tokens {
+    /// Begins without tokens. A token is due after half of its life, or after `max_age_ms` if that is earlier.
+    #[must_use]
+    pub fn new(max_age_ms: u64) -> Self {
+        Self { max_age_ms, session: watch::Sender::new(None), pods: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Uid, PodTokens>> {
+        self.pods.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the connection of the session; `None`: the session has ended.
+    pub fn use_session(&self, channel: Option<Channel>) {
+        self.session.send_replace(channel);
+    }
+
+    /// Waits until there is a session, and returns its connection.
+    async fn connection(&self) -> Option<Channel> {
+        self.session.subscribe().wait_for(Option::is_some).await.ok()?.clone()
+    }
+
+    /// Waits until tokens may be due and there is a session.
+    pub async fn next_check(&self) {
+        tokio::time::sleep(Duration::from_millis(self.max_age_ms.min(CHECK_MS))).await;
+        self.connection().await;
+    }
+
+    /// The tokens that the agent has for a pod.
+    #[must_use]
+    pub fn of(&self, uid: &Uid) -> PodTokens {
+        self.lock().get(uid).cloned().unwrap_or_default()
+    }
+
+    /// Forgets the tokens of all pods except these.
+    pub fn retain(&self, keep: impl Fn(&Uid) -> bool) {
+        self.lock().retain(|uid, _| keep(uid));
+    }
+
+    /// The tokens of a pod that are missing or old.
+    #[must_use]
+    pub fn due(&self, pod: &Pod, uid: &Uid) -> Vec<TokenSpec> {
+        let known = self.of(uid);
+        let is_due = |spec: &TokenSpec| known.get(spec).is_none_or(|token| token.renew_at_ms <= boot_ms());
+        accounts::tokens(pod.spec()).into_iter().filter(is_due).collect()
+    }
+
+    /// Asks the API server for the tokens of a pod that are due.
+    ///
+    /// # Errors
+    /// When the API server refuses or does not answer. The old tokens stay then.
+    pub async fn fetch(&self, pod: &Pod, uid: &Uid) -> Result<(), TokenError> {
+        let failed = |status| TokenError { account: pod.spec().service_account_name.clone(), status: Box::new(status) };
+        let mut fresh = PodTokens::new();
+        for spec in self.due(pod, uid) {
+            let answer = tokio::time::timeout(PATIENCE, Box::pin(self.ask(pod, uid, &spec))).await;
+            let token = answer.unwrap_or_else(|_| Err(no_server())).map_err(failed)?;
+            fresh.insert(spec, Arc::new(token));
+        }
+        if !fresh.is_empty() {
+            self.lock().entry(uid.clone()).or_default().extend(fresh);
+        }
+        Ok(())
+    }
+
+    async fn ask(&self, pod: &Pod, uid: &Uid, spec: &TokenSpec) -> Result<Token, Status> {
+        let (namespace, name) = key_of(pod);
+        let request = PodTokenRequest {
+            node: pod.spec().node_name.clone(),
+            namespace,
+            pod: name,
+            uid: uid.0.clone(),
+            audience: spec.audience.clone(),
+            expiration_seconds: spec.life_s,
+        };
+        let channel = self.connection().await.ok_or_else(no_server)?;
+        let answer = IdentitiesClient::new(channel).pod_token(request).await?.into_inner();
+        let renew_at_ms = boot_ms() + renewal_age_ms(spec.life_s, self.max_age_ms);
+        Ok(Token { text: answer.token, authority: answer.authority, renew_at_ms })
+    }
+}
+
+fn no_server() -> Status {
+    Status::unavailable("no API server answers")
+}
+
+fn renewal_age_ms(life_s: i64, max_age_ms: u64) -> u64 {
+    (life_s.unsigned_abs().saturating_mul(1_000) / 2).min(max_age_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_renewed_long_before_it_ends() {
+        for (life_s, age_ms) in [(600, 300_000), (3_600, 1_800_000), (1 << 32, 86_400_000)] {
+            assert_eq!(renewal_age_ms(life_s, 86_400_000), age_ms);
+        }
+    }
+}

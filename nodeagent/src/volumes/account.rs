@@ -1,0 +1,77 @@
+//! The volume of a pod's service account, with the files `token`, `ca.crt` and `namespace`. The pod's spec does not
+//! list it. A pod that an agent of version 0.1.0 has started lacks it, and its containers restart without it.
+
+use std::path::{Path, PathBuf};
+use std::sync::PoisonError;
+
+use minipod_podshim::file_error::{FileError, file_error};
+use minipod_proto::accounts::{TokenSpec, mounts_token};
+use minipod_proto::v1::Pod;
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+
+use super::mounts::mount_memory;
+use super::publish::{File, Files, is_published, publish};
+use super::{Writing, fs_group, memory_owner, own};
+use crate::manifest::key_of;
+use crate::paths::PodPaths;
+
+/// The name of the volume's directory.
+const NAME: &str = "account";
+
+/// The volume's directory, if the pod has the volume.
+#[must_use]
+pub fn find(paths: &PodPaths) -> Option<PathBuf> {
+    [paths.run.join(NAME), paths.data.join(NAME)].into_iter().find(|dir| is_published(dir))
+}
+
+/// Whether the agent has created this volume or a projected one for the pod.
+#[must_use]
+pub fn has_token_volume(pod: &Pod, paths: &PodPaths) -> bool {
+    let mut projected = pod.spec().volumes.iter().filter(|volume| volume.projected.is_some());
+    find(paths).is_some() || projected.any(|volume| is_published(&paths.volume(&volume.name)))
+}
+
+/// Creates the volume in memory, if the pod wants it. The run directory is in memory on most machines. Then the volume
+/// needs no mount, and each mount of the node makes the start of all containers slower.
+pub(super) fn prepare(pod: &Pod, paths: &PodPaths, how: Writing<'_>) -> Result<(), FileError> {
+    if !mounts_token(pod.spec()) {
+        return Ok(());
+    }
+    let is_run_in_memory = statfs(&paths.run).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC);
+    let dir = if is_run_in_memory { &paths.run } else { &paths.data }.join(NAME);
+    std::fs::create_dir_all(&dir).map_err(file_error("create", &dir))?;
+    if !is_run_in_memory {
+        mount_memory(&dir, "mode=0755")?;
+    }
+    let (_, _, users) = how;
+    own(&dir, memory_owner(users, None), 0o755)?;
+    write(pod, &dir, how)
+}
+
+/// Writes the agent's token into the volume. If the agent has none, the volume keeps its files.
+pub(super) fn refresh(pod: &Pod, paths: &PodPaths, how: Writing<'_>) -> Result<(), FileError> {
+    let (facts, ..) = how;
+    if !facts.tokens.contains_key(&TokenSpec::AUTOMATIC) {
+        return Ok(());
+    }
+    find(paths).map_or(Ok(()), |dir| write(pod, &dir, how))
+}
+
+/// Removes the volume from the run directory, which stays as long as the pod's object.
+///
+/// # Errors
+/// When a file cannot be removed.
+pub fn remove(paths: &PodPaths) -> Result<(), FileError> {
+    let dir = paths.run.join(NAME);
+    if dir.exists() { std::fs::remove_dir_all(&dir).map_err(file_error("remove", &dir)) } else { Ok(()) }
+}
+
+fn write(pod: &Pod, dir: &Path, (facts, writing, users): Writing<'_>) -> Result<(), FileError> {
+    let file = |name: &str, text: &str| (name.to_owned(), File { bytes: text.into(), mode: 0o644 });
+    let mut files = Files::from([file("namespace", &key_of(pod).0)]);
+    if let Some(token) = facts.tokens.get(&TokenSpec::AUTOMATIC) {
+        files.extend([file("token", &token.text), file("ca.crt", &token.authority)]);
+    }
+    let _one = writing.lock().unwrap_or_else(PoisonError::into_inner);
+    publish(dir, &files, memory_owner(users, fs_group(pod))).map(drop).map_err(file_error("write the files of", dir))
+}

@@ -1,0 +1,60 @@
+//! The service account of a pod, and the tokens that the pod gets. API servers and agents decide by the same functions.
+
+use std::{collections::BTreeSet, ops::RangeInclusive};
+
+use crate::v1::{PodSpec, ServiceAccountTokenProjection};
+
+/// The service account that every namespace has. New pods that name none get this one.
+pub const DEFAULT_ACCOUNT: &str = "default";
+/// The directory in which containers find the files `token`, `ca.crt` and `namespace`.
+pub const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// Shortest and longest life of a token, seconds. The limits are those of Kubernetes.
+pub const LIFE_S: RangeInclusive<i64> = 600..=1 << 32;
+/// Life of a token if nobody names one, seconds.
+pub const DEFAULT_LIFE_S: i64 = 3_600;
+
+/// A token that a pod asks for.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TokenSpec {
+    /// The service that will check the token; empty: the API server.
+    pub audience: String,
+    /// Seconds until the token ends.
+    pub life_s: i64,
+}
+
+impl TokenSpec {
+    /// The token in [`TOKEN_PATH`].
+    pub const AUTOMATIC: TokenSpec = TokenSpec { audience: String::new(), life_s: DEFAULT_LIFE_S };
+
+    /// The token of a projected volume.
+    #[must_use]
+    pub fn of(source: &ServiceAccountTokenProjection) -> TokenSpec {
+        TokenSpec { audience: source.audience.clone(), life_s: source.expiration_seconds.unwrap_or(DEFAULT_LIFE_S) }
+    }
+}
+
+/// Whether the pod gets a token in [`TOKEN_PATH`]. Version 0.1.0 stored pods without an account, and these get none.
+#[must_use]
+pub fn mounts_token(spec: &PodSpec) -> bool {
+    !spec.service_account_name.is_empty() && spec.automount_service_account_token != Some(false)
+}
+
+/// All tokens that the pod gets.
+#[must_use]
+pub fn tokens(spec: &PodSpec) -> BTreeSet<TokenSpec> {
+    let sources = spec.volumes.iter().flat_map(|volume| &volume.projected).flat_map(|projected| &projected.sources);
+    let projected = sources.flat_map(|source| &source.service_account_token).map(TokenSpec::of);
+    projected.chain(mounts_token(spec).then_some(TokenSpec::AUTOMATIC)).collect()
+}
+
+/// Copies the fields that a pod may have got from its account to `new`, if `new` lacks them.
+pub fn carry_over(old: &PodSpec, new: &mut PodSpec) {
+    if new.service_account_name.is_empty() {
+        new.service_account_name.clone_from(&old.service_account_name);
+        new.service_account.clone_from(&old.service_account);
+    }
+    new.automount_service_account_token = new.automount_service_account_token.or(old.automount_service_account_token);
+    if new.image_pull_secrets.is_empty() {
+        new.image_pull_secrets.clone_from(&old.image_pull_secrets);
+    }
+}
