@@ -11,7 +11,7 @@ use clap::Parser;
 use minipod_apiserver::{
     auth::door::PlainRule,
     cache::Limits,
-    nodes::cidr::ClusterCidr,
+    nodes::{cidr::ClusterCidr, servers::ServiceArgs},
     pki,
     pod_security::Level,
     serve::{self, Config, EtcdFlags, JoinFlags, Replica, SecureListen, ServeError, StartError, StoreAt, StoreListen},
@@ -133,6 +133,8 @@ struct Args {
     /// the life of the cluster.
     #[arg(long, env = "MINIPOD_NODE_CIDR_MASK_SIZE", default_value_t = minipod_apiserver::nodes::cidr::NODE_BITS)]
     node_cidr_mask_size: u32,
+    #[command(flatten)]
+    service: ServiceArgs,
     /// How long a node may be silent before it counts as not ready: for example 15s, 500ms or 2m.
     #[arg(long, env = "MINIPOD_NODE_GRACE", default_value = "15s", value_parser = duration)]
     node_grace: Duration,
@@ -370,6 +372,7 @@ async fn serve(args: Args) -> Result<(), MainError> {
         advertise: args.advertise,
         metrics_listen: args.metrics_listen,
         cluster_cidr: args.cluster_cidr.with_node_bits(args.node_cidr_mask_size).map_err(MainError::NodeCidr)?,
+        service_address: args.service.address(args.cluster_cidr).map_err(MainError::Flags)?,
         node_grace: args.node_grace,
         keep_history: Some(args.keep_history).filter(|keep| !keep.is_zero()),
         pod_security: args.pod_security,
