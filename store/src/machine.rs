@@ -75,6 +75,12 @@ pub trait Replicator: Clone + Send + Sync + 'static {
     /// index.
     fn read_index(&self) -> impl Future<Output = Result<u64, ProposeError>> + Send;
 
+    /// Replaces this member's log and snapshots, so that its files have nothing that the state no longer has. The
+    /// replica proposes `idle`, a command without an effect, when it needs more entries for that.
+    fn renew_files(&self, _idle: Bytes) -> impl Future<Output = Result<(), ProposeError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// The replica's present status.
     fn status(&self) -> ReplicaStatus;
 

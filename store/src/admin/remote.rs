@@ -270,6 +270,15 @@ impl Remote {
         }
     }
 
+    /// Makes the member write its database anew, without the compacted versions.
+    ///
+    /// # Errors
+    /// When the member does not answer within five minutes, which is enough for some gigabytes.
+    pub async fn defragment(&self) -> Result<(), RemoteError> {
+        let mut client = self.client.maintenance_client();
+        self.ask_within(Duration::from_secs(300), "defragment", client.defragment()).await.map(drop)
+    }
+
     /// The members that this one knows. Works without a leader too.
     ///
     /// # Errors

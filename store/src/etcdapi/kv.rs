@@ -217,20 +217,24 @@ impl<R: Replicator> EtcdApi<R> {
         let physical = Compaction::decode(body).map_err(malformed)?.physical;
         let reply = self.change(Kind::Compact, body).await?;
         if physical {
-            // Waits until the compacted versions are removed from memory, which takes a while in a large store. The
-            // wait ends if the client goes away.
-            let swept = async {
-                while self.shared.read().has_garbage() {
-                    tokio::time::sleep(Duration::from_millis(2)).await;
-                }
-            };
-            // Cancel safe: both only wait.
-            tokio::select! {
-                () = swept => {}
-                () = self.stopping() => return Err(Refused::Stopped.into()),
-            }
+            self.swept().await?;
         }
         Ok(reply)
+    }
+
+    /// Waits until the compacted versions are removed from memory, which takes a while in a large store. The wait ends
+    /// if the client goes away.
+    pub(super) async fn swept(&self) -> Result<(), Status> {
+        let swept = async {
+            while self.shared.read().has_garbage() {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        // Cancel safe: both only wait.
+        tokio::select! {
+            () = swept => Ok(()),
+            () = self.stopping() => Err(Refused::Stopped.into()),
+        }
     }
 
     async fn change(&self, kind: Kind, body: &Bytes) -> Result<Reply, Status> {

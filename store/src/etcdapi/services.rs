@@ -257,9 +257,13 @@ impl<R: Replicator> PbMaintenanceService for EtcdApi<R> {
         }))
     }
 
-    /// Does nothing, because compaction already frees the space.
+    /// Removes the compacted versions from this member's files. Compaction alone frees their space in the quota.
     async fn defragment(&self, request: Request<PbDefragmentRequest>) -> Answer<PbDefragmentResponse> {
         self.check_leader(request.metadata())?;
+        self.swept().await?;
+        // An empty transaction changes nothing, not even the revision.
+        let idle = crate::state::request_command(Kind::Txn, &[]);
+        self.replicator.renew_files(idle).await.map_err(Refused::from)?;
         Ok(Response::new(PbDefragmentResponse { header: Some(self.header(self.revision())) }))
     }
 

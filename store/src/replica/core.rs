@@ -62,6 +62,8 @@ pub struct Core<M, W> {
     /// The index of the newest snapshot on disk.
     pub(super) snapshot_index: u64,
     pub(super) snapshot_running: bool,
+    /// Snapshots are due until the oldest one on disk has this index, see [`Self::renew_files`].
+    pub(super) renew_to: u64,
     /// Ticks until the replica writes a snapshot for a follower again, after an attempt has failed.
     pub(super) snapshot_pause_ticks: u32,
     pub(super) snapshot_bytes: u64,

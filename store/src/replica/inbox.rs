@@ -25,6 +25,8 @@ pub enum Input {
     Replace(u64, Waiter),
     /// A read to confirm.
     Read(Waiter),
+    /// The files have to be replaced. The answer is [`Reply::Read`] with the index of [`super::Core::renew_files`].
+    RenewFiles(Waiter),
     /// A message from another member.
     Message(Message),
     /// A member that cannot be reached.

@@ -116,6 +116,7 @@ impl<M: Machine, W> Core<M, W> {
             reads: Reads::default(),
             snapshot_index: meta.index,
             snapshot_running: false,
+            renew_to: 0,
             snapshot_pause_ticks: 0,
             snapshot_bytes: 0,
             log_bytes: 0,

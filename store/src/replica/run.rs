@@ -38,6 +38,7 @@ struct Published {
     term: AtomicU64,
     commit: AtomicU64,
     applied: AtomicU64,
+    oldest_snapshot: AtomicU64,
     wal_bytes: AtomicU64,
     disk_bytes: AtomicU64,
     is_learner: AtomicBool,
@@ -368,6 +369,17 @@ impl Replicator for Replica {
         }
     }
 
+    async fn renew_files(&self, idle: Bytes) -> Result<(), ProposeError> {
+        // Without a leader this fails, before a new segment takes space.
+        self.read_index().await?;
+        let Reply::Read(index) = self.ask(Input::RenewFiles).await? else { return Err(ProposeError::Stopped) };
+        while self.inner.published.oldest_snapshot.load(Ordering::Acquire) < index {
+            self.propose(idle.clone()).await?;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
+    }
+
     fn status(&self) -> ReplicaStatus {
         let published = &self.inner.published;
         ReplicaStatus {
@@ -512,6 +524,7 @@ impl<M: Machine> Runner<M> {
             Input::Change(change, waiter) => self.core.change(change, waiter, out),
             Input::Replace(id, waiter) => self.core.replace(id, waiter, out),
             Input::Read(waiter) => self.core.read(waiter),
+            Input::RenewFiles(waiter) => out.answer(waiter, Reply::Read(self.core.renew_files()?)),
             Input::Message(message) => self.core.step(message),
             Input::Unreachable(id) => self.core.unreachable(id),
             Input::SnapshotSent(id, arrived) => self.core.snapshot_sent(id, arrived),
@@ -559,6 +572,7 @@ impl<M: Machine> Runner<M> {
         published.term.store(raft.term, Ordering::Release);
         published.commit.store(raft.raft_log.committed, Ordering::Release);
         published.applied.store(self.core.applied(), Ordering::Release);
+        published.oldest_snapshot.store(self.core.oldest_snapshot(), Ordering::Release);
         published.wal_bytes.store(self.core.wal_bytes(), Ordering::Relaxed);
         published.disk_bytes.store(self.core.disk_bytes(), Ordering::Relaxed);
         let conf = self.core.conf_state();
@@ -583,6 +597,7 @@ impl<M: Machine> Runner<M> {
         for input in self.inbox.close() {
             if let Input::Propose(_, waiter)
             | Input::Read(waiter)
+            | Input::RenewFiles(waiter)
             | Input::Change(_, waiter)
             | Input::Replace(_, waiter) = input
             {

@@ -43,10 +43,28 @@ impl SnapshotJob {
 }
 
 impl<M: Machine, W> Core<M, W> {
+    /// Begins to replace all files by ones that have only the present state and later entries. Returns an index: the
+    /// old files are gone when [`Self::oldest_snapshot`] has reached it. That needs two more entries, because the two
+    /// snapshots on disk have different indexes.
+    ///
+    /// # Errors
+    /// When the log cannot be written.
+    pub fn renew_files(&mut self) -> Result<u64, ReplicaError> {
+        self.renew_to = self.wal.seal()?.max(self.applied) + 1;
+        Ok(self.renew_to)
+    }
+
+    /// The index of the oldest snapshot on disk.
+    pub fn oldest_snapshot(&self) -> u64 {
+        self.wal.snapshots().first().map_or(0, |marker| marker.index)
+    }
+
     /// The next snapshot to write, if one is due. The caller has to report the result with [`Self::snapshot_done`] or
     /// [`Self::snapshot_failed`] before it gets another one.
     pub fn snapshot_job(&mut self) -> Option<SnapshotJob> {
-        let wanted = self.node.store().snapshot_wanted() && self.snapshot_pause_ticks == 0;
+        let renews =
+            self.oldest_snapshot() < self.renew_to && self.applied >= self.renew_to.max(self.snapshot_index + 1);
+        let wanted = (renews || self.node.store().snapshot_wanted()) && self.snapshot_pause_ticks == 0;
         let many = self.applied >= self.snapshot_index + self.settings.snapshot_entries
             || self.log_bytes >= SNAPSHOT_LOG_BYTES;
         let due = many && self.log_bytes >= self.snapshot_bytes / 2 && self.applied > self.snapshot_index;

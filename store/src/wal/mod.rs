@@ -200,10 +200,15 @@ impl Wal {
     /// When the disk fails. The log then accepts no more writes, because nobody knows which data of a failed sync the
     /// kernel still has.
     pub fn append(&mut self, state: &State, markers: &[Marker], entries: &[Entry]) -> Result<(), WalError> {
+        self.unless_failed(|wal| wal.try_append(state, markers, entries))
+    }
+
+    /// Writes, unless an earlier write has failed.
+    fn unless_failed(&mut self, write: impl FnOnce(&mut Self) -> Result<(), WalError>) -> Result<(), WalError> {
         if self.failed {
             return Err(WalError::Failed { dir: self.dir.clone() });
         }
-        let done = self.try_append(state, markers, entries);
+        let done = write(self);
         self.failed = done.is_err();
         done
     }
@@ -298,6 +303,16 @@ impl Wal {
         self.markers = markers;
         self.prepare_spare();
         Ok(())
+    }
+
+    /// Continues in a new segment although the present one is not full. Returns the highest index in the older
+    /// segments. They are removed when both snapshots have reached it.
+    ///
+    /// # Errors
+    /// As [`Self::append`].
+    pub fn seal(&mut self) -> Result<u64, WalError> {
+        self.unless_failed(|wal| wal.rotate(0))?;
+        Ok(self.sealed.iter().map(|segment| segment.last_index).max().unwrap_or(0))
     }
 
     /// Notes a snapshot that this member has written, and removes the segments that no start needs any more.
