@@ -29,6 +29,8 @@ pub(super) struct Checker {
     path: String,
     /// If the current object comes from a running cluster: the length of `path` at the root of this object.
     exported: Option<usize>,
+    /// Whether the walk is in the values of a Secret. Problems do not show them, because error messages end up in logs.
+    is_secret: bool,
     pub problems: Problems,
 }
 
@@ -115,7 +117,9 @@ impl Checker {
                 if let Some(why) = unsupported::refused(message.name, field.name, value) {
                     checker.problem(value.line, format!("known to Kubernetes, not supported by minipod: {why}"));
                 }
+                checker.is_secret = message.name == "Secret" && matches!(field.name, "data" | "stringData");
                 let converted = checker.field(field, value);
+                checker.is_secret = false;
                 json.insert(field.name.to_owned(), converted);
             });
         }
@@ -230,7 +234,8 @@ impl Checker {
         if let Tree::Text(text) = &node.tree
             && let Err(why) = check(text)
         {
-            self.problem(node.line, format!("found {}: {why}", quoted(text)));
+            let found = if self.is_secret { sort_of(&node.tree).to_owned() } else { quoted(text) };
+            self.problem(node.line, format!("found {found}: {why}"));
             return Json::Null;
         }
         self.text(node, wanted)
@@ -245,7 +250,8 @@ impl Checker {
     }
 
     fn wrong(&mut self, node: &Node, wanted: &str) -> Json {
-        let mut text = format!("found {}, want {wanted}", describe(&node.tree));
+        let found = if self.is_secret { sort_of(&node.tree).to_owned() } else { describe(&node.tree) };
+        let mut text = format!("found {found}, want {wanted}");
         if wanted == "text"
             && let Tree::Bool(_) | Tree::Number(_) = &node.tree
         {
@@ -280,11 +286,21 @@ fn segment(key: &Key) -> String {
 /// Describes a value for error messages.
 pub(super) fn describe(tree: &Tree) -> String {
     match tree {
-        Tree::Null => "nothing".to_owned(),
         Tree::Bool(value) => format!("the boolean {value}"),
         Tree::Number(text) => format!("the number {text}"),
         Tree::Text(text) => format!("the text {}", quoted(text)),
-        Tree::List(_) => "a list".to_owned(),
-        Tree::Map(_) => "a map".to_owned(),
+        Tree::Null | Tree::List(_) | Tree::Map(_) => sort_of(tree).to_owned(),
+    }
+}
+
+/// Describes a value without showing it.
+fn sort_of(tree: &Tree) -> &'static str {
+    match tree {
+        Tree::Null => "nothing",
+        Tree::Bool(_) => "a boolean",
+        Tree::Number(_) => "a number",
+        Tree::Text(_) => "a text",
+        Tree::List(_) => "a list",
+        Tree::Map(_) => "a map",
     }
 }

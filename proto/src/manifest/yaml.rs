@@ -203,7 +203,7 @@ impl Reader {
             _ => true,
         };
         if !agrees {
-            return Err(at(line, format!("found {text:?}, which is not what its tag says")));
+            return Err(at(line, "found a value that is not what its tag says".to_owned()));
         }
         let number = u32::try_from(line).unwrap_or(u32::MAX);
         if let Some(Open { content: Content::Map { key: key @ None, .. }, .. }) = self.stack.last_mut() {
@@ -296,5 +296,6 @@ fn known_tag<'a>(tag: Option<&'a Tag>, allowed: &[&str], line: usize) -> Result<
     if tag.is_yaml_core_schema() && allowed.contains(&tag.suffix.as_str()) {
         return Ok(Some(tag.suffix.as_str()));
     }
-    Err(at(line, format!("found the tag {tag}, which means nothing in a manifest")))
+    // The message does not show the tag: it may be a password that begins with "!".
+    Err(at(line, "found a tag that means nothing in a manifest: put a text that begins with ! in quotes".to_owned()))
 }
