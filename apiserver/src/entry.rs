@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes};
 use minipod_proto::{Kind, v1::Object};
 
-use crate::error::ApiError;
+use crate::{error::ApiError, keyring::is_encrypted, storage::StoreError};
 
 /// Room for the resourceVersion that [`with_revision`] appends.
 pub(crate) const SUFFIX_BYTES: usize = 24;
@@ -28,8 +28,11 @@ impl Entry {
     /// Decodes a value of the store.
     ///
     /// # Errors
-    /// When the value cannot be decoded.
+    /// When the value cannot be decoded, or is a Secret whose key this server lacks.
     pub fn decode(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
+        if kind == Kind::Secret && is_encrypted(value) {
+            return Err(StoreError::locked(key).into());
+        }
         let mut object = Object::decode_inner(kind, value).map_err(|source| ApiError::Corrupt {
             kind: kind.name(),
             key: key.to_owned(),

@@ -115,7 +115,10 @@ impl ApiError {
             ApiError::Budget { .. } => Code::ResourceExhausted,
             ApiError::Unavailable(_)
             | ApiError::Store(
-                StoreError::Unavailable { .. } | StoreError::Uncertain { .. } | StoreError::Replaced { .. },
+                StoreError::Unavailable { .. }
+                | StoreError::Uncertain { .. }
+                | StoreError::Replaced { .. }
+                | StoreError::NoKey { .. },
             ) => Code::Unavailable,
             ApiError::Corrupt { .. } => Code::DataLoss,
             ApiError::Store(StoreError::Refused { .. }) => Code::Internal,

@@ -62,6 +62,11 @@ pub fn authority() -> Vec<u8> {
     format!("{PREFIX}ca").into_bytes()
 }
 
+/// Key of the key that signs tokens. It is encrypted, so that only the owners of the CA's key can read it.
+pub fn token_key() -> Vec<u8> {
+    format!("{PREFIX}tokenkey").into_bytes()
+}
+
 /// Key of a node's ledger.
 pub fn ledger(node: &str) -> Vec<u8> {
     format!("{PREFIX}ledger/{node}").into_bytes()

@@ -24,6 +24,7 @@
 //! ```text
 //!  serve
 //!  services  loops
+//!  cluster_keys
 //!  members  auth
 //!  tunnels  binding
 //!  nodes
@@ -33,15 +34,18 @@
 //!  entry  keys  space
 //!  error
 //!  storage  ledger  events  pki  plain_door  pod_security
+//!  keyring
 //! ```
 #![forbid(unsafe_code)]
 
 pub mod auth;
 pub mod binding;
 pub mod cache;
+pub mod cluster_keys;
 pub mod entry;
 pub mod error;
 pub mod events;
+pub mod keyring;
 pub mod keys;
 pub mod ledger;
 pub mod loops;

@@ -99,10 +99,11 @@ struct Args {
     /// PEM file with the key of --ca-cert.
     #[arg(long, env = "MINIPOD_CA_KEY", requires = "secrets_key")]
     ca_key: Option<PathBuf>,
-    /// File with the keys that encrypt Secrets in the store.
-    #[arg(long, env = "MINIPOD_SECRETS_KEY", requires = "token_key")]
+    /// File with the keys that encrypt Secrets in the store: in each line a number, a space, and 32 bytes in base64.
+    /// Keys of later rotations go into the directory pki of --data-dir.
+    #[arg(long, env = "MINIPOD_SECRETS_KEY", requires = "ca_cert")]
     secrets_key: Option<PathBuf>,
-    /// PEM file with the key that signs the tokens of service accounts.
+    /// PEM file with the key that signs the tokens of service accounts. Without this flag the cluster makes one.
     #[arg(long, env = "MINIPOD_TOKEN_KEY", requires = "ca_cert")]
     token_key: Option<PathBuf>,
     /// More host names and IP addresses for the certificate of the secure port, separated by commas. It has all
@@ -162,12 +163,12 @@ impl Args {
     }
 
     fn pki(&self) -> pki::Settings {
-        let given = match (&self.ca_cert, &self.ca_key, &self.secrets_key, &self.token_key) {
-            (Some(certificate), Some(key), Some(secrets), Some(tokens)) => Some(pki::Given {
+        let given = match (&self.ca_cert, &self.ca_key, &self.secrets_key) {
+            (Some(certificate), Some(key), Some(secrets)) => Some(pki::Given {
                 authority_certificate: certificate.clone(),
                 authority_key: key.clone(),
                 secrets_keys: secrets.clone(),
-                token_key: tokens.clone(),
+                token_key: self.token_key.clone(),
             }),
             _ => None,
         };

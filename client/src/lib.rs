@@ -23,6 +23,7 @@ mod access;
 pub mod cache;
 mod calls;
 mod client;
+mod cluster_keys;
 pub mod daemon;
 mod error;
 #[cfg(any(test, feature = "fake"))]

@@ -196,7 +196,11 @@ pub fn needs(path: &str) -> Option<Needs> {
                 })
             }),
             "Nodes/Tunnel" => AnyNode,
-            "Relays/Relay" | "Relays/SharedFiles" | "StorePeers/Status" => ApiServer,
+            "ClusterKeys/Rotate" => Rights(|_| Ok(vec![own("update", "clusterkeys")])),
+            // The verb is not `get`, so that a role that reads everything does not get the key of the CA. The key in
+            // the request of an API server is not enough, because every snapshot of the store has it.
+            "ClusterKeys/Export" | "Relays/SharedFiles" => Rights(|_| Ok(vec![own("export", "clusterkeys")])),
+            "Relays/Relay" | "Relays/KeyState" | "StorePeers/Status" => ApiServer,
             _ => return None,
         });
     }

@@ -46,14 +46,22 @@ pub async fn follow(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
 async fn run(cache: &Cache, storage: &Storage) {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
     let mut step = Step::List;
+    let mut keys = storage.keys().subscribe();
     loop {
         let done = match step {
-            Step::List => list(cache, storage).await,
-            Step::Watch => watch(cache, storage, &mut backoff).await,
+            Step::List => {
+                keys.mark_unchanged();
+                list(cache, storage).await.map(|()| Step::Watch)
+            }
+            // The watch may be dropped anywhere, because the list replaces everything.
+            Step::Watch => tokio::select! {
+                ended = watch(cache, storage, &mut backoff) => ended.map(|()| Step::List),
+                _ = keys.changed(), if !cache.locked().is_empty() => Ok(Step::List),
+            },
         };
         match done {
-            Ok(()) => {
-                step = Step::Watch;
+            Ok(next) => {
+                step = next;
                 backoff.reset();
             }
             Err(StoreError::Compacted { .. }) => {
@@ -92,8 +100,10 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// Follows the store until the locked Secrets change.
 async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Result<(), StoreError> {
     storage.cluster().await?;
+    let locked = cache.locked();
     let mut feed = storage.feed(cache.revision() + 1).await?;
     loop {
         let trouble = cache.trouble().is_some();
@@ -105,6 +115,9 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
         }
         let batch = feed.next().await?;
         backoff.reset();
+        if batch.events.iter().any(|event| locked.is_changed_by(event)) {
+            return Ok(());
+        }
         cache.apply(batch.events, batch.revision);
     }
 }

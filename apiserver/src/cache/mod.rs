@@ -9,6 +9,7 @@
 mod counts;
 pub mod feed;
 mod history;
+mod locked;
 mod pending_writes;
 mod state;
 mod watcher;
@@ -21,8 +22,9 @@ use std::{
 
 use minipod_daemon::metrics::Registry;
 use minipod_proto::{Kind, disruption::Counted};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
+pub use locked::Locked;
 use pending_writes::PendingWrites;
 pub use pending_writes::{DecodedValue, WriteNote};
 use state::State;
@@ -37,7 +39,7 @@ use crate::{
         counter::ChangesSince,
         registered_rules::{CONFLICT_KEYS, RegisteredRules},
     },
-    storage::{Item, RawEvent},
+    storage::{ENCRYPTION, Item, RawEvent},
 };
 
 /// How long a reader waits for the cache to reach the store's revision. Normally the cache has it already.
@@ -127,6 +129,8 @@ pub struct Cache {
     /// Why the feed from the store is broken; `None` while it runs.
     trouble: RwLock<Option<String>>,
     pending_writes: Arc<PendingWrites>,
+    /// See [`Cache::encryption_changed`].
+    encryption: Notify,
     metrics: Metrics,
 }
 
@@ -151,6 +155,7 @@ impl Cache {
             revision: watch::Sender::new(0),
             trouble: RwLock::new(Some("the first list of the store is not done yet".into())),
             pending_writes: Arc::default(),
+            encryption: Notify::new(),
             metrics,
         })
     }
@@ -197,6 +202,11 @@ impl Cache {
     pub async fn passed(&self, revision: i64) {
         // This cannot fail: the cache owns the sender.
         let _ = self.revision.subscribe().wait_for(|known| *known > revision).await;
+    }
+
+    /// Waits until the record of the encryption, or the locked Secrets, may have changed. For one task only. Cancel safe.
+    pub async fn encryption_changed(&self) {
+        self.encryption.notified().await;
     }
 
     /// One object.
@@ -251,9 +261,10 @@ impl Cache {
     pub fn namespace_in_use(&self, namespace: &str) -> bool {
         let state = self.read();
         let prefix = format!("{namespace}/");
-        Kind::ALL.into_iter().filter(|kind| kind.namespaced()).any(|kind| {
-            state.kind(kind).objects.range(prefix.clone()..).next().is_some_and(|(key, _)| key.starts_with(&prefix))
-        })
+        state.locked.first_in(namespace).is_some()
+            || Kind::ALL.into_iter().filter(|kind| kind.namespaced()).any(|kind| {
+                state.kind(kind).objects.range(prefix.clone()..).next().is_some_and(|(key, _)| key.starts_with(&prefix))
+            })
     }
 
     /// Ledgers of nodes with the revisions of their last writes, all read under one lock.
@@ -351,10 +362,18 @@ impl Cache {
 
     /// Replaces the content by that of a list. The changes in between are unknown, so all watches end and their clients
     /// have to list again.
-    fn replace(&self, items: Vec<Item>, revision: i64) {
+    fn replace(&self, mut items: Vec<Item>, revision: i64) {
+        let locked = Locked::take_from(&mut items);
         let decoded = state::decode_items(items);
         self.pending_writes.clear();
-        self.write().replace(decoded, revision);
+        let mut state = self.write();
+        state.replace(decoded, revision);
+        // `check_locked` compares addresses, so an equal set stays.
+        if state.locked != locked {
+            state.locked = locked;
+        }
+        drop(state);
+        self.encryption.notify_one();
         self.metrics.relists.increment();
         self.metrics.revision.set(revision);
         self.revision.send_replace(revision);
@@ -362,6 +381,9 @@ impl Cache {
 
     /// Applies changes in the order of their revisions. These must be all changes up to `revision`.
     fn apply(&self, events: Vec<RawEvent>, revision: i64) {
+        if events.iter().any(|event| event.key == ENCRYPTION.as_bytes()) {
+            self.encryption.notify_one();
+        }
         // Decoding is the expensive part, so it happens before the lock is taken.
         let decoded = state::decode_events(events, &self.pending_writes);
         let cut = self.write().apply(decoded, revision);

@@ -14,7 +14,7 @@ use prost::Message;
 use tokio::sync::mpsc;
 
 use super::{
-    Cache, Held, Limits, ReplicaSeen, SessionSeen,
+    Cache, Held, Limits, Locked, ReplicaSeen, SessionSeen,
     counts::Counts,
     history::{History, Recent},
     pending_writes::{DecodedValue, PendingWrites},
@@ -97,6 +97,7 @@ pub(super) struct State {
     pub held: [Option<Held>; CONFLICT_KEYS],
     /// The revision at which the labels of any namespace changed last.
     pub namespaces_relabelled: i64,
+    pub locked: Locked,
     next_watcher: u64,
 }
 
@@ -291,6 +292,7 @@ impl State {
             conflict_keys: [0; CONFLICT_KEYS],
             held: Default::default(),
             namespaces_relabelled: 0,
+            locked: Locked::default(),
             next_watcher: 0,
         }
     }

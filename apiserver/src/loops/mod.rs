@@ -13,7 +13,7 @@
 //! | [`health`] | tells the gRPC health service whether this server can serve |
 //! | [`roles`] | writes the default roles, and follows the changes of all roles |
 //! | [`accounts`] | gives each namespace its service account `default` |
-//! | [`pki`] | gets the CA of the cluster, and renews this server's certificate |
+//! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
 //! | [`memory`] | gives unused memory back to the operating system |
 //!
 //! Every API server runs all of them. So each step must be harmless if another server takes it too. The task that fills

@@ -144,6 +144,21 @@ impl Members {
         self.first().await?.0.snapshot().await
     }
 
+    /// Removes the compacted values from the member in this process, or from the databases of an etcd's members. These
+    /// take turns, because a member of an etcd does not answer meanwhile. Returns the errors.
+    pub async fn defragment(&self) -> Vec<RemoteError> {
+        let mut errors = Vec::new();
+        match &*self.0 {
+            Reached::Own(own) => errors.extend(own.store.defragment().await.err()),
+            Reached::Etcd(members) => {
+                for member in members {
+                    errors.extend(async { member.connected().await?.defragment().await }.await.err());
+                }
+            }
+        }
+        errors
+    }
+
     /// Adds a member, which is given as [`v1::StoreAddMemberRequest`] describes. Returns the members after the change.
     ///
     /// # Errors

@@ -1,23 +1,27 @@
 //! Reads and writes the files that all API servers of a cluster share.
 
 use std::{
-    fs::{self, OpenOptions},
-    io::{self, ErrorKind, Write as _},
+    collections::HashMap,
+    fs::{self, File, OpenOptions},
+    io::{self, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
 use minipod_identity::{authority::Authority, token::TokenKey};
-use minipod_proto::{base64, v1::SharedFilesResponse as SharedFiles};
+use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 
 use super::PkiError;
+use crate::keyring::{Key, Keyring};
 
 const AUTHORITY_CERTIFICATE: &str = "ca.pem";
 const AUTHORITY_KEY: &str = "ca-key.pem";
 const SECRETS_KEYS: &str = "secrets.key";
 const TOKEN_KEY: &str = "tokens.key";
 const ADMIN: &str = "admin.conf";
+/// The other files in one, as `minictl store snapshot` saves them.
+const BACKUP: &str = "backup.keys";
 
 /// Files that the operator has named with flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,8 +32,8 @@ pub struct Given {
     pub authority_key: PathBuf,
     /// `--secrets-key`
     pub secrets_keys: PathBuf,
-    /// `--token-key`
-    pub token_key: PathBuf,
+    /// `--token-key`. Without it, the server takes the cluster's key from the store.
+    pub token_key: Option<PathBuf>,
 }
 
 /// A file that cannot be read or written.
@@ -41,7 +45,7 @@ pub struct FilesError {
     source: io::Error,
 }
 
-/// The directory with the shared files.
+/// The directory with the shared files. Several servers may use the same one.
 #[derive(Debug, Clone)]
 pub struct Directory(pub PathBuf);
 
@@ -54,58 +58,125 @@ impl Given {
         Ok(SharedFiles {
             authority_certificate: read(&self.authority_certificate)?,
             authority_key: read(&self.authority_key)?,
-            secrets_keys: read(&self.secrets_keys)?,
-            token_key: read(&self.token_key)?,
+            secrets_keys: read_keys(&self.secrets_keys)?.to_text(),
+            token_key: self.token_key.as_deref().map(read).transpose()?.unwrap_or_default(),
         })
     }
 }
 
 impl Directory {
-    /// Reads the files; `None` if there are none.
+    /// Reads the files; `None` if there is no CA. Another file that is missing is empty.
     ///
     /// # Errors
-    /// When they exist and cannot be read.
+    /// When a file exists and cannot be read.
     pub fn read(&self) -> Result<Option<SharedFiles>, FilesError> {
-        // `write` writes this file last. If it exists, all do.
-        if !self.0.join(AUTHORITY_CERTIFICATE).exists() {
+        let (Some(certificate), Some(key)) = (self.existing(AUTHORITY_CERTIFICATE), self.existing(AUTHORITY_KEY))
+        else {
             return Ok(None);
-        }
-        let file = |name| self.0.join(name);
-        let given = Given {
-            authority_certificate: file(AUTHORITY_CERTIFICATE),
-            authority_key: file(AUTHORITY_KEY),
-            secrets_keys: file(SECRETS_KEYS),
-            token_key: file(TOKEN_KEY),
         };
-        given.read().map(Some)
+        let _lock = self.lock()?;
+        Ok(Some(SharedFiles {
+            authority_certificate: read(&certificate)?,
+            authority_key: read(&key)?,
+            secrets_keys: self.keys()?.to_text(),
+            token_key: self.existing(TOKEN_KEY).as_deref().map(read).transpose()?.unwrap_or_default(),
+        }))
     }
 
-    /// Writes the files, durably. Only root can read the keys.
+    /// Reads the keys for Secrets.
+    ///
+    /// # Errors
+    /// When their file exists and cannot be read.
+    pub fn keys(&self) -> Result<Keyring, FilesError> {
+        self.existing(SECRETS_KEYS).map_or_else(|| Ok(Keyring::default()), |path| read_keys(&path))
+    }
+
+    /// Writes the files, durably. Only their owner can read them. No key gets lost: those for Secrets stay in their
+    /// file, and the files of another CA get other names.
     ///
     /// # Errors
     /// When a file cannot be written.
     pub fn write(&self, files: &SharedFiles) -> Result<(), FilesError> {
-        self.write_file(SECRETS_KEYS, &files.secrets_keys)?;
-        self.write_file(TOKEN_KEY, &files.token_key)?;
-        self.write_file(AUTHORITY_KEY, &files.authority_key)?;
-        self.write_file(AUTHORITY_CERTIFICATE, &files.authority_certificate)
+        self.write_locked(files, &self.lock()?)
     }
 
-    /// Keeps the present files under other names, because this server now belongs to another cluster.
+    /// As [`Directory::write`], unless the directory has a CA by now.
     ///
     /// # Errors
-    /// When a file cannot be renamed.
-    pub fn set_aside(&self) -> Result<(), FilesError> {
-        for name in [AUTHORITY_CERTIFICATE, AUTHORITY_KEY, SECRETS_KEYS, TOKEN_KEY] {
-            let path = self.0.join(name);
-            match fs::rename(&path, self.0.join(format!("{name}.old"))) {
-                Err(source) if source.kind() != ErrorKind::NotFound => {
-                    return Err(FilesError { operation: "rename", path, source });
-                }
-                _ => {}
-            }
-        }
-        Ok(())
+    /// When a file cannot be written.
+    pub fn write_first(&self, files: &SharedFiles) -> Result<(), FilesError> {
+        let lock = self.lock()?;
+        let has_one = self.existing(AUTHORITY_CERTIFICATE).and(self.existing(AUTHORITY_KEY)).is_some();
+        if has_one { Ok(()) } else { self.write_locked(files, &lock) }
+    }
+
+    /// Adds keys for Secrets to their file, durably.
+    ///
+    /// # Errors
+    /// When the file cannot be read or written.
+    pub fn add_keys(&self, more: &Keyring) -> Result<(), FilesError> {
+        self.add_keys_locked(more, &self.lock()?)
+    }
+
+    /// Replaces `backup.keys`, if it exists, by the files in it.
+    ///
+    /// # Errors
+    /// When it is invalid, or a file cannot be written.
+    pub fn unpack_backup(&self) -> Result<(), FilesError> {
+        let Some(path) = self.existing(BACKUP) else { return Ok(()) };
+        let mut texts: HashMap<String, String> = serde_json::from_str(&read(&path)?).unwrap_or_default();
+        let invalid = || io::Error::other("want the FILE.keys that `minictl store snapshot FILE` has saved");
+        let mut take = |name| texts.remove(name).ok_or_else(invalid).map_err(failed("read", &path));
+        self.write(&SharedFiles {
+            authority_certificate: take(AUTHORITY_CERTIFICATE)?,
+            authority_key: take(AUTHORITY_KEY)?,
+            secrets_keys: take(SECRETS_KEYS)?,
+            token_key: take(TOKEN_KEY)?,
+        })?;
+        fs::remove_file(&path).map_err(failed("remove", &path))
+    }
+
+    fn existing(&self, name: &str) -> Option<PathBuf> {
+        Some(self.0.join(name)).filter(|path| self.0.is_dir() && path.exists())
+    }
+
+    /// Creates the directory, and keeps other servers out of it until the result is dropped.
+    fn lock(&self) -> Result<File, FilesError> {
+        let lock = || {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+            let dir = File::open(&self.0)?;
+            // Some network file systems cannot lock a directory. A single server does not need the lock.
+            let _ = dir.lock();
+            Ok(dir)
+        };
+        lock().map_err(failed("create", &self.0))
+    }
+
+    fn add_keys_locked(&self, more: &Keyring, _lock: &File) -> Result<(), FilesError> {
+        let mut keys = self.keys()?;
+        if keys.add(more) { self.write_file(SECRETS_KEYS, &keys.to_text()) } else { Ok(()) }
+    }
+
+    fn write_locked(&self, files: &SharedFiles, lock: &File) -> Result<(), FilesError> {
+        let keys = files.secrets_keys.parse().map_err(io::Error::other);
+        self.add_keys_locked(&keys.map_err(failed("write", &self.0.join(SECRETS_KEYS)))?, lock)?;
+        let texts = [
+            (TOKEN_KEY, &files.token_key),
+            (AUTHORITY_KEY, &files.authority_key),
+            (AUTHORITY_CERTIFICATE, &files.authority_certificate),
+        ];
+        // The certificate goes first and comes last, so that a crash leaves no mix of two CAs.
+        texts.iter().rev().try_for_each(|(name, text)| self.set_aside(name, text))?;
+        texts.iter().try_for_each(|(name, text)| self.write_file(name, text))
+    }
+
+    /// Gives a file an unused name, unless it has this text.
+    fn set_aside(&self, name: &str, text: &str) -> Result<(), FilesError> {
+        let Some(path) = self.existing(name).filter(|path| !read(path).is_ok_and(|old| old == text)) else {
+            return Ok(());
+        };
+        let unused = (1..u32::MAX).map(|number| self.0.join(format!("{name}.old{number}"))).find(|path| !path.exists());
+        fs::rename(&path, unused.unwrap_or_default()).map_err(failed("rename", &path))
     }
 
     /// The path of the administrator's kubeconfig.
@@ -119,6 +190,7 @@ impl Directory {
     /// # Errors
     /// When it cannot be written.
     pub fn write_admin(&self, text: &str) -> Result<(), FilesError> {
+        let _lock = self.lock()?;
         self.write_file(ADMIN, text)
     }
 
@@ -126,15 +198,14 @@ impl Directory {
     fn write_file(&self, name: &str, text: &str) -> Result<(), FilesError> {
         let (path, draft) = (self.0.join(name), self.0.join(format!("{name}.new")));
         let write = || {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
             let _ = fs::remove_file(&draft);
             let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
             fs::rename(&draft, &path)?;
-            fs::File::open(&self.0)?.sync_all()
+            File::open(&self.0)?.sync_all()
         };
-        write().map_err(|source| FilesError { operation: "write", path: path.clone(), source })
+        write().map_err(failed("write", &path))
     }
 }
 
@@ -144,20 +215,24 @@ impl Directory {
 /// When the system has no randomness.
 pub fn create(now: SystemTime) -> Result<SharedFiles, PkiError> {
     let authority = Authority::create(now)?;
-    let mut key = [0; 32];
-    let random = ring::rand::SystemRandom::new();
-    ring::rand::SecureRandom::fill(&random, &mut key)
-        .map_err(|_| minipod_identity::tls::TlsError::Unusable("the system has no randomness".to_owned()))?;
     Ok(SharedFiles {
         authority_certificate: authority.certificate().to_owned(),
         authority_key: authority.key(),
-        secrets_keys: format!("1 {}\n", base64::encode(&key)),
+        secrets_keys: Keyring::from(Key::generate()?).to_text(),
         token_key: TokenKey::generate()?,
     })
 }
 
 fn read(path: &Path) -> Result<String, FilesError> {
-    fs::read_to_string(path).map_err(|source| FilesError { operation: "read", path: path.to_owned(), source })
+    fs::read_to_string(path).map_err(failed("read", path))
+}
+
+fn read_keys(path: &Path) -> Result<Keyring, FilesError> {
+    read(path)?.parse().map_err(io::Error::other).map_err(failed("read", path))
+}
+
+fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FilesError {
+    move |source| FilesError { operation, path: path.to_owned(), source }
 }
 
 #[cfg(test)]
@@ -178,8 +253,20 @@ mod tests {
             let entry = entry.expect("an entry");
             assert_eq!(entry.metadata().expect("metadata").permissions().mode() & 0o777, 0o600, "{entry:?}");
         }
-        directory.set_aside().expect("renamed");
-        assert!(directory.read().expect("nothing").is_none() && directory.0.join("ca-key.pem.old").exists());
+    }
+
+    #[test]
+    fn the_files_of_other_clusters_replace_no_key() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let directory = Directory(dir.path().to_owned());
+        let all = [(); 3].map(|()| create(SystemTime::now()).expect("new files"));
+        for files in all.iter().chain(all.last()) {
+            directory.write(files).expect("written");
+        }
+        assert_eq!(directory.keys().expect("keys").ids().len(), 3);
+        for (files, name) in all.iter().zip(["ca-key.pem.old1", "ca-key.pem.old2", "ca-key.pem"]) {
+            assert!(read(&dir.path().join(name)).expect(name) == files.authority_key, "{name}");
+        }
     }
 
     #[test]
@@ -189,7 +276,9 @@ mod tests {
         directory.write_file(AUTHORITY_KEY, "x").expect("written");
         assert!(directory.read().expect("nothing").is_none());
         directory.write_file(AUTHORITY_CERTIFICATE, "x").expect("written");
-        let said = directory.read().expect_err("the keys are missing").to_string();
-        assert!(said.starts_with("read ") && said.contains(SECRETS_KEYS), "{said}");
+        assert!(directory.read().expect("a CA").is_some_and(|files| files.secrets_keys.is_empty()));
+        directory.write_file(SECRETS_KEYS, "x").expect("written");
+        let said = directory.read().expect_err("the keys are invalid").to_string();
+        assert!(said.starts_with("read ") && said.contains("secrets.key: line 1 is no key"), "{said}");
     }
 }

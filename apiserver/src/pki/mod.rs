@@ -2,7 +2,7 @@
 //!
 //! All API servers of a cluster share four files: the CA's certificate, its key, the keys that encrypt Secrets, and the
 //! key that signs the tokens of service accounts. The first server makes them. The store has only the CA's certificate. A server that finds one there and lacks the files
-//! gets them from another API server, see [`crate::loops::pki`].
+//! gets them from another API server, see [`crate::cluster_keys`].
 
 mod files;
 mod serving;
@@ -24,6 +24,7 @@ use minipod_identity::{
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 use tokio::sync::watch;
 
+use crate::keyring::{KeyError, SharedKeyring};
 pub use files::{Directory, FilesError, Given, create};
 pub use serving::hosts;
 
@@ -34,7 +35,7 @@ const ADMIN_LIFETIME: Duration = minipod_identity::authority::YEAR;
 pub struct Pki {
     /// The CA, which issues certificates.
     pub authority: Authority,
-    /// The files that this server shares with other API servers.
+    /// The shared files at the start. [`PkiSlot::shared`] also has the keys of later rotations.
     pub shared: SharedFiles,
     /// The certificate that this server shows to clients.
     pub own: Arc<OwnCertificate>,
@@ -56,6 +57,9 @@ pub enum PkiError {
     /// The key for tokens cannot be made or used.
     #[error(transparent)]
     Tokens(#[from] TokenKeyError),
+    /// A key for Secrets cannot be made or read.
+    #[error("secrets.key: {0}")]
+    Secrets(#[from] KeyError),
 }
 
 impl Pki {
@@ -104,30 +108,37 @@ pub fn is_admin_current(path: &Path, pki: &Pki, server: &str, now: SystemTime) -
 }
 
 /// The place where this server's parts find the [`Pki`] once it exists.
-#[derive(Clone)]
-pub struct PkiSlot(watch::Sender<Option<Arc<Pki>>>);
-
-impl Default for PkiSlot {
-    fn default() -> PkiSlot {
-        PkiSlot(watch::Sender::new(None))
-    }
+#[derive(Clone, Default)]
+pub struct PkiSlot {
+    pki: watch::Sender<Option<Arc<Pki>>>,
+    /// The keys for Secrets. A server may have them without the CA.
+    pub keys: SharedKeyring,
+    /// The files of this server's member of the store have no value that was replaced up to this revision.
+    pub purged_revision: watch::Sender<i64>,
 }
 
 impl PkiSlot {
+    /// The shared files with all keys for Secrets that this server has now. A file that it lacks is empty.
+    #[must_use]
+    pub fn shared(&self) -> SharedFiles {
+        let files = self.get().map(|pki| pki.shared.clone()).unwrap_or_default();
+        SharedFiles { secrets_keys: self.keys.borrow().to_text(), ..files }
+    }
+
     /// The PKI; `None` as long as this server lacks the shared files.
     #[must_use]
     pub fn get(&self) -> Option<Arc<Pki>> {
-        self.0.borrow().clone()
+        self.pki.borrow().clone()
     }
 
     /// Gives the PKI to all parts of the server.
     pub fn set(&self, pki: Pki) {
-        self.0.send_replace(Some(Arc::new(pki)));
+        self.pki.send_replace(Some(Arc::new(pki)));
     }
 
     /// Waits for the PKI.
     pub async fn wait(&self) -> Arc<Pki> {
-        let mut receiver = self.0.subscribe();
+        let mut receiver = self.pki.subscribe();
         loop {
             if let Some(pki) = receiver.borrow_and_update().clone() {
                 return pki;
@@ -141,7 +152,7 @@ impl PkiSlot {
 /// The settings of the PKI.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
-    /// The directory of the shared files and of `admin.conf`.
+    /// The directory of the shared files and of `admin.conf`; empty: the server has none.
     pub dir: PathBuf,
     /// Shared files that the operator has named.
     pub given: Option<Given>,

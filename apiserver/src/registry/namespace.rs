@@ -21,6 +21,8 @@ pub const DEFAULT_ACCOUNT: &str = "default";
 /// # Errors
 /// When the store cannot be written.
 pub async fn ensure_default(registry: &Registry) -> Result<(), ApiError> {
+    // This comes first, because it recognises a new cluster by the lack of this namespace.
+    registry.storage.encryption().await?;
     let mut namespace = Namespace::default();
     namespace.metadata.get_or_insert_default().name = DEFAULT_NAMESPACE.into();
     let request = CreateRequest { object: Some(Object::from(namespace)), dry_run: false };

@@ -70,7 +70,11 @@ impl WriteBatcher {
     ///
     /// # Errors
     /// As [`Storage::txn`].
-    pub async fn txn(self: &Arc<WriteBatcher>, part: Part) -> Result<Outcome, StoreError> {
+    pub async fn txn(self: &Arc<WriteBatcher>, mut part: Part) -> Result<Outcome, StoreError> {
+        if part.writes_secret() {
+            // Every object is written here. Boxed, so that the writes of other objects do not need this future's memory.
+            Box::pin(self.storage.encrypt(&mut part)).await?;
+        }
         let (answer, outcome) = oneshot::channel();
         let free = {
             let mut queue = self.queue();

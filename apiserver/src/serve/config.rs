@@ -33,6 +33,16 @@ pub struct Replica {
     pub tls: Option<TlsFiles>,
 }
 
+impl StoreAt {
+    /// The directory of an embedded store.
+    pub(super) fn dir(&self) -> Option<PathBuf> {
+        match self {
+            StoreAt::Embedded(dir) | StoreAt::Replica(Replica { dir, .. }) => Some(dir.clone()),
+            _ => None,
+        }
+    }
+}
+
 impl std::fmt::Display for StoreAt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

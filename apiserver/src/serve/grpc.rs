@@ -6,9 +6,10 @@ use minipod_daemon::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES};
 use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
-        explaining_server::ExplainingServer, identities_server::IdentitiesServer, images_server::ImagesServer,
-        node_access_server::NodeAccessServer, pod_access_server::PodAccessServer, relays_server::RelaysServer,
-        scheduling_server::SchedulingServer, stores_server::StoresServer,
+        cluster_keys_server::ClusterKeysServer, explaining_server::ExplainingServer,
+        identities_server::IdentitiesServer, images_server::ImagesServer, node_access_server::NodeAccessServer,
+        pod_access_server::PodAccessServer, relays_server::RelaysServer, scheduling_server::SchedulingServer,
+        stores_server::StoresServer,
     },
 };
 use tokio::sync::{mpsc, watch};
@@ -25,7 +26,9 @@ use crate::{
     binding::Binder,
     nodes::{RouteTable, register::Registrar, session},
     services::{
-        REQUEST_LIMIT_BYTES, encoded,
+        REQUEST_LIMIT_BYTES,
+        cluster_keys::ClusterKeysApi,
+        encoded,
         explaining::ExplainingApi,
         identities::IdentitiesApi,
         images::ImagesApi,
@@ -100,6 +103,7 @@ pub fn services(
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(NodeAccessServer::new(NodeAccessApi::new(tunnels())));
     services.add_service(StoresServer::new(stores));
+    services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&parts.keeper))));
     let (access, pki, own) = (Arc::clone(&parts.access), parts.pki.clone(), parts.sessions.identity().clone());
     services.add_service(IdentitiesServer::new(IdentitiesApi::new(registry(), access, pki, own)));
     // A server with a replicated embedded store receives relayed requests at the store's peer address instead.

@@ -33,6 +33,7 @@ pub use error::{ServeError, StartError};
 use crate::{
     auth::{Access, door::Connection, guard::GuardLayer},
     cache::{Cache, feed},
+    cluster_keys::Keeper,
     events::{Queue, Recorder},
     loops::{
         self, accounts, budgets, claims, compaction, contact, events, health, memory, namespaces, pki, roles, routes,
@@ -72,6 +73,7 @@ struct Parts {
     metrics: Arc<Metrics>,
     access: Arc<Access>,
     pki: PkiSlot,
+    keeper: Arc<Keeper>,
 }
 
 /// Starts a server. It serves at once, but answers UNAVAILABLE until it has reached the store.
@@ -95,10 +97,24 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
     let access = Access::new(Arc::clone(&cache), slot.clone());
-    let registry = Arc::new(Registry::new(store.storage, cache, &metrics).with_pod_security(config.pod_security));
+    let storage = store.storage.with_keys(slot.keys.clone());
+    let keeper = Arc::new(Keeper {
+        storage: storage.clone(),
+        cache: Arc::clone(&cache),
+        members: store.members.clone(),
+        store_dir: config.store.dir(),
+        dialer,
+        identity: sessions.identity().clone(),
+        slot: slot.clone(),
+        settings: config.pki.clone(),
+        grace: config.node_grace,
+    });
+    // The cache needs the keys for its first list. If this fails, the task `pki` tries again and logs the reason.
+    let _ = keeper.load();
+    let registry = Arc::new(Registry::new(storage, cache, &metrics).with_pod_security(config.pod_security));
     let (recorder, queue) = Recorder::new(&metrics);
     let members = store.members;
-    let parts = Parts { registry, sessions, tunnels, recorder, members, metrics, access, pki: slot };
+    let parts = Parts { registry, sessions, tunnels, recorder, members, metrics, access, pki: slot, keeper };
 
     let metrics_address = match config.metrics_listen {
         Some(wanted) => {
@@ -111,9 +127,7 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let routes = parts.start_loops(&config, queue, reporter.clone(), &shutdown);
     let services = grpc::services(&parts, &config, routes, reporter)?;
     let (plain, secure) = (ports.plain_address, ports.secure_address);
-    if secure.is_some() {
-        parts.start_pki(&config, dialer, &shutdown);
-    }
+    parts.start_pki(&config, &shutdown);
     let connections = ports.open(parts.pki.clone(), &shutdown);
     let guard = GuardLayer::new(Arc::clone(&parts.access));
     let ended = tokio::spawn(serve(connections, (services, guard), store.embedded, shutdown));
@@ -146,21 +160,14 @@ async fn serve(
 }
 
 impl Parts {
-    /// Starts the task that gets the cluster's CA and this server's certificate.
-    fn start_pki(&self, config: &Config, dialer: Dialer, shutdown: &Shutdown) {
-        let identity = self.sessions.identity().clone();
-        let url = format!("https://{}", identity.secure);
+    /// Starts the tasks that get the cluster's keys and this server's certificate.
+    fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
+        let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
         let listen = config.secure.map_or(SocketAddr::from(([0, 0, 0, 0], 0)), |secure| secure.address);
         let (advertise, names) = (config.advertise.clone(), config.pki.names.clone());
-        let parts = pki::Parts {
-            storage: self.registry.storage.clone(),
-            cache: Arc::clone(&self.registry.cache),
-            dialer,
-            identity,
-            slot: self.pki.clone(),
-        };
         let hosts = move || crate::pki::hosts(listen, &advertise, &names);
-        loops::spawn(pki::run(parts, config.pki.clone(), hosts, url), shutdown);
+        loops::spawn(pki::run(Arc::clone(&self.keeper), hosts, url), shutdown);
+        loops::spawn(pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
         loops::spawn(accounts::run(Arc::clone(&self.registry), self.pki.clone()), shutdown);
     }
 

@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{
     auth::Caller,
-    nodes::session::MessageStream,
+    services::withheld::MessageStream,
     wire::{Encoded, EncodedEvent, EncodedList, EncodedMessage, EncodedObject},
 };
 

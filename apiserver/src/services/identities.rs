@@ -363,13 +363,13 @@ impl identities_server::Identities for IdentitiesApi {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let request = request.into_inner();
         // Without the CA, the request must not use up the token.
-        let pki = self.pki()?;
+        self.pki()?;
         let node = format!("system:node:{}", request.name);
         let (daemon, issued) = self.use_token(&request).await?;
         let (user, shared) = match daemon {
             Daemon::Node => ((node.as_str(), NODES), None),
             Daemon::Scheduler => ((SCHEDULER, ""), None),
-            Daemon::ApiServer => (("system:apiserver", MASTERS), Some(pki.shared.clone())),
+            Daemon::ApiServer => (("system:apiserver", MASTERS), Some(self.pki.shared())),
         };
         let signed = self.sign(&request.signing_request, user, issued)?;
         Ok(Response::new(JoinResponse { shared, ..signed }))

@@ -1,5 +1,6 @@
 //! The gRPC services of api.proto. They check requests and pass them to the parts of the server that carry them out.
 
+pub mod cluster_keys;
 pub mod encoded;
 pub mod explaining;
 pub mod identities;
@@ -10,5 +11,6 @@ pub mod pod_access;
 pub mod scheduling;
 pub mod stores;
 mod streams;
+pub mod withheld;
 
 pub use crate::wire::REQUEST_LIMIT_BYTES;

@@ -13,12 +13,13 @@ use minipod_proto::{
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::withheld::{self, MessageStream};
 use crate::{
     error::ApiError,
     keys,
     nodes::{
         register::Registrar,
-        session::{self, MessageStream, Shared},
+        session::{self, Shared},
     },
     tunnels::Tunnels,
     wire,
@@ -74,7 +75,9 @@ impl NodesApi {
     /// # Errors
     /// See [`session::open`].
     pub async fn open_session(&self, inbound: Streaming<AgentMessage>) -> Result<MessageStream, ApiError> {
-        session::open(Arc::clone(&self.shared), inbound).await
+        let cache = Arc::clone(&self.shared.registry.cache);
+        let locked = cache.locked();
+        Ok(withheld::filter(session::open(Arc::clone(&self.shared), inbound).await?, cache, locked))
     }
 }
 

@@ -137,7 +137,8 @@ impl ObjectsApi {
         } else if self.registry.cache.revision() == 0 {
             self.registry.cache.reach(1).await?;
         }
-        let (items, revision) = self.registry.cache.list(kind, &filter);
+        let cache = &self.registry.cache;
+        let (items, revision) = cache.completely(kind, &request.namespace, || cache.list(kind, &filter))?;
         let mut page = Collected::new(limit);
         for entry in items {
             page.take(entry);
@@ -225,7 +226,9 @@ impl ObjectsApi {
                 }
             }
         }
-        let subscription = self.registry.cache.subscribe(kind, filter, request.revision)?;
+        let cache = &self.registry.cache;
+        let subscription =
+            cache.completely(kind, &request.namespace, || cache.subscribe(kind, filter, request.revision))??;
         let (sender, receiver) = mpsc::channel(READY_EVENTS);
         tokio::spawn(forward(kind, subscription, sender));
         Ok(ReceiverStream::new(receiver))

@@ -67,6 +67,12 @@ pub enum StoreError {
         /// The id in the store now, if it has one.
         found: Option<String>,
     },
+    /// This server lacks a key for Secrets. Nothing was written.
+    #[error("this API server has no key to {action}: {}", crate::keyring::PUT_BACK)]
+    NoKey {
+        /// What needs the key.
+        action: String,
+    },
     /// Anything else: a bug of the API server, or a store that does not speak etcd's API.
     #[error("{operation}: the store refuses: {detail}")]
     Refused {
@@ -78,6 +84,11 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// The error for a Secret, `namespace/name`, that this server cannot decrypt.
+    pub fn locked(secret: &str) -> StoreError {
+        StoreError::NoKey { action: format!("decrypt Secret {secret}") }
+    }
+
     /// Whether a single part may have caused this error of a transaction with several parts. After such an error
     /// nothing was written.
     pub fn may_be_of_one(&self) -> bool {

@@ -2,7 +2,8 @@
 
 use etcd_client::{ConnectOptions, EventType, WatchOptions, WatchStream};
 
-use super::{Storage, StoreError, endpoints::Endpoints, error::read_error};
+use super::{Storage, StoreError, encryption::decrypt, endpoints::Endpoints, error::read_error};
+use crate::keyring::SharedKeyring;
 
 /// A change of a key, as the store's watch reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +31,7 @@ pub struct Feed {
     endpoints: Endpoints,
     /// The index of the endpoint that serves the watch.
     index: usize,
+    keys: SharedKeyring,
 }
 
 /// Options for a client that watches the store: the watch ends when its member has no leader. Otherwise a member that
@@ -53,7 +55,7 @@ impl Storage {
             async move { watch.watch(Vec::new(), Some(options)).await }
         });
         let (stream, index) = watch.await?;
-        Ok(Feed { stream, endpoints: self.endpoints.clone(), index })
+        Ok(Feed { stream, endpoints: self.endpoints.clone(), index, keys: self.keys.clone() })
     }
 }
 
@@ -89,7 +91,8 @@ impl Feed {
                 continue;
             }
             let revision = answer.header().map_or(0, |header| header.revision());
-            let events: Vec<RawEvent> = answer.events().iter().filter_map(raw_event).collect();
+            let events: Vec<RawEvent> =
+                answer.events().iter().filter_map(|event| raw_event(event, &self.keys)).collect();
             // The header has the store's revision. But if the watch is behind, the store has sent only the changes up
             // to the last event.
             let sent = events.last().map_or(revision, |event| event.revision);
@@ -98,8 +101,11 @@ impl Feed {
     }
 }
 
-fn raw_event(event: &etcd_client::Event) -> Option<RawEvent> {
+fn raw_event(event: &etcd_client::Event, keys: &SharedKeyring) -> Option<RawEvent> {
     let kv = event.kv()?;
-    let value = (event.event_type() == EventType::Put).then(|| kv.value().to_vec());
+    let mut value = (event.event_type() == EventType::Put).then(|| kv.value().to_vec());
+    if let Some(value) = &mut value {
+        decrypt(keys, kv.key(), value);
+    }
     Some(RawEvent { key: kv.key().to_vec(), value, revision: kv.mod_revision() })
 }

@@ -7,6 +7,7 @@
 
 mod cluster;
 mod direct;
+mod encryption;
 mod endpoints;
 mod error;
 mod feed;
@@ -17,9 +18,11 @@ use std::{
     time::Duration,
 };
 
-use etcd_client::{Client, GetOptions, Txn, TxnOp, TxnOpResponse, TxnResponse};
+use etcd_client::{Client, CompactionOptions, GetOptions, Txn, TxnOp, TxnOpResponse, TxnResponse};
 use minipod_store::direct::Transactor;
 
+use crate::keyring::SharedKeyring;
+pub use encryption::{ENCRYPTION, Encryption, SECRETS, is_locked};
 use endpoints::{Endpoints, Request};
 pub use error::{ADVICE, ETCD_ADVICE, StoreError};
 pub use feed::{Batch, Feed, RawEvent, following};
@@ -74,6 +77,8 @@ pub struct Storage {
     max_ops: usize,
     /// The id of the cluster that the store held at the first call of [`Storage::cluster`].
     cluster: Arc<OnceLock<String>>,
+    /// The keys for Secrets.
+    keys: SharedKeyring,
 }
 
 impl Storage {
@@ -84,7 +89,13 @@ impl Storage {
     /// When an address is invalid.
     pub async fn connect(addresses: &[String], max_ops: usize) -> Result<Storage, StoreError> {
         let endpoints = Endpoints::connect(addresses).await?;
-        Ok(Storage { endpoints, own: None, max_ops: max_ops.max(2), cluster: Arc::default() })
+        Ok(Storage {
+            endpoints,
+            own: None,
+            max_ops: max_ops.max(2),
+            cluster: Arc::default(),
+            keys: SharedKeyring::default(),
+        })
     }
 
     /// Uses clients that exist already, for a store that is not reached over TCP: `client` reads and writes, and
@@ -95,6 +106,7 @@ impl Storage {
             own: None,
             max_ops: max_ops.max(2),
             cluster: Arc::default(),
+            keys: SharedKeyring::default(),
         }
     }
 
@@ -121,7 +133,7 @@ impl Storage {
         });
         let mut answer = get.await?;
         let revision = answer.header().map_or(0, |header| header.revision());
-        Ok((answer.take_kvs().into_iter().next().map(item), revision))
+        Ok((answer.take_kvs().into_iter().next().map(|kv| self.decrypted(item(kv))), revision))
     }
 
     /// Reads several keys, linearizable, and returns their items in the same order. It needs as few requests as
@@ -134,7 +146,7 @@ impl Storage {
         for chunk in keys.chunks(self.max_ops) {
             let gets: Vec<TxnOp> = chunk.iter().map(|key| TxnOp::get(key.clone(), None)).collect();
             let answer = self.send("get", Request::Read, Txn::new().and_then(gets)).await?;
-            items.extend(answer.op_responses().into_iter().map(read_item));
+            items.extend(answer.op_responses().into_iter().map(|read| Some(self.decrypted(read_item(read)?))));
         }
         Ok(items)
     }
@@ -171,7 +183,8 @@ impl Storage {
         let mut answer = get.await?;
         let read_at = answer.header().map_or(0, |header| header.revision());
         let more = answer.more();
-        Ok(Page { items: answer.take_kvs().into_iter().map(item).collect(), revision: read_at, more })
+        let items = answer.take_kvs().into_iter().map(|kv| self.decrypted(item(kv))).collect();
+        Ok(Page { items, revision: read_at, more })
     }
 
     /// Reads all items under a prefix, page by page, at one revision (0: the present one). Returns that revision too.
@@ -202,8 +215,22 @@ impl Storage {
     /// # Errors
     /// When the store cannot be reached.
     pub async fn compact(&self, revision: i64) -> Result<(), StoreError> {
-        let compact =
-            self.endpoints.keys("compact", Request::Read, |mut kv| async move { kv.compact(revision, None).await });
+        self.compact_with(revision, CompactionOptions::new()).await
+    }
+
+    /// As [`Storage::compact`], and waits until the answering member has removed the history from its database.
+    ///
+    /// # Errors
+    /// When the store cannot be reached.
+    pub async fn compact_now(&self, revision: i64) -> Result<(), StoreError> {
+        self.compact_with(revision, CompactionOptions::new().with_physical()).await
+    }
+
+    async fn compact_with(&self, revision: i64, options: CompactionOptions) -> Result<(), StoreError> {
+        let compact = self.endpoints.keys("compact", Request::Read, |mut kv| {
+            let options = options.clone();
+            async move { kv.compact(revision, Some(options)).await }
+        });
         match compact.await {
             Ok(_) | Err(StoreError::Compacted { .. }) => Ok(()),
             Err(error) => Err(error),

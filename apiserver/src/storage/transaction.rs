@@ -73,11 +73,11 @@ impl Storage {
         let part = Part { guards, writes };
         if let Some(own) = &self.own {
             let (revision, answer) = transact_embedded(own, &direct::txn(&part)).await?;
-            return Ok(direct::outcome(answer, revision));
+            return Ok(self.decrypted_outcome(direct::outcome(answer, revision)));
         }
         let answer = self.send("write", Request::Write, transaction(part)).await?;
         let revision = answer.header().map_or(0, |header| header.revision());
-        Ok(outcome(&answer, revision))
+        Ok(self.decrypted_outcome(outcome(&answer, revision)))
     }
 
     /// Writes without conditions. Returns the revision of the writes.
@@ -118,7 +118,7 @@ impl Storage {
             inner.collect()
         };
         if outcomes.len() == parts.len() {
-            return Ok(outcomes);
+            return Ok(outcomes.into_iter().map(|outcome| self.decrypted_outcome(outcome)).collect());
         }
         let detail = format!("{} answers to {} transactions", outcomes.len(), parts.len());
         Err(StoreError::Uncertain { operation: "write", detail })

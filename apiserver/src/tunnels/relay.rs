@@ -13,7 +13,7 @@ use minipod_identity::{
     tls::{self, Trust},
 };
 use minipod_proto::v1::{
-    OpenStream, RelayFrame, RelayStart, SharedFilesRequest, SharedFilesResponse, TunnelFrame,
+    KeyStateResponse, OpenStream, RelayFrame, RelayStart, SharedFilesRequest, SharedFilesResponse, TunnelFrame,
     relay_frame::Frame as Relayed, relays_client::RelaysClient, relays_server,
 };
 use minipod_store::{peer::tls::PeerTls, replica::run::with_causes};
@@ -92,14 +92,6 @@ impl Dialer {
                 Err(RelayError::Failed(Status::unavailable(text)))
             }
         }
-    }
-
-    /// Gets the files that all API servers of the cluster share from the server with this id and key.
-    pub(crate) async fn shared_files(&self, relay: &str, id: &str, key: &str) -> Result<SharedFilesResponse, Status> {
-        let channel = self.connect(relay).await.map_err(Status::unavailable)?;
-        let request = SharedFilesRequest { replica: id.to_owned(), key: key.to_owned() };
-        let answer = tokio::time::timeout(ARRIVAL, RelaysClient::new(channel).shared_files(request)).await;
-        Ok(answer.map_err(|_| Status::deadline_exceeded("the API server has not answered"))??.into_inner())
     }
 
     /// Connects to the API server at this address. The error is a text, because nobody acts on its kind.
@@ -188,8 +180,14 @@ impl relays_server::Relays for RelayApi {
     ) -> Result<Response<SharedFilesResponse>, Status> {
         let SharedFilesRequest { replica, key } = request.into_inner();
         check(&replica, &key, self.tunnels.identity())?;
-        let pki = self.pki.get().ok_or_else(|| Status::not_found("this API server does not have the CA yet"))?;
-        Ok(Response::new(pki.shared.clone()))
+        Ok(Response::new(self.pki.shared()))
+    }
+
+    async fn key_state(&self, request: Request<SharedFilesRequest>) -> Result<Response<KeyStateResponse>, Status> {
+        let SharedFilesRequest { replica, key } = request.into_inner();
+        check(&replica, &key, self.tunnels.identity())?;
+        let (keys, purged_revision) = (self.pki.keys.borrow().ids(), *self.pki.purged_revision.borrow());
+        Ok(Response::new(KeyStateResponse { keys, purged_revision }))
     }
 }
 

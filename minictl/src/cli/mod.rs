@@ -42,6 +42,7 @@ use crate::commands::port_forward::{self, ForwardArgs};
 use crate::commands::replace::{self, ReplaceArgs};
 use crate::commands::resize::{self, ResizeArgs};
 use crate::commands::run::{self as run_pod, RunArgs};
+use crate::commands::secrets::{self, SecretsCommand};
 use crate::commands::store::{self, StoreCommand};
 use crate::commands::token::{self, TokenCommand};
 use crate::commands::uncordon;
@@ -136,6 +137,9 @@ enum Command {
     /// The configuration file with its contexts.
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Manage the encryption of Secrets in the store.
+    #[command(subcommand)]
+    Secrets(SecretsCommand),
     /// Manage the store: status, members, snapshots, checks, restore.
     #[command(subcommand)]
     Store(StoreCommand),
@@ -215,6 +219,7 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Command::Drain(options) => drain::run(&connect()?, options).await,
         Command::Auth(command) => auth::run(&connect()?, command).await,
         Command::Token(command) => token::run(&connect()?, command).await,
+        Command::Secrets(command) => secrets::run(&connect()?, command).await,
         Command::Join(options) => join::run(options).await,
         // These commands work without an API server, or at least some of their subcommands do.
         Command::Config(command) => config::run(args, command),

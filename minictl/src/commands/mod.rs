@@ -32,6 +32,7 @@ pub mod port_forward;
 pub mod replace;
 pub mod resize;
 pub mod run;
+pub mod secrets;
 pub mod store;
 pub mod token;
 pub mod uncordon;

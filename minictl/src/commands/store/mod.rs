@@ -5,6 +5,7 @@
 //! `verify` can compare them with a member.
 
 mod args;
+mod keys;
 mod member;
 mod report;
 mod restore;
@@ -36,14 +37,14 @@ pub enum StoreCommand {
     /// Save everything that the store of the API server holds into a file, and check the file.
     ///
     /// The file has etcd's own format: `minictl store restore` and `etcdutl snapshot restore` (`etcdctl` of etcd 3.4)
-    /// can read it. It has the Secrets in plain text.
+    /// can read it. A backup also needs the cluster's keys, which the command saves in FILE.keys.
     Snapshot(SnapshotArgs),
     /// Check every record and snapshot of a data directory, or a saved snapshot, restore it in memory and print its
     /// hash. Changes nothing.
     Verify(VerifyArgs),
     /// Make a data directory from a saved snapshot, of this store or of an etcd, for API servers to start with.
     ///
-    /// With --peers, do it for every member with the same snapshot.
+    /// The cluster's keys come from SNAPSHOT.keys. With --peers, do it for every member with the same snapshot.
     Restore(RestoreArgs),
     /// Print every record of the log of a data directory, one a line.
     Dump {

@@ -42,6 +42,7 @@ pub fn run(options: &RestoreArgs) -> Result<(), CliError> {
     };
     let revision = tool::restore(snapshot, data_dir, name, &cluster, *bump_revision)?;
     print(&format!("restored {} at revision {revision}\n", data_dir.display()))?;
+    super::keys::restore(snapshot, data_dir)?;
     let more = match peers {
         Some(_) => format!(" --name={name} --peers=…, and the same on every other member"),
         None => String::new(),

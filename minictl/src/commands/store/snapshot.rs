@@ -21,13 +21,16 @@ const FORMER_ENDPOINT: &str = "127.0.0.1:2379";
 pub struct SnapshotArgs {
     /// The file to write. An existing file is replaced only when the new one is complete.
     file: PathBuf,
+    /// Do not save the cluster's keys in FILE.keys, because you keep them in another place.
+    #[arg(long)]
+    no_keys: bool,
     #[command(flatten)]
     at: EndpointArgs,
 }
 
 /// Saves the snapshot and checks the file.
 pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), CliError> {
-    let SnapshotArgs { file, at } = options;
+    let SnapshotArgs { file, no_keys, at } = options;
     let (saved, from) = match at.endpoints.as_deref().filter(|endpoint| !endpoint.is_empty()) {
         Some(endpoint) if endpoint.contains(',') => {
             return Err(CliError::usage(
@@ -63,7 +66,9 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
         report.revision,
         report.keys,
         report.hash
-    ))
+    ))?;
+    // The keys come second, so that they include that of a rotation during the snapshot.
+    super::keys::save(args, file, !no_keys).await
 }
 
 /// Saves the snapshot that the API server sends. Also returns the server's address.

@@ -1,0 +1,182 @@
+//! Gets the files that all API servers of a cluster share.
+//!
+//! The store has the certificate of the cluster's CA. The first server writes it. A server with other files, or without
+//! any, gets them from another API server.
+
+use std::time::SystemTime;
+
+use minipod_identity::{authority::Authority, tls::fingerprint, token::TokenKey};
+use minipod_proto::v1::SharedFilesResponse as SharedFiles;
+
+use super::{Keeper, keys_of, warn_unsaved};
+use crate::{
+    error::ApiError,
+    keyring::{Key, PUT_BACK},
+    keys,
+    pki::{PkiError, create},
+    storage::{Encryption, Guard, Outcome, Write},
+};
+
+/// The next step of a server, by its own files and the CA in the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// Use the server's own files.
+    Use,
+    /// Write the CA's certificate into the store, unless another server is faster.
+    Publish,
+    /// Make new files, and publish them.
+    Create,
+    /// Get the files from another API server.
+    Fetch,
+}
+
+/// `own` and `stored` are the fingerprints of CAs.
+fn next_step(own: Option<[u8; 32]>, stored: Option<[u8; 32]>) -> Step {
+    match (own, stored) {
+        (Some(own), Some(stored)) if own == stored => Step::Use,
+        (_, Some(_)) => Step::Fetch,
+        (Some(_), None) => Step::Publish,
+        (None, None) => Step::Create,
+    }
+}
+
+impl Keeper {
+    /// Returns the cluster's shared files. If the cluster has none yet, this server's files become them.
+    ///
+    /// # Errors
+    /// When this server cannot get the files now.
+    pub async fn agree(&self) -> Result<SharedFiles, ApiError> {
+        loop {
+            let stored = self.stored_authority().await?;
+            let (step, own) = self.step(stored)?;
+            if stored.is_some() {
+                self.introduce().await;
+            }
+            match (step, own) {
+                (Step::Use, Some(own)) => return self.with_token_key(own).await,
+                (Step::Publish, Some(own)) => self.publish(&own).await?,
+                (Step::Fetch, _) => return self.fetch(stored).await,
+                _ => self.create().await?,
+            }
+        }
+    }
+
+    /// Reads this server's files, and compares them with the CA in the store.
+    fn step(&self, stored: Option<[u8; 32]>) -> Result<(Step, Option<SharedFiles>), ApiError> {
+        self.load()?;
+        let own = match &self.settings.given {
+            Some(given) => Some(given.read()?),
+            None => self.directory().read()?,
+        };
+        let print = own.as_ref().map(|own| fingerprint(&own.authority_certificate)).transpose();
+        Ok((next_step(print.map_err(PkiError::from)?, stored), own))
+    }
+
+    /// Whether the cluster has a CA, and neither this server's files nor another server have its key.
+    pub(super) async fn is_authority_lost(&self) -> Result<bool, ApiError> {
+        let stored = self.stored_authority().await?;
+        Ok(self.step(stored)?.0 == Step::Fetch && self.files_of_authority(stored).await.is_none())
+    }
+
+    /// The fingerprint of the CA in the store.
+    async fn stored_authority(&self) -> Result<Option<[u8; 32]>, ApiError> {
+        let (stored, _) = self.storage.get(keys::authority()).await?;
+        let read = stored.map(|item| fingerprint(&String::from_utf8_lossy(&item.value))).transpose();
+        read.map_err(|error| ApiError::Precondition(format!("the CA in the store cannot be read: {error}")))
+    }
+
+    pub(super) fn no_authority(&self) -> ApiError {
+        ApiError::Unavailable(format!("{} lacks the CA of this cluster: {PUT_BACK}", self.settings.dir.display()))
+    }
+
+    /// Makes new files. A server that cannot save them makes none, because its Secrets would end with its process.
+    async fn create(&self) -> Result<(), ApiError> {
+        let Err(error) = self.directory().write_first(&create(SystemTime::now())?) else { return Ok(()) };
+        let (record, unchanged) = self.storage.encryption().await?;
+        if record.is_awaited {
+            self.storage.txn(vec![unchanged], vec![Encryption::default().write()]).await?;
+        }
+        Err(ApiError::Precondition(format!(
+            "{error}; name a writable --data-dir, and then encrypt the Secrets with: minictl secrets rotate-key"
+        )))
+    }
+
+    /// Makes this server's CA that of the cluster, if there is none. A new cluster begins to encrypt at the same time.
+    async fn publish(&self, own: &SharedFiles) -> Result<(), ApiError> {
+        let mut writes = vec![
+            Write::Put(keys::authority(), own.authority_certificate.clone().into_bytes()),
+            Write::Put(keys::token_key(), encrypted_token_key(own)?),
+        ];
+        let (record, unchanged) = self.storage.encryption().await?;
+        if record.is_awaited {
+            let key = keys_of(own)?.ids().pop().map_or_else(|| self.make_key().map(|key| key.id), Ok)?;
+            writes.push(Encryption { key: Some(key), ..Encryption::default() }.write());
+        }
+        if let Outcome::Done { .. } =
+            self.storage.txn(vec![Guard::new(keys::authority(), 0), unchanged], writes).await?
+        {
+            tracing::info!(dir = %self.settings.dir.display(), "this server's keys are the cluster's; keep a copy of them");
+        }
+        Ok(())
+    }
+
+    /// Adds the key for tokens from the store, if this server has none.
+    async fn with_token_key(&self, own: SharedFiles) -> Result<SharedFiles, ApiError> {
+        if !own.token_key.is_empty() {
+            return Ok(own);
+        }
+        let (key, (stored, _)) = (key_of_authority(&own)?, self.storage.get(keys::token_key()).await?);
+        let token_key = stored.and_then(|item| String::from_utf8(key.decrypt(&item.key, &item.value)?).ok());
+        let missing = || ApiError::Precondition("--token-key: name the file tokens.key of another API server".into());
+        Ok(SharedFiles { token_key: token_key.ok_or_else(missing)?, ..own })
+    }
+
+    /// Asks all other API servers for the files of the CA with this fingerprint.
+    async fn fetch(&self, wanted: Option<[u8; 32]>) -> Result<SharedFiles, ApiError> {
+        if self.settings.given.is_some() {
+            let text = "--ca-cert is not the CA of this cluster; take the file of another API server, or leave --ca-cert, \
+                --ca-key and --secrets-key away";
+            return Err(ApiError::Precondition(text.into()));
+        }
+        let files = self.files_of_authority(wanted).await.ok_or_else(|| self.no_authority())?;
+        warn_unsaved(self.directory().write(&files));
+        self.use_keys(&keys_of(&files)?);
+        Ok(files)
+    }
+
+    /// The files of another API server that has the CA with this fingerprint.
+    async fn files_of_authority(&self, wanted: Option<[u8; 32]>) -> Option<SharedFiles> {
+        self.files_of_peers().await.into_iter().find(|files| fingerprint(&files.authority_certificate).ok() == wanted)
+    }
+}
+
+/// The key that encrypts the key for tokens in the store. So servers that get the same CA by flags need not reach each
+/// other to agree on it.
+fn key_of_authority(files: &SharedFiles) -> Result<Key, PkiError> {
+    Ok(Key::derive(&Authority::from_pem(&files.authority_certificate, &files.authority_key)?.key()))
+}
+
+fn encrypted_token_key(files: &SharedFiles) -> Result<Vec<u8>, PkiError> {
+    let text = if files.token_key.is_empty() { TokenKey::generate()? } else { files.token_key.clone() };
+    TokenKey::from_pem(&text)?;
+    Ok(key_of_authority(files)?.encrypt(&keys::token_key(), text.as_bytes())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_server_makes_the_ca_and_the_others_get_it() {
+        let (one, two) = (Some([1; 32]), Some([2; 32]));
+        for (own, stored, step) in [
+            (None, None, Step::Create),
+            (one, None, Step::Publish),
+            (one, one, Step::Use),
+            (one, two, Step::Fetch),
+            (None, one, Step::Fetch),
+        ] {
+            assert_eq!(next_step(own, stored), step, "{own:?} {stored:?}");
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Makes all API servers of a cluster have the same CA and the same keys for Secrets.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `authority.rs` | makes the shared files of a new cluster, or gets those of an existing one |
+//! | `peers.rs` | finds the other API servers, and calls them |
+//! | `rotation.rs` | encrypts all Secrets with a new key |
+//!
+//! The store says which keys are needed, and each server fetches what it lacks. So a server that was away takes the
+//! same steps as one that runs during a rotation.
+
+mod authority;
+mod peers;
+mod rotation;
+
+use std::{fs, path::PathBuf, sync::Arc, time::Duration};
+
+use minipod_proto::v1::SharedFilesResponse as SharedFiles;
+use minipod_store::replica::run::with_causes;
+
+use crate::{
+    cache::Cache,
+    error::ApiError,
+    keyring::Keyring,
+    members::Members,
+    nodes::Identity,
+    pki::{Directory, FilesError, PkiError, PkiSlot, Settings},
+    storage::{Encryption, Storage, StoreError},
+    tunnels::relay::Dialer,
+};
+
+/// The file in the directory of an embedded store with the revision of its last purge.
+const PURGED: &str = "purged";
+
+/// Keeps this server's keys equal to those of the cluster.
+pub struct Keeper {
+    /// The store.
+    pub storage: Storage,
+    /// Knows the other API servers, and the Secrets that this one cannot decrypt.
+    pub cache: Arc<Cache>,
+    /// The members of the store.
+    pub members: Members,
+    /// The directory of the embedded store; `None` with an etcd.
+    pub store_dir: Option<PathBuf>,
+    /// Connects to other API servers.
+    pub dialer: Dialer,
+    /// How other API servers find this one.
+    pub identity: Identity,
+    /// The place of the keys in memory.
+    pub slot: PkiSlot,
+    /// The places of the keys on the disk.
+    pub settings: Settings,
+    /// `--node-grace`. API servers write their summaries at least three times in this time.
+    pub grace: Duration,
+}
+
+impl From<FilesError> for ApiError {
+    fn from(error: FilesError) -> ApiError {
+        ApiError::Precondition(error.to_string())
+    }
+}
+
+impl From<PkiError> for ApiError {
+    fn from(error: PkiError) -> ApiError {
+        ApiError::Precondition(error.to_string())
+    }
+}
+
+fn keys_of(files: &SharedFiles) -> Result<Keyring, PkiError> {
+    Ok(files.secrets_keys.parse()?)
+}
+
+impl Keeper {
+    /// The directory of the shared files.
+    pub fn directory(&self) -> Directory {
+        Directory(self.settings.dir.clone())
+    }
+
+    /// Reads the keys for Secrets from this server's files.
+    ///
+    /// # Errors
+    /// When a file cannot be read, or is invalid.
+    pub fn load(&self) -> Result<(), ApiError> {
+        if let Some(given) = &self.settings.given {
+            self.use_keys(&keys_of(&given.read()?)?);
+        }
+        let unpacked = self.directory().unpack_backup();
+        self.use_keys(&self.directory().keys()?);
+        Ok(unpacked?)
+    }
+
+    fn use_keys(&self, more: &Keyring) {
+        self.slot.keys.send_if_modified(|keys| keys.add(more));
+    }
+
+    /// Does what the store's record of the encryption asks of this server.
+    ///
+    /// # Errors
+    /// When something is left to do, so that the caller has to try again.
+    pub async fn follow(&self) -> Result<(), ApiError> {
+        let (record, _) = self.storage.encryption().await?;
+        let fetched = if self.check_keys(&record).is_err() { self.fetch_keys().await } else { Ok(()) };
+        self.purge(record.purge_revision).await?;
+        fetched?;
+        Ok(self.check_keys(&record)?)
+    }
+
+    /// Checks that this server has the keys of all Secrets, and those in the record.
+    fn check_keys(&self, record: &Encryption) -> Result<(), StoreError> {
+        if let Some(secret) = self.cache.locked().first_in("") {
+            return Err(StoreError::locked(secret));
+        }
+        match record.key.into_iter().chain(record.next_key).find(|id| self.slot.keys.borrow().get(*id).is_none()) {
+            Some(id) => Err(StoreError::NoKey { action: format!("encrypt Secrets (key {id:016x})") }),
+            None => Ok(()),
+        }
+    }
+
+    /// Takes all keys for Secrets that this server's files and the other API servers have.
+    async fn fetch_keys(&self) -> Result<(), ApiError> {
+        let loaded = self.load();
+        for files in self.files_of_peers().await {
+            let mut keys = self.slot.keys.borrow().clone();
+            if keys.add(&keys_of(&files)?) {
+                // The disk comes first, because a rotation goes on as soon as all servers use the key.
+                warn_unsaved(self.directory().add_keys(&keys));
+                self.use_keys(&keys);
+            }
+        }
+        loaded
+    }
+
+    /// Removes the values that were replaced up to a revision from the files of the embedded store, once.
+    async fn purge(&self, revision: i64) -> Result<(), ApiError> {
+        if let Some(mark) = self.store_dir.as_ref().map(|dir| dir.join(PURGED))
+            && revision != 0
+            && fs::read_to_string(&mark).ok() != Some(revision.to_string())
+        {
+            if let Some(error) = self.members.defragment().await.pop() {
+                return Err(ApiError::Unavailable(with_causes(&error)));
+            }
+            tracing::info!(revision, "the former values of Secrets have left this member's files");
+            if let Err(error) = fs::write(&mark, revision.to_string()) {
+                tracing::warn!(%error, file = %mark.display(), "this member will write its files anew once more");
+            }
+        }
+        self.slot.purged_revision.send_replace(revision);
+        Ok(())
+    }
+
+    /// The shared files, for a backup. This works without a quorum of the store, as a snapshot does.
+    ///
+    /// # Errors
+    /// When this server lacks some of them.
+    pub fn export(&self) -> Result<SharedFiles, ApiError> {
+        self.check_keys(&Encryption::default())?;
+        self.slot.get().ok_or_else(|| self.no_authority())?;
+        Ok(self.slot.shared())
+    }
+}
+
+/// A server that cannot save fetched keys works with them all the same.
+fn warn_unsaved(saved: Result<(), FilesError>) {
+    if let Err(error) = saved {
+        tracing::warn!(%error, "the cluster's keys are only in memory; after a restart this server needs another one that has them");
+    }
+}

@@ -1,0 +1,171 @@
+//! The keys that encrypt Secrets, and the format of an encrypted value. Nothing here reads a file or the store.
+//!
+//! ```text
+//! value   0x00 0x01, id of the key (8 bytes), nonce (12), AES-256-GCM of the whole object, tag (16)
+//! file    one line for each key, oldest first: a number, a space, 32 bytes in base64
+//! ```
+//!
+//! No protobuf message begins with a zero. So plain and encrypted values can be told apart, and version 0.1.0 does not
+//! take an encrypted Secret for an empty one.
+
+use std::{fmt, str::FromStr};
+
+use minipod_proto::base64;
+use ring::{
+    aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
+    rand::{SecureRandom as _, SystemRandom},
+};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
+
+const MAGIC: [u8; 2] = [0, 1];
+
+/// Advice for the users of a server that lacks a key.
+pub const PUT_BACK: &str = "start an API server that has the cluster's keys, or put secrets.key, tokens.key, ca-key.pem and ca.pem (or a \
+    backup's FILE.keys, as backup.keys) back into the directory pki of --data-dir; if they are lost for good: minictl secrets rotate-key --discard-lost";
+
+/// The keys that this server has. They only ever become more.
+pub type SharedKeyring = watch::Sender<Keyring>;
+
+/// Why a key cannot be read or used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyError {
+    /// A line of the file is invalid. The message does not show it, because it may have most of a key.
+    #[error(
+        "line {0} is no key: want a number, a space, and 32 bytes in base64, as from: echo 1 $(head -c 32 /dev/urandom | base64)"
+    )]
+    Line(usize),
+    /// The operating system gives no random bytes.
+    #[error("the system has no randomness")]
+    Random,
+}
+
+/// One key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Key {
+    /// The beginning of the key's hash. Unlike a number, it cannot name two keys after a backup was restored.
+    pub id: u64,
+    bytes: [u8; 32],
+}
+
+impl Key {
+    fn new(bytes: [u8; 32]) -> Key {
+        let id = Sha256::digest(bytes).iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte));
+        Key { id, bytes }
+    }
+
+    /// A new key.
+    ///
+    /// # Errors
+    /// When the system has no randomness.
+    pub fn generate() -> Result<Key, KeyError> {
+        random().map(Key::new)
+    }
+
+    /// The key that follows from another random secret.
+    pub fn derive(secret: &str) -> Key {
+        Key::new(Sha256::new().chain_update("minipod derived key\n").chain_update(secret).finalize().into())
+    }
+
+    fn cipher(&self) -> Option<LessSafeKey> {
+        UnboundKey::new(&AES_256_GCM, &self.bytes).ok().map(LessSafeKey::new)
+    }
+
+    /// Encrypts a value. `place` is its key in the store: under any other one the result cannot be decrypted.
+    ///
+    /// # Errors
+    /// When the system has no randomness.
+    pub fn encrypt(&self, place: &[u8], plain: &[u8]) -> Result<Vec<u8>, KeyError> {
+        let (nonce, mut body) = (random::<NONCE_LEN>()?, plain.to_vec());
+        let unique = Nonce::assume_unique_for_key(nonce);
+        // ring refuses only keys of another length, and values of 64 GiB.
+        let sealed =
+            self.cipher().and_then(|key| key.seal_in_place_append_tag(unique, Aad::from(place), &mut body).ok());
+        sealed.ok_or(KeyError::Random)?;
+        Ok([&MAGIC[..], &self.id.to_be_bytes(), &nonce, &body].concat())
+    }
+
+    /// Decrypts a value; `None` if it is plain, damaged, or of another key or place.
+    pub fn decrypt(&self, place: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+        let (nonce, body) = value.strip_prefix(&MAGIC)?.strip_prefix(&self.id.to_be_bytes())?.split_first_chunk()?;
+        let (nonce, mut body) = (Nonce::assume_unique_for_key(*nonce), body.to_vec());
+        let length = self.cipher()?.open_in_place(nonce, Aad::from(place), &mut body).ok()?.len();
+        body.truncate(length);
+        Some(body)
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "key {:016x}", self.id)
+    }
+}
+
+fn random<const N: usize>() -> Result<[u8; N], KeyError> {
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).map(|()| bytes).map_err(|_| KeyError::Random)
+}
+
+/// Whether the value of an object is encrypted, in this format or a later one.
+pub fn is_encrypted(value: &[u8]) -> bool {
+    value.first() == MAGIC.first()
+}
+
+/// Keys, oldest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Keyring(Vec<Key>);
+
+impl Keyring {
+    /// The key with this id.
+    pub fn get(&self, id: u64) -> Option<&Key> {
+        self.0.iter().find(|key| key.id == id)
+    }
+
+    /// The ids of all keys, oldest first.
+    pub fn ids(&self) -> Vec<u64> {
+        self.0.iter().map(|key| key.id).collect()
+    }
+
+    /// Adds the keys that are missing here. Returns whether there were any.
+    pub fn add(&mut self, more: &Keyring) -> bool {
+        let before = self.0.len();
+        for key in &more.0 {
+            if !self.0.contains(key) {
+                self.0.push(key.clone());
+            }
+        }
+        self.0.len() > before
+    }
+
+    /// As [`Key::decrypt`], with the key that the value names.
+    pub fn decrypt(&self, place: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+        self.0.iter().rev().find_map(|key| key.decrypt(place, value))
+    }
+
+    /// The text of the file `secrets.key`.
+    pub fn to_text(&self) -> String {
+        self.0.iter().zip(1..).map(|(key, number)| format!("{number} {}\n", base64::encode(&key.bytes))).collect()
+    }
+}
+
+impl From<Key> for Keyring {
+    fn from(key: Key) -> Keyring {
+        Keyring(vec![key])
+    }
+}
+
+impl FromStr for Keyring {
+    type Err = KeyError;
+
+    fn from_str(text: &str) -> Result<Keyring, KeyError> {
+        let key = |line: &str| {
+            let (_, bytes) = line.trim().split_once(' ').filter(|(number, _)| number.parse::<u32>().is_ok())?;
+            base64::decode(bytes)?.try_into().ok().map(Key::new)
+        };
+        let lines = text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());
+        lines.map(|(line, number)| key(line).ok_or(KeyError::Line(number))).collect::<Result<_, _>>().map(Keyring)
+    }
+}
+
+#[cfg(test)]
+mod tests;

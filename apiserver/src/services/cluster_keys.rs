@@ -1,0 +1,24 @@
+//! The service ClusterKeys: the rotation of the key for Secrets, and the keys for a backup.
+
+use std::sync::Arc;
+
+use minipod_proto::v1::{
+    ExportKeysRequest, RotateKeyRequest, RotateKeyResponse, SharedFilesResponse, cluster_keys_server::ClusterKeys,
+};
+use tonic::{Request, Response, Status};
+
+use crate::cluster_keys::Keeper;
+
+/// The service ClusterKeys.
+pub struct ClusterKeysApi(pub Arc<Keeper>);
+
+#[tonic::async_trait]
+impl ClusterKeys for ClusterKeysApi {
+    async fn rotate(&self, request: Request<RotateKeyRequest>) -> Result<Response<RotateKeyResponse>, Status> {
+        Ok(Response::new(self.0.rotate(request.into_inner().discard_lost).await?))
+    }
+
+    async fn export(&self, _: Request<ExportKeysRequest>) -> Result<Response<SharedFilesResponse>, Status> {
+        Ok(Response::new(self.0.export()?))
+    }
+}

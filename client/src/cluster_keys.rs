@@ -1,0 +1,34 @@
+//! Calls about the keys that all API servers of a cluster share.
+
+use std::time::Duration;
+
+use minipod_proto::v1::cluster_keys_client::ClusterKeysClient;
+use minipod_proto::v1::{ExportKeysRequest, RotateKeyRequest, RotateKeyResponse, SharedFilesResponse};
+
+use crate::client::Client;
+use crate::error::{ClientError, Operation};
+use crate::servers::Retry;
+
+/// Time limit for a rotation. It writes every Secret, and each member of the store writes its whole content.
+const ROTATION_PATIENCE: Duration = Duration::from_secs(1_800);
+
+impl Client {
+    /// Encrypts all Secrets with a new key.
+    ///
+    /// # Errors
+    /// `Refused`, with advice, when an API server could not read the Secrets afterwards; and the errors that every call
+    /// has.
+    pub async fn rotate_key(&self, request: RotateKeyRequest) -> Result<RotateKeyResponse, ClientError> {
+        let call = |channel| async move { ClusterKeysClient::new(channel).rotate(request).await };
+        self.call_for(ROTATION_PATIENCE, Operation::new("rotate", "the key for Secrets"), Retry::NeverSent, call).await
+    }
+
+    /// Reads the cluster's CA and keys, for a backup.
+    ///
+    /// # Errors
+    /// `Denied` for everybody but administrators, and the errors that every call has.
+    pub async fn export_keys(&self) -> Result<SharedFilesResponse, ClientError> {
+        let call = |channel| async move { ClusterKeysClient::new(channel).export(ExportKeysRequest {}).await };
+        self.call(Operation::new("export", "the cluster's keys"), Retry::Always, call).await
+    }
+}

@@ -1,0 +1,37 @@
+//! `secrets`: the encryption of Secrets in the store.
+
+use clap::Subcommand;
+use minipod_proto::v1::RotateKeyRequest;
+
+use crate::connection::Connection;
+use crate::console::{print, print_stderr};
+use crate::error::CliError;
+use crate::view::text;
+
+#[derive(Debug, Subcommand)]
+pub enum SecretsCommand {
+    /// Encrypt all Secrets with a new key, and remove their former values from the store.
+    ///
+    /// A cluster of version 0.1.0 begins to encrypt with this command. Upgrade all API servers first.
+    RotateKey {
+        /// Go on after keys were lost for good: delete the Secrets that no API server can decrypt, and make a new
+        /// certificate authority if its key is lost too.
+        #[arg(long)]
+        discard_lost: bool,
+    },
+}
+
+/// Runs a subcommand of `secrets`.
+pub async fn run(connection: &Connection, command: &SecretsCommand) -> Result<(), CliError> {
+    let SecretsCommand::RotateKey { discard_lost } = *command;
+    let done = connection.client.rotate_key(RotateKeyRequest { discard_lost }).await?;
+    for secret in &done.discarded {
+        print(&format!("secret {} deleted\n", text::line(secret)))?;
+    }
+    print(&format!("Secrets encrypted with the new key {}: {}\n", text::line(&done.key), done.encrypted))?;
+    for warning in &done.warnings {
+        print_stderr!("warning: {}", text::line(warning));
+    }
+    print_stderr!("earlier backups lack the new key; make a new one: minictl store snapshot FILE");
+    Ok(())
+}

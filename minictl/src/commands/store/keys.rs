@@ -1,0 +1,102 @@
+//! The cluster's keys in a backup: the file `SNAPSHOT.keys` beside a snapshot.
+//!
+//! The file is a JSON object with the name and the text of each file that API servers share. An API server unpacks it
+//! when it finds it as `pki/backup.keys` in its data directory.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use crate::connection::{self, ConnectionArgs};
+use crate::console::print_stderr;
+use crate::error::CliError;
+use crate::view::text;
+
+/// The key of the CA's certificate in the store. A cluster without it has no keys.
+const AUTHORITY: &str = "/minipod/ca";
+const FILES: &str =
+    "the files secrets.key, tokens.key, ca.pem and ca-key.pem of the directory pki in an API server's --data-dir";
+
+fn beside(snapshot: &Path) -> PathBuf {
+    snapshot.with_added_extension("keys")
+}
+
+fn contains(snapshot: &Path, text: &str) -> Result<bool, CliError> {
+    let bytes = fs::read(snapshot).map_err(CliError::file("read", snapshot))?;
+    let text = text.as_bytes();
+    Ok(!text.is_empty() && bytes.windows(text.len()).any(|window| window[0] == text[0] && window == text))
+}
+
+/// Saves the keys beside a snapshot, unless `is_wanted` is false. Without them the snapshot still has everything but
+/// the Secrets, so a refusal of the API server is only a warning.
+pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Result<(), CliError> {
+    if !contains(snapshot, AUTHORITY)? {
+        return Ok(());
+    }
+    if !is_wanted {
+        print_stderr!("a backup also needs the cluster's keys: {FILES}");
+        return Ok(());
+    }
+    match export(args, snapshot).await {
+        Ok(keys) => {
+            let file = beside(snapshot);
+            write_private(&file, keys.as_bytes()).map_err(CliError::file("write", &file))?;
+            print_stderr!(
+                "a backup also needs the cluster's keys: they are in {}; whoever reads this file is an administrator",
+                file.display()
+            );
+        }
+        Err(error) => {
+            print_stderr!(
+                "warning: a backup also needs the cluster's keys, and they are not saved: {}; copy {FILES}",
+                text::line(&error.to_string())
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn export(args: &ConnectionArgs, snapshot: &Path) -> Result<String, CliError> {
+    let files = connection::open(args)?.client.export_keys().await?;
+    // With --endpoints, the snapshot does not come from the API server.
+    if !contains(snapshot, files.authority_certificate.trim())? {
+        return Err(CliError::usage("the API server belongs to another cluster", "name the right one with --server"));
+    }
+    let keys = serde_json::json!({
+        "ca.pem": files.authority_certificate,
+        "ca-key.pem": files.authority_key,
+        "secrets.key": files.secrets_keys,
+        "tokens.key": files.token_key,
+    });
+    Ok(format!("{keys:#}\n"))
+}
+
+/// Copies the keys beside a snapshot into a restored data directory, or says that they are missing.
+pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
+    let (file, dir) = (beside(snapshot), data_dir.join("pki"));
+    let target = dir.join("backup.keys");
+    if file.exists() {
+        let keys = fs::read(&file).map_err(CliError::file("read", &file))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(CliError::file("create", &dir))?;
+        write_private(&target, &keys).map_err(CliError::file("write", &target))?;
+        print_stderr!("the cluster's keys are restored from {}", file.display());
+    } else if contains(snapshot, AUTHORITY)? {
+        let (file, target, dir) = (file.display(), target.display(), dir.display());
+        print_stderr!(
+            "warning: {file} is missing, and Secrets and logins need the cluster's keys: copy that file to {target}, or {FILES} into {dir}"
+        );
+    }
+    Ok(())
+}
+
+/// Writes a file that only its owner can read. An existing file is replaced only when the new one is complete.
+fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
+    let draft = path.with_added_extension("part");
+    // A draft of an earlier run may be there.
+    let _ = fs::remove_file(&draft);
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    fs::rename(draft, path)
+}
