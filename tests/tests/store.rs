@@ -1,156 +1,19 @@
 //! Maintenance of a control plane's store, with real processes on loopback: `minictl store`, etcdctl, a full store, and
 //! moving the objects to an etcd and back.
 
+mod support;
+
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output, Stdio};
 
 use minipod_tests::cluster::{bin_dir, text};
-use minipod_tests::plane::http_get;
 use minipod_tests::port::free_port;
 use serde_json::Value;
+use support::{Server, start_etcd, temporary, until};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Repeats `attempt` until it succeeds. Panics with the last error when the time is up.
-fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(last) if Instant::now() > deadline => panic!("{what} did not happen within {PATIENCE:?}; last: {last}"),
-            Err(_) => std::thread::sleep(Duration::from_millis(50)),
-        }
-    }
-}
-
-/// A process that ends with the test, even if the test fails.
-struct Process {
-    child: Child,
-    log: PathBuf,
-}
-
-impl Process {
-    fn start(program: &Path, arguments: &[String], log: PathBuf) -> Process {
-        let out = File::options().create(true).append(true).open(&log).expect("the log");
-        let child = Command::new(program)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(out)
-            .spawn()
-            .unwrap_or_else(|error| {
-                panic!("{} does not start ({error}): cargo build --workspace --bins", program.display())
-            });
-        Process { child, log }
-    }
-
-    /// Sends SIGTERM and waits until the process has ended.
-    fn terminate(mut self) {
-        let told = Command::new("kill").args(["-TERM", &self.child.id().to_string()]).status().expect("kill runs");
-        assert!(told.success());
-        let deadline = Instant::now() + PATIENCE;
-        while self.child.try_wait().expect("it is ours").is_none() {
-            assert!(Instant::now() < deadline, "it does not end; {}", self.said());
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    }
-
-    fn said(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// An API server that the test can restart at the same addresses.
-struct Server {
-    api: u16,
-    store: u16,
-    metrics: u16,
-    dir: PathBuf,
-    process: Option<Process>,
-}
-
 impl Server {
-    fn new(root: &TempDir, name: &str) -> Server {
-        let dir = root.path().join(name);
-        Server { api: free_port(), store: free_port(), metrics: free_port(), dir, process: None }
-    }
-
-    fn start(&mut self, store: &[&str]) {
-        self.spawn(store);
-        self.await_health();
-    }
-
-    /// Starts the server without waiting until it is healthy: a member of several has no quorum until another one runs.
-    fn spawn(&mut self, store: &[&str]) {
-        let mut arguments =
-            vec![format!("--listen=127.0.0.1:{}", self.api), format!("--metrics-listen=127.0.0.1:{}", self.metrics)];
-        arguments.extend(store.iter().map(|&flag| flag.to_owned()));
-        self.process =
-            Some(Process::start(&bin_dir().join("minipod-apiserver"), &arguments, self.dir.with_extension("log")));
-    }
-
-    fn await_health(&self) {
-        until("the API server is healthy", || {
-            let answer = self.http("/healthz");
-            if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(format!("{answer}; {}", self.log())) }
-        });
-    }
-
-    /// Starts the server with the embedded store, which listens on loopback.
-    fn start_embedded(&mut self, more: &[&str]) {
-        let (dir, store) =
-            (format!("--data-dir={}", self.dir.display()), format!("--store-listen={}", self.endpoint()));
-        self.start(&[&["--store=embedded", &dir, &store], more].concat());
-    }
-
-    fn stop(&mut self) {
-        self.process.take().expect("it runs").terminate();
-    }
-
-    fn endpoint(&self) -> String {
-        format!("127.0.0.1:{}", self.store)
-    }
-
-    fn log(&self) -> String {
-        self.process.as_ref().map(Process::said).unwrap_or_default()
-    }
-
-    fn http(&self, path: &str) -> String {
-        http_get(("127.0.0.1", self.metrics), path).unwrap_or_else(|error| error.to_string())
-    }
-
-    fn minictl(&self, arguments: &[&str]) -> Output {
-        let mut command = Command::new(bin_dir().join("minictl"));
-        command.env_clear().env("MINIPOD_SERVER", format!("http://127.0.0.1:{}", self.api));
-        command.args(arguments).stdin(Stdio::null()).output().expect("minictl starts: cargo build --workspace --bins")
-    }
-
-    /// Runs minictl and returns its standard output. minictl must succeed.
-    fn told(&self, arguments: &[&str]) -> String {
-        let output = self.minictl(arguments);
-        let (out, errors) = (text(&output.stdout), text(&output.stderr));
-        assert!(output.status.success(), "minictl {arguments:?}: {out}{errors}; the server: {}", self.log());
-        out
-    }
-
-    /// Runs minictl and returns its standard error. minictl must fail.
-    fn refused(&self, arguments: &[&str]) -> String {
-        let output = self.minictl(arguments);
-        assert!(!output.status.success(), "minictl {arguments:?} succeeded: {}", text(&output.stdout));
-        text(&output.stderr)
-    }
-
     fn apply(&self, root: &TempDir, name: &str, value: &str) -> Output {
         self.send("apply", root, name, value)
     }
@@ -169,7 +32,7 @@ impl Server {
 
     fn config_maps(&self) -> Vec<String> {
         let names = self.told(&["get", "configmaps", "-o", "name"]);
-        names.lines().map(str::to_owned).collect()
+        names.lines().filter(|name| *name != "configmap/kube-root-ca.crt").map(str::to_owned).collect()
     }
 
     fn status(&self) -> Value {
@@ -187,10 +50,6 @@ fn etcdctl_told(endpoint: &str, arguments: &[&str]) -> String {
     let output = etcdctl(endpoint, arguments);
     assert!(output.status.success(), "etcdctl {arguments:?}: {}", text(&output.stderr));
     text(&output.stdout)
-}
-
-fn temporary() -> TempDir {
-    tempfile::tempdir().expect("a temporary directory")
 }
 
 #[test]
@@ -391,15 +250,7 @@ fn objects_move_to_an_etcd_and_back() {
 
     let data = root.path().join("etcd").to_string_lossy().into_owned();
     etcdctl_told("127.0.0.1:1", &["snapshot", "restore", &saved, "--data-dir", &data]);
-    let (client, peer) = (format!("127.0.0.1:{}", free_port()), format!("http://127.0.0.1:{}", free_port()));
-    let arguments = [
-        format!("--data-dir={data}"),
-        format!("--listen-client-urls=http://{client}"),
-        format!("--advertise-client-urls=http://{client}"),
-        format!("--listen-peer-urls={peer}"),
-        "--quota-backend-bytes=1073741824".to_owned(),
-    ];
-    let etcd = Process::start(Path::new("etcd"), &arguments, root.path().join("etcd.log"));
+    let (etcd, client) = start_etcd(&root);
     let mut on_etcd = Server::new(&root, "on-etcd");
     on_etcd.start(&[&format!("--store=etcd://{client}")]);
     assert_eq!(on_etcd.config_maps(), ["configmap/ours"]);

@@ -11,6 +11,7 @@ mod programs;
 mod run;
 mod setup;
 mod suite;
+mod upgrade;
 mod vm;
 
 use std::process::ExitCode;
@@ -22,6 +23,7 @@ usage: cargo xtask COMMAND
   test [FILTER]           everything CI runs; with FILTER only the tests whose names contain it
   vm-test [FILTER...]     the node's tests as root in a virtual machine that has cgroup version 2 alone (--quick: CI's selection;
                          --power: one whose power is cut)
+  upgrade-test            build version 0.1.0 (or take MINIPOD_FIRST_RELEASE_BIN), and upgrade its clusters while pods run
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
   bench NAME              run a benchmark on release binaries; without a right NAME it says which there are
@@ -37,6 +39,7 @@ fn main() -> ExitCode {
         ["demo", flags @ ..] => demo(flags),
         ["test", filter @ ..] => suite::test(filter),
         ["vm-test", filters @ ..] => vm::test(filters),
+        ["upgrade-test"] => upgrade::test(),
         ["setup"] => setup::install(setup::BASE),
         ["images"] => setup::install(setup::BASE).and_then(|()| images::build_all()),
         ["bench", name, rest @ ..] => bench::run(name, rest),
