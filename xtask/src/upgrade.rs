@@ -38,7 +38,8 @@ fn build_first_release() -> Result<PathBuf, String> {
         .map_err(|e| format!("{e}: fetch the whole history, or name the programs in {PROGRAMS}"))?;
     run::command(Command::new("tar").arg("xf").arg(&archive).current_dir(&dir))?;
     let build = ["build", "--locked", "--workspace", "--bins", "--target-dir", "target"];
-    run::command(run::cargo_command().args(build).current_dir(&dir))?;
+    // Cargo also reads the configuration of this tree, which lies above. Its wrapper is not for the old code.
+    run::command(run::cargo_command().args(build).env("RUSTC_WORKSPACE_WRAPPER", "").current_dir(&dir))?;
     let mut built = run::entries(&dir.join("target"))?.into_iter().map(|platform| platform.join("debug"));
     built
         .find(|dir| dir.join("minictl").is_file())
