@@ -13,13 +13,14 @@ use minipod_proto::{
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::withheld::{self, MessageStream};
 use crate::{
     auth::Caller,
     error::ApiError,
     keys,
     nodes::{
         register::Registrar,
-        session::{self, MessageStream, Shared},
+        session::{self, Shared},
     },
     tunnels::Tunnels,
     wire,
@@ -76,7 +77,10 @@ impl NodesApi {
     /// See [`session::open`].
     pub async fn open_session(&self, request: Request<Streaming<AgentMessage>>) -> Result<MessageStream, ApiError> {
         let is_node = Caller::of(&request).user.node_name().is_some();
-        session::open(Arc::clone(&self.shared), request.into_inner(), is_node).await
+        let cache = Arc::clone(&self.shared.registry.cache);
+        let locked = cache.locked();
+        let messages = session::open(Arc::clone(&self.shared), request.into_inner(), is_node).await?;
+        Ok(withheld::filter(messages, cache, locked))
     }
 }
 
