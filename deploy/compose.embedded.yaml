@@ -5,6 +5,10 @@ x-member: &member
   MINIPOD_STORE: embedded
   MINIPOD_DATA_DIR: /data
   MINIPOD_LISTEN: "off"
+  MINIPOD_CA_CERT: /certs/cluster/ca.pem
+  MINIPOD_CA_KEY: /certs/cluster/ca-key.pem
+  MINIPOD_SECRETS_KEY: /certs/cluster/secrets.key
+  MINIPOD_TOKEN_KEY: /certs/cluster/tokens.key
   MINIPOD_PEERS: api-1=https://api-1:7660,api-2=https://api-2:7660,api-3=https://api-3:7660
   MINIPOD_PEER_TRUSTED_CA_FILE: /certs/ca.pem
 

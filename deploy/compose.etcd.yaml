@@ -5,6 +5,10 @@ x-client: &client
   MINIPOD_STORE: etcd://etcd:2379
   MINIPOD_DATA_DIR: /data
   MINIPOD_LISTEN: "off"
+  MINIPOD_CA_CERT: /certs/cluster/ca.pem
+  MINIPOD_CA_KEY: /certs/cluster/ca-key.pem
+  MINIPOD_SECRETS_KEY: /certs/cluster/secrets.key
+  MINIPOD_TOKEN_KEY: /certs/cluster/tokens.key
   MINIPOD_ETCD_CAFILE: /certs/ca.pem
 
 services:
@@ -22,7 +26,7 @@ services:
       - --client-cert-auth
     volumes: ["etcd:/data", "${MINIPOD_CERTS}:/certs:ro"]
 
-  # The API servers pass requests for nodes on to each other, at the addresses in MINIPOD_ADVERTISE. /data keeps the cluster's keys.
+  # The API servers pass requests for nodes on to each other, at the addresses in MINIPOD_ADVERTISE. /data keeps rotated keys.
   api-1:
     depends_on: [etcd]
     environment:

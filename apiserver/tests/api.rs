@@ -203,7 +203,13 @@ async fn bad_input_is_refused_by_name_and_stores_nothing() {
     let status = cluster.server.scheduling().await.bind_batch(batch(vec![walking])).await.expect_err("walks");
     assert!(status.message().starts_with("items[0].node: "), "{status}");
     let after = objects.list(list("Pod")).await.expect("the server is alive").into_inner();
-    assert_eq!((after.items.len(), after.revision), (0, before), "nothing was stored");
+    // At its start, the server writes its keys' records, the default roles, and the objects of each namespace.
+    let own = ["/ca", "/encryption", "/tokenkey", "/kube-root-ca.crt"];
+    let is_own = |key: &str| key.starts_with("/minipod/documents/") || own.iter().any(|end| key.ends_with(end));
+    let later = cluster.history().await.into_iter().filter(|(revision, _)| *revision > before);
+    let keys = later.flat_map(|(_, events)| events).map(|event| String::from_utf8_lossy(&event.key).into_owned());
+    let stored: Vec<String> = keys.filter(|key| !is_own(key)).collect();
+    assert_eq!((after.items.len(), stored), (0, Vec::new()), "nothing was stored");
 }
 
 #[tokio::test(flavor = "multi_thread")]

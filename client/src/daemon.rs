@@ -63,23 +63,43 @@ pub enum JoinError {
 }
 
 impl DaemonLogin {
-    /// Opens the login in a kubeconfig file. If the file does not exist, the daemon joins the cluster with the token and
-    /// writes the file. Returns `None` if there is neither a file nor a token. `name`: the daemon's name in the cluster.
+    /// Opens the login in a kubeconfig file. With a token that it has not used yet, the daemon first joins the cluster
+    /// and writes the file. So a new token replaces a login that is revoked or expired. Returns `None` if there is
+    /// neither a file nor a token. `name`: the daemon's name in the cluster.
     ///
     /// # Errors
     /// When the file is invalid, or the API server refuses the daemon. As long as no API server can be reached, it tries
     /// again.
     pub async fn open(path: &Path, token: Option<&JoinToken>, name: &str) -> Result<Option<DaemonLogin>, JoinError> {
+        if let Some(token) = token.filter(|token| !path.exists() || !was_used(path, token)) {
+            match DaemonLogin::join(path, token, name).await {
+                Err(JoinError::Refused(why)) if path.exists() => {
+                    tracing::warn!(why, "the cluster refuses the join token, so the daemon keeps its login");
+                    mark_used(path, token)?;
+                }
+                joined => joined?,
+            }
+        }
         if !path.exists() {
-            let Some(token) = token else { return Ok(None) };
-            let (key, JoinResponse { certificate, authority, .. }) = join(path, token, name).await?;
-            write(path, &Kubeconfig::new(&urls(token), &authority, "daemon", &KeyAndCertificate { certificate, key }))?;
-            let _ = std::fs::remove_file(machine_file(path));
+            return Ok(None);
         }
         let file = Kubeconfig::read(path)?;
         let login = file.login(None, path)?;
         let servers = file.servers().map(str::to_owned).collect();
         Ok(Some(DaemonLogin { path: path.to_owned(), credentials: Credentials::of(&login)?, servers }))
+    }
+
+    /// Joins the cluster, and writes the login into a kubeconfig file. It replaces an earlier login.
+    ///
+    /// # Errors
+    /// As [`DaemonLogin::open`].
+    pub async fn join(path: &Path, token: &JoinToken, name: &str) -> Result<(), JoinError> {
+        let (key, JoinResponse { certificate, authority, .. }) = request_certificate(path, token, name).await?;
+        write(
+            path,
+            &Kubeconfig::new(&urls(token), &authority, "daemon", &KeyAndCertificate { certificate, key }).to_yaml(),
+        )?;
+        mark_used(path, token)
     }
 
     /// Renews the certificate in time, for ever. Connections that begin later use the new one.
@@ -122,7 +142,7 @@ impl DaemonLogin {
                 Ok(answer) => {
                     let JoinResponse { certificate, authority, .. } = answer.into_inner();
                     let own = KeyAndCertificate { certificate, key };
-                    write(&self.path, &Kubeconfig::new(&self.servers, &authority, "daemon", &own))?;
+                    write(&self.path, &Kubeconfig::new(&self.servers, &authority, "daemon", &own).to_yaml())?;
                     return Ok(self.credentials.own.as_ref().map_or(Ok(()), |live| live.replace(&own))?);
                 }
                 Err(status) => last = status,
@@ -147,7 +167,7 @@ pub fn at_servers(token: &JoinToken, servers: Option<&Servers>) -> JoinToken {
 /// # Errors
 /// As [`DaemonLogin::open`].
 pub async fn cluster_keys(dir: &Path, token: &JoinToken) -> Result<SharedFilesResponse, JoinError> {
-    let (_, answer) = join(&dir.join("join"), token, "").await?;
+    let (_, answer) = request_certificate(&dir.join("join"), token, "").await?;
     let other = "the token is not for an API server; make one: minictl token create --for=apiserver";
     answer.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))
 }
@@ -157,7 +177,7 @@ fn urls(token: &JoinToken) -> Vec<String> {
 }
 
 /// Asks the API servers of the token for a certificate, until one answers. Returns the certificate's key and the answer.
-async fn join(path: &Path, token: &JoinToken, name: &str) -> Result<(String, JoinResponse), JoinError> {
+async fn request_certificate(path: &Path, token: &JoinToken, name: &str) -> Result<(String, JoinResponse), JoinError> {
     let machine = machine_id(path)?;
     let (key, signing_request) = signing_request()?;
     let credentials = Credentials::none(Trust::Fingerprint(token.authority));
@@ -190,13 +210,24 @@ fn set_up(endpoint: Endpoint) -> Endpoint {
     endpoint.connect_timeout(PATIENCE).timeout(PATIENCE)
 }
 
-fn machine_file(path: &Path) -> PathBuf {
-    path.with_extension("machine")
+/// The file beside a login that has the id of the last join token. The id is the public part of a token.
+fn token_file(login: &Path) -> PathBuf {
+    login.with_extension("joined")
 }
 
-/// The id with which this machine repeats its request, so that the request uses the token only once.
+fn was_used(login: &Path, token: &JoinToken) -> bool {
+    std::fs::read_to_string(token_file(login)).is_ok_and(|id| id == token.bootstrap.id)
+}
+
+fn mark_used(login: &Path, token: &JoinToken) -> Result<(), JoinError> {
+    let path = token_file(login);
+    std::fs::write(&path, &token.bootstrap.id).map_err(|source| JoinError::Write { path, source })
+}
+
+/// The secret id by which API servers recognise this machine. With it, the machine may repeat its request with the same
+/// token, and keeps its node's name when it joins again with a new token.
 fn machine_id(path: &Path) -> Result<String, JoinError> {
-    let file = machine_file(path);
+    let file = path.with_extension("machine");
     let failed = |source| JoinError::Write { path: file.clone(), source };
     match std::fs::read_to_string(&file) {
         Ok(id) if !id.trim().is_empty() => return Ok(id.trim().to_owned()),
@@ -206,17 +237,17 @@ fn machine_id(path: &Path) -> Result<String, JoinError> {
     let random =
         BootstrapToken::generate().ok_or_else(|| failed(std::io::Error::other("the system has no randomness")))?;
     file.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;
-    std::fs::write(&file, format!("{}\n", random.secret)).map_err(failed)?;
+    write(&file, &random.secret)?;
     Ok(random.secret)
 }
 
 /// Writes the file by a rename. Only its owner can read it.
-fn write(path: &Path, file: &Kubeconfig) -> Result<(), JoinError> {
+fn write(path: &Path, text: &str) -> Result<(), JoinError> {
     let draft = path.with_extension("new");
     let write = || {
         let _ = std::fs::remove_file(&draft);
         let mut opened = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
-        opened.write_all(file.to_yaml().as_bytes())?;
+        opened.write_all(text.as_bytes())?;
         opened.sync_all()?;
         std::fs::rename(&draft, path)
     };

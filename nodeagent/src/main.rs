@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_client::Servers;
-use minipod_client::daemon::DaemonLogin;
+use minipod_client::daemon::{DaemonLogin, at_servers};
 use minipod_daemon::shutdown::Shutdown;
 use minipod_daemon::{http, telemetry};
 use minipod_nodeagent::agent::{Agent, AgentError};
@@ -97,15 +97,12 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// The node's login. With `--join`, the node joins the cluster if it has no login yet.
+/// The node's login. With a new token in `--join`, the node first joins the cluster.
 async fn log_in(config: &Config) -> Result<Option<DaemonLogin>, String> {
     let hostname = nix::unistd::gethostname().map_err(|error| format!("read the host name: {error}"))?;
     let (path, name) = (config.login_path(), config.node_name(&hostname.to_string_lossy()));
-    if config.join.is_some() {
-        std::fs::create_dir_all(&config.data_dir)
-            .map_err(|error| format!("make directory {}: {error}", config.data_dir.display()))?;
-    }
-    DaemonLogin::open(&path, config.join.as_ref(), &name).await.map_err(|error| report::chain(&error))
+    let token = config.join.as_ref().map(|token| at_servers(token, Some(&config.server)));
+    DaemonLogin::open(&path, token.as_ref(), &name).await.map_err(|error| report::chain(&error))
 }
 
 /// Serves metrics and health. The agent is healthy when it can run pods and report their state.

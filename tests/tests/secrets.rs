@@ -273,6 +273,8 @@ fn servers_of_an_etcd_share_a_directory_have_none_or_get_files_by_flags() {
 #[tokio::test]
 async fn a_server_without_the_key_empties_no_volume_and_starts_other_pods() {
     let mut cluster = Cluster::start(&[("node", "1Gi")]).await;
+    // The first key of a local cluster comes from a flag. The key of a rotation is only in the data directory.
+    assert!(cluster.minictl(&[ROTATE[0], ROTATE[1]]).status.success());
     assert!(planted::apply(&planted::secret("one"), |apply| cluster.minictl(apply)).status.success());
     cluster.create(pod(&planted::pod("before", "node", "one"))).await;
     let before = cluster.until_phase("before", "Running").await;

@@ -138,7 +138,7 @@ async fn a_server_logs_in_again_and_follows_new_certificates() {
 }
 
 #[tokio::test]
-async fn further_servers_get_the_keys_by_a_token_or_from_a_running_server() {
+async fn a_further_server_gets_the_keys_with_a_token() {
     let site = Site::new();
     let _etcd = site.start_etcd();
     let _first = site.start_apiserver("a", "");
@@ -146,10 +146,7 @@ async fn further_servers_get_the_keys_by_a_token_or_from_a_running_server() {
     let join = format!("--join={}", site.minictl("a", "token create --for=apiserver").await);
 
     let joined = site.start_apiserver("b", &join);
-    let _without_token = site.start_apiserver("c", "");
-    for server in ["b", "c"] {
-        assert_eq!(site.minictl(server, "get secret key -o jsonpath={.data.word}").await.trim(), "YWJj");
-    }
+    assert_eq!(site.minictl("b", "get secret key -o jsonpath={.data.word}").await.trim(), "YWJj");
     let _late = site.start_apiserver("late", &join);
     site.until_logged("late", "the join token was used already").await;
 
@@ -157,4 +154,25 @@ async fn further_servers_get_the_keys_by_a_token_or_from_a_running_server() {
     drop(joined);
     let _again = site.start_apiserver("b", &join);
     site.minictl("b", "get secret key").await;
+}
+
+#[tokio::test]
+async fn a_machine_joins_again_with_a_new_token_and_a_local_scheduler_needs_none() {
+    let site = Site::new();
+    let _etcd = site.start_etcd();
+    let _server = site.start_apiserver("a", "");
+    let scheduler = site.until_works("minictl --kubeconfig=a/pki/scheduler.conf auth whoami").await;
+    assert!(scheduler.contains("system:kube-scheduler"), "{scheduler}");
+
+    let join = async |dir: &str| {
+        let token = site.minictl("a", "token create").await;
+        site.run(&format!("minictl join --name=n --data-dir={dir} {token}"))
+    };
+    let login = || fs::read(site.dir.path().join("machine/node.conf")).expect("a login");
+    join("machine").await.expect("the first time");
+    let first = login();
+    join("machine").await.expect("the second time");
+    assert_ne!(login(), first);
+    let refusal = join("other").await.expect_err("the name is taken");
+    assert!(refusal.contains("another machine is node n"), "{refusal}");
 }

@@ -10,7 +10,7 @@ use minipod_daemon::backoff::Backoff;
 use crate::{
     cluster_keys::Keeper,
     error::ApiError,
-    pki::{Directory, Pki, is_admin_current},
+    pki::{Pki, logins},
 };
 
 /// Longest pause between two attempts to get keys.
@@ -26,18 +26,18 @@ pub async fn run(keeper: Arc<Keeper>, hosts: impl Fn() -> Vec<String> + Send, ur
     let mut present = hosts();
     let get = || async { Ok(Pki::new(keeper.agree().await?, present.clone())?) };
     let pki = persist("the secure port and the tokens of pods wait for the cluster's CA", get).await;
-    let renew_admin = |pki: &Pki| {
-        if let Some(Err(error)) = url.as_ref().map(|url| write_admin(pki, &keeper.directory(), url, SystemTime::now()))
-        {
-            tracing::warn!(%error, "the administrator's kubeconfig is not written");
+    let renew_logins = |pki: &Pki| {
+        let Some(url) = &url else { return };
+        if let Err(error) = logins::renew(&pki.authority, &keeper.directory(), url, SystemTime::now()) {
+            tracing::warn!(%error, "the kubeconfig files of the administrator and the scheduler are not written");
         }
     };
-    renew_admin(&pki);
+    renew_logins(&pki);
     keeper.slot.set(pki);
     let (pki, mut renewed) = (keeper.slot.wait().await, Instant::now());
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        renew_admin(&pki);
+        renew_logins(&pki);
         let now = hosts();
         if now != present || renewed.elapsed() > RENEW_AFTER {
             match pki.renew(now.clone()) {
@@ -70,31 +70,5 @@ async fn persist<T, F: Future<Output = Result<T, ApiError>>>(warning: &str, atte
             Err(_) => {}
         }
         tokio::time::sleep(backoff.next_wait()).await;
-    }
-}
-
-/// Writes `admin.conf`, unless there is one of this CA that need not be renewed yet.
-fn write_admin(pki: &Pki, directory: &Directory, url: &str, now: SystemTime) -> Result<(), ApiError> {
-    if is_admin_current(&directory.admin(), pki, url, now) {
-        return Ok(());
-    }
-    Ok(directory.write_admin(&pki.admin_kubeconfig(url)?.to_yaml())?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_administrators_login_is_renewed_after_two_thirds_of_a_year() {
-        let (dir, now) = (tempfile::tempdir().expect("a directory"), SystemTime::now());
-        let pki = Pki::new(crate::pki::create(now).expect("files"), vec!["localhost".into()]).expect("a CA");
-        let directory = Directory(dir.path().to_owned());
-        let [first, early, late] = [0, 230, 250].map(|days| {
-            write_admin(&pki, &directory, "https://localhost:1", now + Duration::from_secs(days * 86_400))
-                .expect("written");
-            std::fs::read(directory.admin()).expect("the file")
-        });
-        assert!(first == early && first != late);
     }
 }

@@ -9,17 +9,12 @@ use std::{
     time::SystemTime,
 };
 
-use minipod_identity::{authority::Authority, token::TokenKey};
+use minipod_identity::cluster_keys::{self, AUTHORITY_CERTIFICATE, AUTHORITY_KEY, SECRETS_KEYS, TOKEN_KEY};
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 
 use super::PkiError;
-use crate::keyring::{Key, Keyring};
+use crate::keyring::Keyring;
 
-const AUTHORITY_CERTIFICATE: &str = "ca.pem";
-const AUTHORITY_KEY: &str = "ca-key.pem";
-const SECRETS_KEYS: &str = "secrets.key";
-const TOKEN_KEY: &str = "tokens.key";
-const ADMIN: &str = "admin.conf";
 /// The other files in one, as `minictl store snapshot` saves them.
 const BACKUP: &str = "backup.keys";
 
@@ -179,19 +174,13 @@ impl Directory {
         fs::rename(&path, unused.unwrap_or_default()).map_err(failed("rename", &path))
     }
 
-    /// The path of the administrator's kubeconfig.
-    #[must_use]
-    pub fn admin(&self) -> PathBuf {
-        self.0.join(ADMIN)
-    }
-
-    /// Writes the administrator's kubeconfig.
+    /// Writes the kubeconfig file with this name.
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn write_admin(&self, text: &str) -> Result<(), FilesError> {
+    pub fn write_login(&self, name: &str, text: &str) -> Result<(), FilesError> {
         let _lock = self.lock()?;
-        self.write_file(ADMIN, text)
+        self.write_file(name, text)
     }
 
     /// Writes a file by a rename, so that nobody reads half of it.
@@ -214,13 +203,7 @@ impl Directory {
 /// # Errors
 /// When the system has no randomness.
 pub fn create(now: SystemTime) -> Result<SharedFiles, PkiError> {
-    let authority = Authority::create(now)?;
-    Ok(SharedFiles {
-        authority_certificate: authority.certificate().to_owned(),
-        authority_key: authority.key(),
-        secrets_keys: Keyring::from(Key::generate()?).to_text(),
-        token_key: TokenKey::generate()?,
-    })
+    Ok(cluster_keys::generate(now)?)
 }
 
 fn read(path: &Path) -> Result<String, FilesError> {

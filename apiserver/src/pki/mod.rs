@@ -5,21 +5,15 @@
 //! gets them from another API server, see [`crate::cluster_keys`].
 
 mod files;
+pub mod logins;
 mod serving;
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{path::PathBuf, sync::Arc, time::SystemTime};
 
 use minipod_identity::{
-    Certificate,
-    authority::{Authority, AuthorityError, Subject},
-    kubeconfig::Kubeconfig,
-    tls::{ClientCertificates, OwnCertificate, TlsError, Trust},
+    authority::{Authority, AuthorityError},
+    tls::{ClientCertificates, OwnCertificate, TlsError},
     token::{TokenKey, TokenKeyError},
-    user::MASTERS,
 };
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 use tokio::sync::watch;
@@ -27,9 +21,6 @@ use tokio::sync::watch;
 use crate::keyring::{KeyError, SharedKeyring};
 pub use files::{Directory, FilesError, Given, create};
 pub use serving::hosts;
-
-/// The validity of the administrator's certificate in `admin.conf`. The server writes a new file in time.
-const ADMIN_LIFETIME: Duration = minipod_identity::authority::YEAR;
 
 /// Everything that needs the CA. It exists once this server has the shared files.
 pub struct Pki {
@@ -82,29 +73,6 @@ impl Pki {
     pub fn renew(&self, hosts: Vec<String>) -> Result<(), PkiError> {
         Ok(self.own.replace(&serving::issue(&self.authority, hosts, SystemTime::now())?)?)
     }
-
-    /// The kubeconfig file of an administrator, for the API server at this URL.
-    ///
-    /// # Errors
-    /// When no certificate can be issued.
-    pub fn admin_kubeconfig(&self, server: &str) -> Result<Kubeconfig, PkiError> {
-        let (name, group) = ("admin".to_owned(), MASTERS.to_owned());
-        let subject = Subject { name, group, hosts: Vec::new(), lifetime: ADMIN_LIFETIME };
-        let issued = self.authority.issue(&subject, SystemTime::now())?;
-        Ok(Kubeconfig::new(&[server.to_owned()], self.authority.certificate(), "admin", &issued))
-    }
-}
-
-/// Whether a file is an administrator's kubeconfig of this CA and this server, and need not be renewed yet.
-#[must_use]
-pub fn is_admin_current(path: &Path, pki: &Pki, server: &str, now: SystemTime) -> bool {
-    let login = Kubeconfig::read(path).and_then(|file| file.login(None, path));
-    login.is_ok_and(|login| {
-        let certificate = login.certificate.and_then(|own| Certificate::from_pem(&own.certificate).ok());
-        login.server == server
-            && login.trust == Trust::Authorities(pki.authority.certificate().to_owned())
-            && certificate.is_some_and(|certificate| certificate.renew_at() > now)
-    })
 }
 
 /// The place where this server's parts find the [`Pki`] once it exists.

@@ -30,15 +30,13 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
             .trim()
             .to_lowercase(),
     };
-    std::fs::create_dir_all(&options.data_dir).map_err(CliError::file("make directory", &options.data_dir))?;
     let path = options.data_dir.join("node.conf");
-    if path.exists() {
-        let message = format!("this machine has a login already: {}", path.display());
-        return Err(CliError::usage(message, "to join another cluster, end the node agent and remove the file first"));
-    }
-    let joined = DaemonLogin::open(&path, Some(&options.token), &name).await;
+    let joined = DaemonLogin::join(&path, &options.token, &name).await;
     joined.map_err(|error| {
         CliError::usage(error.to_string(), "ask the cluster's administrator for a new token: minictl token create")
     })?;
-    print(&format!("node {name:?} has its login in {}; now start its agent: minipod-nodeagent\n", path.display()))
+    print(&format!(
+        "node {name:?} has its login in {}; now start or restart its agent: minipod-nodeagent\n",
+        path.display()
+    ))
 }
