@@ -65,10 +65,15 @@ impl Recorder {
         self.record(PendingEvent { kind: Kind::Node, report, component: "apiserver".into(), host: String::new() });
     }
 
+    /// As [`Recorder::of_node`], about a pod.
+    pub fn of_pod(&self, meta: &ObjectMeta, what: (&str, &str, String)) {
+        self.of_component(meta.namespace.clone(), meta.name.clone(), meta.uid.clone(), "apiserver", what);
+    }
+
     /// Records that a pod was bound.
     pub fn scheduled(&self, item: &Item, scheduler: &str) {
         let message = format!("bound {}/{} to {}", item.namespace, item.pod, item.node);
-        self.of_scheduler(
+        self.of_component(
             item.namespace.clone(),
             item.pod.clone(),
             item.uid.clone(),
@@ -80,16 +85,16 @@ impl Recorder {
     /// Records that no node can take a pod.
     pub fn unschedulable(&self, namespace: &str, pod: &str, uid: &str, scheduler: &str, message: &str) {
         let what = ("Warning", "FailedScheduling", message.to_owned());
-        self.of_scheduler(namespace.into(), pod.into(), uid.into(), scheduler, what);
+        self.of_component(namespace.into(), pod.into(), uid.into(), scheduler, what);
     }
 
     /// Records that a pod was ended to free resources for a pod with a higher priority.
     pub fn preempted(&self, namespace: &str, pod: &str, uid: &str, scheduler: &str, message: &str) {
         let what = ("Normal", "Preempted", message.to_owned());
-        self.of_scheduler(namespace.into(), pod.into(), uid.into(), scheduler, what);
+        self.of_component(namespace.into(), pod.into(), uid.into(), scheduler, what);
     }
 
-    fn of_scheduler(&self, namespace: String, pod: String, uid: String, scheduler: &str, what: (&str, &str, String)) {
+    fn of_component(&self, namespace: String, pod: String, uid: String, component: &str, what: (&str, &str, String)) {
         let (kind, reason, message) = what;
         let report = EventReport {
             namespace,
@@ -100,7 +105,7 @@ impl Recorder {
             message,
             ..EventReport::default()
         };
-        let component = if scheduler.is_empty() { "scheduler" } else { scheduler };
+        let component = if component.is_empty() { "scheduler" } else { component };
         self.record(PendingEvent { kind: Kind::Pod, report, component: component.into(), host: String::new() });
     }
 

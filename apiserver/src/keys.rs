@@ -25,6 +25,8 @@ pub enum Parsed<'a> {
     Replica(&'a str),
     /// The record of a node's session; the node's name.
     Session(&'a str),
+    /// The lease of a node; the node's name.
+    NodeLease(&'a str),
     /// The identity of a node, see [`crate::cache::NodeIdentity`]; the node's name.
     NodeIdentity(&'a str),
     /// A range of pod addresses; its number.
@@ -77,6 +79,11 @@ pub fn session(node: &str) -> Vec<u8> {
     format!("{PREFIX}sessions/{node}").into_bytes()
 }
 
+/// Key of a node's lease, see [`crate::cache::LeaseRecord`].
+pub fn node_lease(node: &str) -> Vec<u8> {
+    format!("{PREFIX}nodeleases/{node}").into_bytes()
+}
+
 /// Key of the record that says which machine is a node, and which of its certificates are revoked.
 pub fn node_identity(node: &str) -> Vec<u8> {
     format!("{PREFIX}identities/{node}").into_bytes()
@@ -120,6 +127,7 @@ pub fn parse(key: &[u8]) -> Parsed<'_> {
         "ledger" => Parsed::Ledger(rest),
         "replicas" => Parsed::Replica(rest),
         "sessions" => Parsed::Session(rest),
+        "nodeleases" => Parsed::NodeLease(rest),
         "identities" => Parsed::NodeIdentity(rest),
         "podcidrs" => Parsed::PodCidr(rest),
         "rules" if rest == "announced" => Parsed::RegisteredRules,

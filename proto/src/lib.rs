@@ -16,6 +16,7 @@
 //! - [`quantity`] and [`resources`] compute with amounts of resources, [`resize`] with changes of a running pod's
 //!   resources, and [`disruption`] with disruption budgets.
 //! - [`conditions`] merges the conditions that a node reports with those of other writers.
+//! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 #![forbid(unsafe_code)]
 
 pub mod apparmor;
@@ -29,6 +30,7 @@ mod json;
 mod kinds;
 pub mod manifest;
 pub mod names;
+pub mod node_loss;
 mod objects;
 pub mod problem;
 pub mod quantity;

@@ -15,7 +15,7 @@ use crate::{
 pub const NO_SCHEDULE: &str = "NoSchedule";
 /// Effect of a taint: new pods prefer other nodes.
 pub const PREFER_NO_SCHEDULE: &str = "PreferNoSchedule";
-/// Effect of a taint: new pods stay away. Unlike in Kubernetes, running pods stay on the node.
+/// Effect of a taint: new pods stay away, and running pods end, see [`crate::node_loss`].
 pub const NO_EXECUTE: &str = "NoExecute";
 /// Key of a taint that stands for `spec.unschedulable`: a pod that tolerates it may go to an unschedulable node.
 pub const TAINT_UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";

@@ -294,16 +294,7 @@ const FOREIGN: &[(&str, &[&str], &str)] = &[
     ("NodeSpec", &["configSource", "externalID"], "nodes are configured on the machine"),
     (
         "NodeStatus",
-        &[
-            "phase",
-            "daemonEndpoints",
-            "volumesInUse",
-            "volumesAttached",
-            "config",
-            "runtimeHandlers",
-            "features",
-            "declaredFeatures",
-        ],
+        &["phase", "daemonEndpoints", "volumesInUse", "volumesAttached", "config", "runtimeHandlers", "features"],
         STATUS_ONLY,
     ),
     ("NodeSystemInfo", &["swap"], STATUS_ONLY),

@@ -9,6 +9,7 @@
 mod counts;
 pub mod feed;
 mod history;
+mod leases;
 mod pending_writes;
 mod state;
 mod watcher;
@@ -23,6 +24,7 @@ use minipod_daemon::metrics::Registry;
 use minipod_proto::{Kind, disruption::Counted};
 use tokio::sync::watch;
 
+pub use leases::{LeaseRecord, LeaseSeen};
 use pending_writes::PendingWrites;
 pub use pending_writes::{DecodedValue, WriteNote};
 use state::State;

@@ -17,6 +17,7 @@ use super::{
     Cache, Held, Limits, ReplicaSeen, SessionSeen,
     counts::Counts,
     history::{History, Recent},
+    leases::{LeaseRecord, LeaseSeen},
     pending_writes::{DecodedValue, PendingWrites},
     watcher::{self, Cut, Delivery, Filter, Subscription, Watcher},
 };
@@ -46,6 +47,19 @@ pub struct Change {
 }
 
 impl Change {
+    /// Splits a write that replaces an object by another one of its name, as the move of a pod does. Watchers see a
+    /// deletion and a creation.
+    fn per_object(mut self) -> impl Iterator<Item = Change> {
+        let (revision, after) = (self.revision, self.after.as_ref());
+        let replaced =
+            self.before.take_if(|old| after.is_some_and(|new| new.object.meta().uid != old.object.meta().uid));
+        let deletion = replaced.map(|old| {
+            let gone = Some(Arc::new(old.deleted(revision)));
+            Change { revision, before: Some(old), after: None, gone }
+        });
+        deletion.into_iter().chain([self])
+    }
+
     /// The state that a watch event shows: the new one, or the last one of a deleted object.
     pub fn last(&self) -> &Arc<Entry> {
         match (&self.after, &self.gone, &self.before) {
@@ -85,6 +99,8 @@ pub(super) struct State {
     pub replicas: HashMap<String, ReplicaSeen>,
     /// By node.
     pub sessions: HashMap<String, SessionSeen>,
+    /// By node.
+    pub leases: HashMap<String, LeaseSeen>,
     /// By node.
     pub identities: HashMap<String, NodeIdentity>,
     /// Counts of the pods of disruption budgets.
@@ -158,6 +174,7 @@ enum What {
     Ledger(String, Option<Arc<Ledger>>),
     Replica(String, Option<ReplicaSummary>),
     Session(String, Option<SessionRecord>),
+    NodeLease(String, Option<LeaseRecord>),
     NodeIdentity(String, Option<NodeIdentity>),
     RegisteredRules(Option<RegisteredRules>),
     /// The number of a conflict key, and its value: the id of the server that holds it, or empty. `None`: the key is
@@ -209,6 +226,10 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64) -> Option<Decoded> {
         Parsed::Session(node) => {
             let record = value.map(SessionRecord::decode).transpose();
             What::Session(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "session")).ok()?)
+        }
+        Parsed::NodeLease(node) => {
+            let record = value.map(LeaseRecord::decode).transpose();
+            What::NodeLease(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "lease")).ok()?)
         }
         Parsed::NodeIdentity(node) => {
             let record = value.map(NodeIdentity::decode).transpose();
@@ -285,6 +306,7 @@ impl State {
             ledgers: HashMap::new(),
             replicas: HashMap::new(),
             sessions: HashMap::new(),
+            leases: HashMap::new(),
             identities: HashMap::new(),
             counts: Counts::default(),
             registered_rules: (Arc::default(), 0),
@@ -399,6 +421,7 @@ impl State {
         self.ledgers.clear();
         self.replicas.clear();
         self.sessions.clear();
+        self.leases.clear();
         self.registered_rules = (Arc::default(), 0);
         self.conflict_keys = [0; CONFLICT_KEYS];
         self.held = Default::default();
@@ -447,15 +470,19 @@ impl State {
             };
             let Some(change) = self.change_object(kind, key, entry, revision) else { continue };
             let state = &mut self.kinds[kind as usize];
-            for id in state.concerned(&change) {
-                let Some(watcher) = state.watchers.get(&id).filter(|watcher| watcher.from < revision) else { continue };
-                if let Some((event, entry)) = watcher::seen(&watcher.filter, &change) {
-                    let delivery = Delivery { kind: event, entry: Some(entry), revision };
-                    pending.entry((kind, id)).or_default().push(delivery);
+            for change in change.per_object() {
+                for id in state.concerned(&change) {
+                    let Some(watcher) = state.watchers.get(&id).filter(|watcher| watcher.from < revision) else {
+                        continue;
+                    };
+                    if let Some((event, entry)) = watcher::seen(&watcher.filter, &change) {
+                        let delivery = Delivery { kind: event, entry: Some(entry), revision };
+                        pending.entry((kind, id)).or_default().push(delivery);
+                    }
                 }
+                state.recent.keep(&change);
+                self.history.keep(kind, &change, self.limits);
             }
-            state.recent.keep(&change);
-            self.history.keep(kind, &change, self.limits);
         }
         let mut cut = 0;
         for ((kind, id), mut deliveries) in pending {
@@ -560,6 +587,8 @@ impl State {
                 );
             }
             What::Session(node, None) => drop(self.sessions.remove(&node)),
+            What::NodeLease(node, Some(record)) => drop(self.leases.insert(node, LeaseSeen::new(&record, revision))),
+            What::NodeLease(node, None) => drop(self.leases.remove(&node)),
             What::NodeIdentity(node, Some(record)) => drop(self.identities.insert(node, record)),
             What::NodeIdentity(node, None) => drop(self.identities.remove(&node)),
             What::RegisteredRules(Some(registered_rules)) => {

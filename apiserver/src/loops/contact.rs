@@ -1,22 +1,22 @@
-//! Marks nodes whose agents are silent, and their pods, as not ready. It moves no pods.
+//! Marks nodes whose agents are silent, and their pods, as not ready. [`super::lost`] then moves pods.
 //!
 //! Heartbeats are not written into the store. Each API server knows the last contact with its own nodes, and writes one
 //! key with their names every few seconds (its summary). The other servers count that write as a contact, by their own
 //! clocks.
 
 use std::{
-    collections::HashMap,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use minipod_daemon::shutdown::Shutdown;
 use minipod_proto::{
-    Kind,
+    Kind, node_loss,
     v1::{Node, Object, Pod},
 };
 use prost::Message;
 
+use super::lost::Remover;
 use crate::{
     cache::Filter,
     error::ApiError,
@@ -85,13 +85,13 @@ struct Watcher<'a> {
 }
 
 impl Watcher<'_> {
-    /// Marks silent nodes, and removes the pods of deleted nodes, until the shutdown.
+    /// Marks silent nodes, and takes pods from their nodes, until the shutdown.
     async fn watch_nodes(&self, shutdown: &Shutdown) {
         let Watcher { registry, sessions, grace, .. } = *self;
         let every = (grace / 8).clamp(Duration::from_millis(50), Duration::from_secs(1));
         let mut tick = tokio::time::interval(every);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut orphans = HashMap::new();
+        let mut remover = Remover::new(registry, sessions, self.recorder, grace);
         // When the feed from the store broke; `None` while it runs.
         let mut broken_since = None::<Instant>;
         loop {
@@ -116,9 +116,7 @@ impl Watcher<'_> {
             if let Err(error) = self.mark_silent().await {
                 tracing::warn!(%error, "a silent node cannot be marked yet");
             }
-            if let Err(error) = remove_orphans(registry, &mut orphans).await {
-                tracing::warn!(%error, "a pod of a node that is gone cannot be removed yet");
-            }
+            remover.check().await;
         }
     }
 
@@ -134,9 +132,7 @@ impl Watcher<'_> {
             if sessions.silence(&entry.key, now) < grace {
                 // Another server may have marked the node because it learned of the contact too late. The agent does
                 // not correct the mark, because it goes on in the same session and reports only changes.
-                if entry.object.as_node().is_some_and(is_marked_silent)
-                    && sessions.locate(&entry.key) == SessionLocation::Here
-                {
+                if entry.object.as_node().is_some_and(|node| self.has_outdated_mark(&entry.key, node)) {
                     self.unmark_node(&entry.key).await?;
                 }
                 continue;
@@ -148,7 +144,7 @@ impl Watcher<'_> {
             if sessions.silence(&entry.key, now) < grace {
                 continue;
             }
-            if entry.object.as_node().is_some_and(may_be_used) {
+            if entry.object.as_node().is_some_and(lacks_mark) {
                 self.mark_node(&entry.key, &no_new_session).await?;
             }
             // This also runs if the node is marked already, because the server that marked it may have ended before it
@@ -164,12 +160,16 @@ impl Watcher<'_> {
         let mut is_marked = false;
         let written = registry.modify_while(Kind::Node, name, Some(no_new_session), |object| {
             // The agent may have spoken while this server waited for the store.
-            let silent = |node: &&Node| may_be_used(node) && sessions.silence(name, Instant::now()) >= grace;
+            let silent = |node: &&Node| lacks_mark(node) && sessions.silence(name, Instant::now()) >= grace;
             let silent = object.as_node().filter(silent);
             is_marked = silent.is_some();
             Ok(silent.map_or(Verdict::Keep, |node| {
                 let mut node = node.clone();
-                node.status_mut().set_condition("Ready", "Unknown", "NodeSilent", &message, registry.now());
+                // A node that is not ready for another reason keeps that reason.
+                if may_be_used(&node) {
+                    node.status_mut().set_condition("Ready", "Unknown", "NodeSilent", &message, registry.now());
+                }
+                node_loss::set_unreachable(&mut node, registry.now());
                 Verdict::put(node)
             }))
         });
@@ -185,16 +185,26 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    /// Removes the mark of a node whose agent has a session here.
+    /// Whether a node that was heard lately has a mark that this server should remove.
+    fn has_outdated_mark(&self, name: &str, node: &Node) -> bool {
+        let is_marked = is_marked_silent(node) || node_loss::unreachable(node).is_some();
+        // An API server of version 0.1.0 makes a node ready again, but leaves the taint.
+        is_marked && (node.is_ready() || self.sessions.locate(name) == SessionLocation::Here)
+    }
+
+    /// Removes the marks of a node whose agent is connected.
     async fn unmark_node(&self, name: &str) -> Result<(), ApiError> {
         let registry = self.registry;
         let mut back = None;
         let written = registry.modify(Kind::Node, name, |object| {
-            let marked = object.as_node().filter(|node| is_marked_silent(node));
+            let marked = object.as_node().filter(|node| self.has_outdated_mark(name, node));
             back = marked.and_then(|node| outage::end(node, registry.now()));
             Ok(marked.map_or(Verdict::Keep, |node| {
                 let mut node = node.clone();
-                node.status_mut().set_condition("Ready", "True", CONNECTED.0, CONNECTED.1, registry.now());
+                if is_marked_silent(&node) {
+                    node.status_mut().set_condition("Ready", "True", CONNECTED.0, CONNECTED.1, registry.now());
+                }
+                node_loss::clear_unreachable(&mut node);
                 Verdict::put(node)
             }))
         });
@@ -246,6 +256,11 @@ async fn forget_sessions(registry: &Registry, sessions: &Sessions) -> Result<(),
     Ok(())
 }
 
+/// Whether a silent node still needs its condition or its taint.
+fn lacks_mark(node: &Node) -> bool {
+    may_be_used(node) || node_loss::unreachable(node).is_none()
+}
+
 /// Whether the node is ready, or has no Ready condition yet.
 fn may_be_used(node: &Node) -> bool {
     node.condition("Ready").is_none_or(|ready| ready.status == "True")
@@ -278,23 +293,6 @@ async fn mark_pods(
         match marked.await {
             Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Overtaken(_)) => {}
             Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
-/// Removes the pods of nodes that were deleted some time ago. No agent will report the end of these pods.
-async fn remove_orphans(registry: &Registry, since: &mut HashMap<String, Instant>) -> Result<(), ApiError> {
-    let nodes = registry.cache.nodes_with_pods();
-    let orphaned = |node: &String| registry.cache.get(Kind::Node, node).is_none();
-    let orphaned: Vec<String> = nodes.into_iter().filter(orphaned).collect();
-    since.retain(|node, _| orphaned.contains(node));
-    for node in orphaned {
-        if since.entry(node.clone()).or_insert_with(Instant::now).elapsed() < ORPHAN_GRACE {
-            continue;
-        }
-        for entry in registry.cache.pods_of(&node) {
-            registry.remove_orphan(&entry).await?;
         }
     }
     Ok(())

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`register`] | creates and refreshes Node objects, and gives each its pod addresses ([`cidr`], [`ranges`]) |
 //! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
+//! | [`lease`] | confirms the heartbeats of nodes with movable pods |
 //! | [`outage`] | records events about silent nodes |
 //! | [`copies`] | refuses a second machine with the name of a node |
 //! | [`other_cluster`] | detects a node whose pods belong to another cluster |
@@ -14,6 +15,7 @@
 
 pub mod cidr;
 pub mod copies;
+mod lease;
 pub mod other_cluster;
 pub mod outage;
 pub mod pressure;

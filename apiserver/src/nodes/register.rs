@@ -151,6 +151,7 @@ impl Registrar {
             }
             node.status =
                 Some(connected_status(given.status.clone().unwrap_or_default(), Some(old_node.status()), now));
+            minipod_proto::node_loss::clear_unreachable(&mut node);
             follow_pressure(&mut node, now);
             let object = Object::from(node);
             crate::registry::admission::validate_update(old, &object)?;

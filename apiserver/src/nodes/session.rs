@@ -4,6 +4,7 @@
 //! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
 //! - `store` writes the agent's reports into the store.
 //! - `send` sends pods (from the cache's watch), acknowledgements and routes.
+//! - `renewals` confirms heartbeats, see [`super::lease`].
 //! - `grant` grants resizes of pods that wait for free resources.
 
 use std::{
@@ -27,6 +28,7 @@ use tonic::{Status, Streaming};
 
 use super::{
     Ending, RouteTable, SessionSlot, Sessions,
+    lease::Renewals,
     outage::{self, CONNECTED, is_marked_silent},
     pressure::follow_pressure,
     register::connected_status,
@@ -121,6 +123,7 @@ async fn run(
         node: &node,
         reports: &reports,
         resizes: &resizes,
+        renewals: Renewals::default(),
         control,
         guard: &guard,
         overtaken: &overtaken,
@@ -143,6 +146,7 @@ async fn run(
     parts.push(Box::pin(session.send(&mut slot, pods, &out)));
     parts.push(Box::pin(session.store()));
     parts.push(Box::pin(session.grant()));
+    parts.push(Box::pin(session.renewals.run(&shared.registry, (&node, &guard), shared.grace, &session.control)));
     parts.push(Box::pin(must_end));
     parts.push(Box::pin(overtaken_by));
     let end = parts.next().await.flatten();
@@ -175,6 +179,7 @@ struct Session<'a> {
     node: &'a str,
     reports: &'a Reports,
     resizes: &'a WaitingResizes,
+    renewals: Renewals,
     control: mpsc::Sender<ServerMessage>,
     /// Holds until another session of the node begins on any API server. Reports are written only while it holds, so
     /// that they cannot overwrite reports of the next session.
@@ -205,6 +210,10 @@ impl Session<'_> {
                         ServerMessage { message: Some(server_message::Message::Heartbeat(Heartbeat { sequence })) };
                     // If the channel is full, the agent gets enough other messages to know that the server is alive.
                     let _ = self.control.try_send(echo);
+                    Ok(())
+                }
+                Some(agent_message::Message::LeaseRequest(request)) => {
+                    self.renewals.ask(request);
                     Ok(())
                 }
                 Some(agent_message::Message::PodStatus(report)) => self.reports.pod(report),
@@ -352,6 +361,7 @@ impl Session<'_> {
                 return Ok(Verdict::Keep);
             }
             node.status = Some(status);
+            minipod_proto::node_loss::clear_unreachable(&mut node);
             follow_pressure(&mut node, now);
             Ok(Verdict::put(node))
         });

@@ -1,7 +1,7 @@
 //! Prepares and validates objects before they are written. Pure, except that it reads priority classes from the cache.
 
 use minipod_proto::{
-    Kind, defaults, resources,
+    Kind, defaults, node_loss, resources,
     v1::{Object, PodDisruptionBudgetStatus, PodSpec, PodStatus, PriorityClass, Time, object},
     validate,
 };
@@ -66,7 +66,9 @@ pub fn prepare(object: &mut Object, now: Time) -> Result<Kind, ApiError> {
                 status.set_condition("PodScheduled", "False", GATED.0, GATED.1, now);
             }
             pod.status = Some(status);
+            node_loss::admit(pod, now);
         }
+        Some(object::Kind::Node(node)) => node_loss::date_taints(node, &[], now),
         Some(object::Kind::Namespace(namespace)) => {
             namespace.status.get_or_insert_default().phase = "Active".into();
             defaults::label_namespace(namespace);

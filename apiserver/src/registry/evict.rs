@@ -147,7 +147,7 @@ impl Registry {
 }
 
 /// Decides on the deletion of a pod with its own grace period. Sets the condition that gives users the reason.
-fn ending(object: &Object, is_orphan: bool, why: (&str, &str), now: Time) -> Result<Verdict, ApiError> {
+pub(super) fn ending(object: &Object, is_orphan: bool, why: (&str, &str), now: Time) -> Result<Verdict, ApiError> {
     Ok(match delete::decide(object, is_orphan.then_some(0), now)? {
         Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, why, now)),
         other => other,

@@ -11,6 +11,7 @@ mod commit;
 pub mod delete;
 mod documents;
 mod evict;
+mod lost;
 pub mod namespace;
 mod pod_security;
 mod resize;
@@ -291,6 +292,10 @@ pub fn merge_status(
             reported.conditions.insert(0, ours.clone());
         }
     }
+    // The node relies on this condition, so it stays as it was when the pod was created.
+    let movable = minipod_proto::node_loss::MOVABLE;
+    reported.conditions.retain(|condition| condition.r#type != movable);
+    reported.conditions.extend(pod.condition(movable).cloned());
     minipod_proto::resize::keep_decision(pod, &mut reported);
     reported
 }

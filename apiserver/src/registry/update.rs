@@ -1,8 +1,8 @@
 //! Changes existing objects. The spec and the status change by separate requests.
 
 use minipod_proto::{
-    Kind, defaults, manifest,
-    v1::{Object, PatchRequest, UpdateRequest, object},
+    Kind, defaults, manifest, node_loss,
+    v1::{Object, PatchRequest, Time, UpdateRequest, object},
 };
 
 use super::{ANY_WRITE, MayWrite, Registry, Verdict, Written, admission, documents};
@@ -15,7 +15,7 @@ impl Registry {
     /// When the given object is invalid, or the object does not exist or has changed.
     pub async fn update(&self, request: UpdateRequest, may_write: MayWrite<'_>) -> Result<Object, ApiError> {
         let (kind, key, given) = target(request.object)?;
-        self.change(kind, &key, (request.dry_run, may_write), |old| with_new_spec(old, given.clone())).await
+        self.change(kind, &key, (request.dry_run, may_write), |old| with_new_spec(old, given.clone(), self.now())).await
     }
 
     /// Replaces only the status.
@@ -53,7 +53,7 @@ impl Registry {
                     new.key()
                 )));
             }
-            if request.status { with_new_status(old, new) } else { with_new_spec(old, new) }
+            if request.status { with_new_status(old, new) } else { with_new_spec(old, new, self.now()) }
         })
         .await
     }
@@ -126,7 +126,7 @@ pub(super) fn check_preconditions(object: &Object, uid: &str, revision: &str) ->
 }
 
 /// Takes the status from `old`, and everything else from `new`.
-fn with_new_spec(old: &Object, mut new: Object) -> Result<Verdict, ApiError> {
+fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, ApiError> {
     check_stated(old, &new)?;
     defaults::apply(&mut new);
     documents::prepare(&mut new);
@@ -161,6 +161,7 @@ fn with_new_spec(old: &Object, mut new: Object) -> Result<Verdict, ApiError> {
             let was = old.spec();
             new.spec_mut().pod_cidr.clone_from(&was.pod_cidr);
             new.spec_mut().pod_cidrs.clone_from(&was.pod_cidrs);
+            node_loss::date_taints(new, &was.taints, now);
         }
         (Some(object::Kind::Namespace(old)), Some(object::Kind::Namespace(new))) => new.status = old.status.clone(),
         (Some(object::Kind::PodDisruptionBudget(old)), Some(object::Kind::PodDisruptionBudget(new))) => {

@@ -3,6 +3,8 @@
 use std::time::SystemTime;
 
 use clap::Args;
+use minipod_client::Query;
+use minipod_proto::node_loss;
 use minipod_proto::v1::{Explanation, Node, Pod};
 
 use super::events;
@@ -11,7 +13,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::targets;
-use crate::view::{explanation, why};
+use crate::view::{explanation, outlook, why};
 
 #[derive(Debug, Args)]
 pub struct WhyArgs {
@@ -46,17 +48,29 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         None => answer.map(|answer| explanation::text(&answer, is_wide)),
         // The pod has ended, so the state of its node does not matter.
         Some(_) if pod.is_terminal() => None,
-        Some(node) => Some(node_problems(connection, node).await?),
+        Some(node) => Some(node_problems(connection, &pod, node).await?),
     };
     print(&why::why(&pod, reasons.as_deref(), &events, SystemTime::now().into()))
 }
 
-/// Describes the problems of a pod's node.
-async fn node_problems(connection: &Connection, name: &str) -> Result<String, CliError> {
+/// Describes the problems of a pod's node, and what follows from them for the pod.
+async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result<String, CliError> {
     let node = match connection.client.get::<Node>("", name).await {
         Ok(node) => Some(node),
         Err(error) if error.is_not_found() => None,
         Err(error) => return Err(error.into()),
     };
-    Ok(why::node_problems(name, node.as_ref(), SystemTime::now().into()))
+    let now = SystemTime::now().into();
+    let problems = why::node_problems(name, node.as_ref(), now);
+    let is_movable = node_loss::is_movable(pod);
+    let Some(node) = node else {
+        let moves = is_movable && !pod.is_terminating();
+        return Ok(problems + if moves { "this pod is then made anew for another node\n" } else { "" });
+    };
+    let mut all = Vec::new();
+    if is_movable && node_loss::unreachable(&node).is_some() {
+        // A user who may not list the nodes still gets the rest of the answer.
+        all = connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default();
+    }
+    Ok(problems + &outlook::outlook(pod, &node, &all, now))
 }

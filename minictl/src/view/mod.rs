@@ -6,6 +6,7 @@ pub mod describe;
 mod documents;
 pub mod explanation;
 pub mod jsonpath;
+pub mod outlook;
 pub mod pod_status;
 pub mod table;
 pub mod text;

@@ -8,6 +8,7 @@
 pub mod assignment;
 pub mod cgroup;
 pub mod cleanup;
+pub mod deadline;
 pub mod fd_passing;
 pub mod file_error;
 pub mod line_count;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use minipod_podshim::cgroup::Cgroups;
 use minipod_podshim::cleanup::{self, Presence};
+use minipod_podshim::deadline::Deadline;
 use minipod_podshim::protocol::{Empty, EventKind, Fault, RequestKind, ResponseKind, SandboxPhase, SandboxSpec};
 use support::{Agent, Pod, alive, until};
 
@@ -49,6 +50,21 @@ fn a_new_agent_hears_what_happened_without_one() {
     pod.agent = last;
     pod.kill("long", 0, libc::SIGKILL, 0);
     assert_eq!(pod.agent.ended("long").exit_code, 137);
+    pod.stop();
+}
+
+#[test]
+fn nothing_starts_after_the_deadline() {
+    let mut pod = Pod::spawn();
+    let spec = SandboxSpec { attempt: 1, hostname: "x".into(), has_deadline: true, ..SandboxSpec::default() };
+    let without_file = pod.agent.ask(RequestKind::CreateSandbox(spec.clone()));
+    assert!(matches!(without_file, ResponseKind::Refused(refused) if refused.detail.contains("deadline")));
+    Deadline { term_at_ms: 1 << 40, kill_at_ms: 1 << 40 }.save(pod.dir.path()).expect("saved");
+    pod.create_sandbox(spec);
+    assert!(pod.agent.state().has_deadline && !pod.run("early", "true").0.by_deadline);
+    Deadline { term_at_ms: 1, kill_at_ms: 1 << 40 }.save(pod.dir.path()).expect("saved");
+    let refused = pod.try_start(pod.spec("late", "true")).expect_err("it is too late");
+    assert!(refused.detail.contains("deadline"), "{refused:?}");
     pod.stop();
 }
 

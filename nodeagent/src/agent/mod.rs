@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
+use crate::api::leases::Leases;
 use crate::api::outbox::Outbox;
 use crate::api::session::Sessions;
 use crate::api::sources::Sources;
@@ -128,7 +129,8 @@ impl Agent {
 
         let machine = Machine::read(&config.data_dir, config.stated_allocatable());
         let name = config.node_name(&machine.hostname);
-        let settings = node_settings(config);
+        let leases = Arc::new(Leases::except(crate::pod::recover::without_deadline(&paths)));
+        let settings = node_settings(config, leases.features());
         let network = Arc::new(NodeNetwork::new(net_config(config, &settings), paths.pod_cidr()));
         let cluster = Arc::new(Membership::load(paths.cluster()));
         let outbox = Arc::<Outbox>::default();
@@ -163,6 +165,7 @@ impl Agent {
             security: security.clone(),
             supervisors,
             steps: StepPermits::default(),
+            leases: leases.clone(),
             states: states.clone(),
             start_inputs,
             metrics: metrics.clone(),
@@ -185,6 +188,7 @@ impl Agent {
             dialer,
             node: node.name.clone(),
             boot_id: node.machine.info.boot_id.clone(),
+            leases,
             outbox,
             sources,
             cluster,
@@ -326,10 +330,11 @@ fn pod_settings(config: &Config) -> PodSettings {
     }
 }
 
-fn node_settings(config: &Config) -> NodeSettings {
+fn node_settings(config: &Config, features: Vec<String>) -> NodeSettings {
     NodeSettings {
         labels: config.labels.clone(),
         taints: config.taints.clone(),
+        features,
         data_dir: config.data_dir.clone(),
         stated_ip: config.node_ip,
         servers: config.server.clone(),

@@ -77,6 +77,7 @@ impl SessionHandler for Agent {
             // Volumes keep their contents, as in Kubernetes. New containers that need this object wait for it.
             Some(Message::SourceGone(gone)) => self.host.sources.remove(&gone),
             Some(Message::PodGone(gone)) => self.pods.remove(&gone),
+            Some(Message::LeaseGrant(grant)) => self.host.leases.take(&grant),
             Some(Message::PodStatusAck(ack)) => self.take_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
             Some(Message::Heartbeat(_)) | None => {}

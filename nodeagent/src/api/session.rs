@@ -21,6 +21,7 @@ use tonic::transport::Channel;
 
 use super::cluster::Membership;
 use super::dialer::{CONNECT_TIMEOUT, DialError, Dialer};
+use super::leases::Leases;
 use super::outbox::Outbox;
 use super::rotation::Rotation;
 use super::sources::Sources;
@@ -54,6 +55,9 @@ pub enum SessionError {
     /// The API server has sent nothing for too long.
     #[error("the API server was silent for {0} ms")]
     Silent(u128),
+    /// The API server grants no leases.
+    #[error("the API server confirms no heartbeats, which the pods with minipod.dev/on-node-loss need")]
+    NoLease,
     /// The API server's store does not have this node's pods. Another API server may have the right store.
     #[error("the API server's store is of another cluster than this node's pods")]
     OtherCluster,
@@ -118,6 +122,8 @@ pub struct Sessions {
     pub boot_id: String,
     /// The reports to send.
     pub outbox: Arc<Outbox>,
+    /// The leases to ask for.
+    pub leases: Arc<Leases>,
     /// The objects that the API server sends before its snapshot of the pods.
     pub sources: Arc<Sources>,
     /// The cluster that the node's pods belong to.
@@ -233,6 +239,7 @@ impl Sessions {
         let patience = Duration::from_millis(heartbeat_ms * 3).max(Duration::from_secs(3));
         let mut last_heard = Instant::now();
         let mut sequence = 0;
+        self.leases.begin_session();
         loop {
             tokio::select! {
                 // Cancel safe: `message` keeps a partly read frame in the stream.
@@ -251,10 +258,19 @@ impl Sessions {
                     Some((permit, message)) => permit.send(wrap(message)),
                     None => return Err(call("session")(tonic::Status::unavailable("the connection is gone"))),
                 },
+                // Cancel safe: a request stays due until it is made.
+                Ok(permit) = async { self.leases.due().await; sender.reserve().await },
+                    if !self.cluster.is_connected_to_other_cluster() =>
+                {
+                    permit.send(wrap(Message::LeaseRequest(self.leases.request(crate::clock::boot_ms()))));
+                }
                 // Cancel safe: a tick that was not taken comes again.
                 _ = heartbeats.tick() => {
                     if last_heard.elapsed() > patience {
                         return Err(SessionError::Silent(last_heard.elapsed().as_millis()));
+                    }
+                    if !self.leases.heartbeat(crate::clock::boot_ms()) {
+                        return Err(SessionError::NoLease);
                     }
                     sequence += 1;
                     handler.heartbeat();

@@ -29,6 +29,8 @@ pub struct NodeSettings {
     pub labels: Vec<(String, String)>,
     /// Taints that the Node object has when the node first registers.
     pub taints: Vec<Taint>,
+    /// The declared features in the node's status.
+    pub features: Vec<String>,
     /// The directory on the disk that pods use.
     pub data_dir: PathBuf,
     /// The node's address, if the operator has set it.
@@ -175,6 +177,7 @@ impl LocalNode {
         let mut last = lock(&self.last_status);
         let previous = last.as_ref().map(|(_, status)| status);
         let status = status::node_status(&self.machine, self.ip(), measured, &images.list(), (previous, wall_ms()));
+        let status = NodeStatus { declared_features: self.settings.features.clone(), ..status };
         *last = Some((boot_ms(), status.clone()));
         status
     }

@@ -70,6 +70,7 @@ pub fn node_status(
         conditions: conditions(measured, previous, now_wall_ms),
         addresses: vec![address("InternalIP", node_ip.to_string()), address("Hostname", machine.hostname.clone())],
         node_info: Some(machine.info.clone()),
+        declared_features: Vec::new(),
         images: images
             .iter()
             .take(LISTED_IMAGES)

@@ -12,6 +12,7 @@ use super::pods::Pods;
 use super::shim::{Launch, Supervisors};
 use super::state::PodStates;
 use super::step_permits::StepPermits;
+use crate::api::leases::Leases;
 use crate::api::outbox::Outbox;
 use crate::api::sources::Sources;
 use crate::manifest::{Uid, key_of};
@@ -62,6 +63,8 @@ pub struct PodHost {
     pub supervisors: Supervisors,
     /// Limits the number of running steps.
     pub steps: StepPermits,
+    /// The leases of the movable pods.
+    pub leases: Arc<Leases>,
     /// The pods' states, as their workers show them to other tasks.
     pub states: Arc<PodStates>,
     /// Signals that images were loaded or that ConfigMaps or Secrets have changed. Pods whose start failed then check
@@ -148,6 +151,7 @@ pub(super) mod tests {
         let settings = NodeSettings {
             labels: Vec::new(),
             taints: Vec::new(),
+            features: Vec::new(),
             data_dir: data_dir.clone(),
             stated_ip: Some([127, 0, 0, 1].into()),
             servers: minipod_client::DEFAULT_SERVER.parse().expect("a server"),
@@ -182,6 +186,7 @@ pub(super) mod tests {
             security: Arc::new(security),
             supervisors: Supervisors::new(Program::plain(helper.clone()), helper, "minipod".to_owned()),
             steps: StepPermits::default(),
+            leases: Arc::default(),
             states,
             start_inputs,
             metrics: Arc::default(),

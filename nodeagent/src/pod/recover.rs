@@ -1,10 +1,11 @@
 //! Recovers the node's pods when the agent starts. Each pod with a directory on this node gets a worker again, before
 //! the agent has reached an API server. After the first snapshot, everything that belongs to no pod is removed.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use minipod_proto::node_loss;
 use minipod_proto::v1::{ObjectMeta, Pod};
 
 use super::host::PodHost;
@@ -30,6 +31,16 @@ pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
         pods.adopt(uid, Desired { pod: Arc::new(pod), is_from_server: false, is_deleted, evicted: None });
     }
     count
+}
+
+/// The uids of the movable pods that an older agent or supervisor has started without a deadline.
+#[must_use]
+pub fn without_deadline(paths: &Paths) -> BTreeSet<String> {
+    let is_one = |uid: &Uid| {
+        let dir = paths.pod(uid).run;
+        super::shim::lacks_deadline(&dir) && record::load_spec(&dir).is_some_and(|pod| node_loss::is_movable(&pod))
+    };
+    uids_in(&paths.pods_run()).into_iter().filter(is_one).map(|uid| uid.0).collect()
 }
 
 /// Whether anything of any pod is on this node: a worker or a data directory. After a reboot the agent has no workers

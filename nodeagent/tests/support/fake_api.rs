@@ -254,7 +254,7 @@ impl FakeApi {
                 state.node_status = Some(status);
                 None
             }
-            FromAgent::Hello(_) => None,
+            FromAgent::Hello(_) | FromAgent::LeaseRequest(_) => None,
         };
         drop(state);
         self.changed.notify_waiters();

@@ -5,6 +5,7 @@
 
 mod container;
 mod meta;
+mod node_loss;
 mod pod;
 mod resize;
 mod resources;

@@ -48,6 +48,7 @@ pub(super) fn create(walk: &mut Walk, pod: &Pod) {
         walk.wrong("spec.ephemeralContainers", "want none in a new pod, they are added to a running one");
     }
     security::apparmor_annotations(walk, pod);
+    super::node_loss::create(walk, pod);
 }
 
 fn names(walk: &mut Walk, spec: &PodSpec) {

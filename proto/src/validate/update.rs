@@ -136,6 +136,7 @@ fn meta(walk: &mut Walk, old: &Object, new: &Object) {
 }
 
 fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
+    super::node_loss::update(walk, old, new);
     let (old, new) = (old.spec(), new.spec());
     walk.within("spec", |walk| {
         deadline(walk, old, new);

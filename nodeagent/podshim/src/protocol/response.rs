@@ -132,6 +132,9 @@ pub struct Ended {
     /// The end time in milliseconds since 1970.
     #[prost(uint64, tag = "8")]
     pub finished_wall_ms: u64,
+    /// Whether the run ended after the supervisor had begun to end the pod because of its deadline.
+    #[prost(bool, tag = "30")]
+    pub by_deadline: bool,
 }
 
 /// The infra container has ended, and with it all containers of the sandbox.
@@ -246,6 +249,9 @@ pub struct State {
     /// The supervisor's start time, like [`Run::start_ticks`].
     #[prost(uint64, tag = "11")]
     pub shim_start_ticks: u64,
+    /// Whether the newest sandbox was created with a deadline.
+    #[prost(bool, tag = "30")]
+    pub has_deadline: bool,
 }
 
 /// Output of a program that runs on this connection.

@@ -40,6 +40,9 @@ pub struct SandboxSpec {
     /// `size=65536k,mode=1777`. If empty, the sandbox has no shared memory.
     #[prost(string, tag = "11")]
     pub shared_memory: String,
+    /// Whether the sandbox ends at the pod's [`crate::deadline::Deadline`].
+    #[prost(bool, tag = "30")]
+    pub has_deadline: bool,
 }
 
 /// A range of the node's ids, for users and groups, that a user namespace shows as 0, 1, 2 and so on.

@@ -192,6 +192,13 @@ impl Container {
         self.spec.limits = limits;
     }
 
+    /// Sends TERM to the main process, unless it has got its stop signal already.
+    pub fn terminate(&self) {
+        if let Some(init) = self.init.as_ref().filter(|_| self.kill_at_ms.is_none()) {
+            let _ = init.signal(libc::SIGTERM);
+        }
+    }
+
     /// Kills all processes of the container.
     pub fn kill_group(&mut self) {
         if let Phase::Starting | Phase::Running = self.phase
@@ -240,6 +247,9 @@ impl Supervisor {
         }
         if self.sandbox.phase != SandboxPhase::Up {
             return wrong("there is no sandbox");
+        }
+        if self.is_past_deadline() {
+            return wrong(super::deadline::PASSED);
         }
         // Without shared memory, the infra container uses the node's mount namespace. The container must not copy
         // mounts from there.
@@ -508,6 +518,7 @@ impl Supervisor {
             exit_code,
             signal,
             oom: false,
+            by_deadline: self.sandbox.is_expired,
             started_wall_ms: container.started.started_wall_ms,
             finished_wall_ms: wall_ms(),
         };

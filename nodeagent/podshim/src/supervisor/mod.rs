@@ -10,6 +10,7 @@ mod attach;
 mod children;
 mod clients;
 mod container;
+mod deadline;
 pub mod drain;
 mod exec;
 mod process_tree;
@@ -27,6 +28,7 @@ use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::timerfd::TimerFd;
 
 use self::children::Child;
 use self::container::{Container, Leftover};
@@ -54,6 +56,8 @@ enum Token {
     Listener,
     Child,
     Logs,
+    /// The timer of the pod's deadline.
+    Deadline,
     /// A connection, by its number.
     Client(u64),
     /// The report pipe of a child, by its process id.
@@ -75,6 +79,7 @@ impl Token {
             Self::Output(client, 0) => (5, client),
             Self::Output(client, _) => (6, client),
             Self::Input(client) => (7, client),
+            Self::Deadline => (8, 0),
         };
         kind << 56 | number
     }
@@ -90,6 +95,7 @@ impl Token {
             5 => Self::Output(number, 0),
             6 => Self::Output(number, 1),
             7 => Self::Input(number),
+            8 => Self::Deadline,
             _ => return None,
         })
     }
@@ -117,6 +123,8 @@ pub struct Supervisor {
     journal: Journal,
     logger: Option<Logger>,
     sandbox: Sandbox,
+    /// Wakes the loop for the pod's deadline, if the pod has one.
+    deadline_timer: Option<TimerFd>,
     containers: BTreeMap<String, Container>,
     children: BTreeMap<u32, Child>,
     clients: BTreeMap<u64, Client>,
@@ -176,6 +184,7 @@ impl Supervisor {
             journal,
             logger: None,
             sandbox: Sandbox::default(),
+            deadline_timer: None,
             containers: BTreeMap::new(),
             children: BTreeMap::new(),
             clients: BTreeMap::new(),
@@ -231,6 +240,7 @@ impl Supervisor {
             Token::Listener => self.accept(),
             Token::Child => self.reap(),
             Token::Logs => self.take_closed_logs(),
+            Token::Deadline => self.check_deadline(),
             Token::Client(number) => self.serve_client(number, events),
             Token::Report(pid) => self.read_report(pid),
             Token::Output(number, which) => self.read_output(number, which),
@@ -284,6 +294,7 @@ impl Supervisor {
             last_sequence,
             acknowledged,
             shim_start_ticks: self.start_ticks,
+            has_deadline: self.sandbox.has_deadline(),
         }
     }
 
@@ -395,6 +406,7 @@ mod tests {
             Token::Listener,
             Token::Child,
             Token::Logs,
+            Token::Deadline,
             Token::Client(1 << 40),
             Token::Report(u32::MAX),
             Token::Output(7, 0),

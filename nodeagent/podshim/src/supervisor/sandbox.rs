@@ -42,6 +42,8 @@ pub struct Sandbox {
     pub user_namespace: Option<OwnedFd>,
     /// Requests to start containers that came before the host name was set.
     pub waiting: Vec<(RequestId, ContainerSpec)>,
+    /// Whether the pod's deadline is ending the sandbox. A renewal does not stop that.
+    pub is_expired: bool,
 }
 
 impl Sandbox {
@@ -58,6 +60,11 @@ impl Sandbox {
     /// Whether all containers use the node's PID namespace.
     pub fn uses_node_pids(&self) -> bool {
         self.spec.as_ref().is_some_and(|spec| spec.host_pid)
+    }
+
+    /// Whether the sandbox ends at the pod's deadline.
+    pub fn has_deadline(&self) -> bool {
+        self.spec.as_ref().is_some_and(|spec| spec.has_deadline)
     }
 
     /// Whether the containers have shared memory.
@@ -118,6 +125,9 @@ impl Supervisor {
         }
         if spec.users.is_some() && (spec.host_network || spec.host_ipc || spec.host_pid) {
             return Err(wrong("users of its own have no rights in the node's namespaces"));
+        }
+        if spec.has_deadline {
+            self.watch_deadline()?;
         }
         let group = self.pod_group.child(PAUSE_GROUP);
         let limits = spec.limits.clone().unwrap_or_default();

@@ -139,6 +139,7 @@ pub fn sandbox(
         oom_score_adj: PAUSE_OOM_SCORE_ADJ,
         users,
         shared_memory,
+        has_deadline: false,
     }
 }
 

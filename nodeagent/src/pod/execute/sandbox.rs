@@ -25,7 +25,9 @@ pub(super) const CLUSTER_DOMAIN: &str = "cluster.local";
 pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput, StepError> {
     let names = hostnames(job)?;
     let users = job.host.security.hold_users(&job.pod, &job.uid)?;
-    let spec = spec::sandbox(&job.pod, &names.uts, attempt, (shared_memory(job), users), job.host.settings.pids_limit);
+    let mut spec =
+        spec::sandbox(&job.pod, &names.uts, attempt, (shared_memory(job), users), job.host.settings.pids_limit);
+    spec.has_deadline = job.host.leases.is_needed_by(&job.pod);
     let shim = shim(job)?;
     let ready = shim.take_network().filter(|_| users.is_none() && !spec.host_network).map(Arc::new);
     let attach = async {

@@ -54,6 +54,8 @@ pub struct Plan {
 pub const REJECTED: &str = "Pod was rejected: ";
 /// Reason in the status and the event of a pod that has reached its activeDeadlineSeconds.
 pub const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
+/// Reason of a container that its supervisor has ended because the pod's lease was over.
+pub const LEASE_EXPIRED: &str = "LeaseExpired";
 /// Shortest time between the stop signal and SIGKILL, as in Kubernetes. Only a restart of all containers
 /// ([`sandbox_restart`]) kills them at once.
 pub const MINIMUM_GRACE_MS: u64 = 2_000;
@@ -194,7 +196,9 @@ impl Planner<'_> {
         let lost = self.observed.sandbox_attempt > 0
             && (self.observed.sandbox == SandboxState::Ended || self.observed.shim != Shim::Up)
             && self.observed.containers.values().any(|container| container.run.is_some());
-        let again = of_kind(Kind::App).any(|app| ended(app).is_some_and(|run| app.restarts(run)));
+        // A pod with a lease loses its sandbox whenever the lease ends, and then begins anew.
+        let again = self.observed.lease_until_ms.is_some()
+            || of_kind(Kind::App).any(|app| ended(app).is_some_and(|run| app.restarts(run)));
         if lost && self.spec.restart == RestartPolicy::Never && !again && !self.anything_live() {
             return terminal(false, "", "the pod's sandbox ended and restartPolicy is Never");
         }
@@ -237,7 +241,8 @@ impl Planner<'_> {
             }
             Shim::Up => {
                 self.prepare();
-                if !self.ends_round() && self.sandbox_ready() {
+                let may_run = self.observed.lease_until_ms.is_none_or(|until_ms| self.now_ms < until_ms);
+                if may_run && !self.ends_round() && self.sandbox_ready() {
                     self.run_hooks_and_kills();
                     self.resize();
                     self.run_containers();

@@ -423,6 +423,8 @@ pub struct ObservedPod {
     pub pod_applied: Option<Resources>,
     /// Why the newest change of resources has failed. Empty if it has not.
     pub resize_error: String,
+    /// For a pod that runs only with a lease: the time (boot clock) until which containers may start.
+    pub lease_until_ms: Option<u64>,
 }
 
 /// A step that [`crate::pod::execute`] can perform. Every step is idempotent.

@@ -141,6 +141,7 @@ fn parse_seen(observed: &mut ObservedPod, spec: &PodSpecView, words: &[&str]) {
             ("dir", _) => (observed.dir, observed.data) = (true, true),
             ("dirless", _) => (observed.dir, observed.data) = (false, false),
             ("dataless", _) => observed.data = false,
+            ("lease", until) => observed.lease_until_ms = Some(millis(until)),
             ("logs", _) => observed.logs = true,
             ("shim", "up") => observed.shim = Shim::Up,
             ("shim", "dead") => observed.shim = Shim::Dead,

@@ -63,6 +63,7 @@ async fn ask(shim: &Shim, what: &str) -> ShimError {
     let said = match what {
         "sandbox" => shim.create_sandbox(sandbox).await.err(),
         "hostUsers: false" => shim.create_sandbox(SandboxSpec { users, ..sandbox }).await.err(),
+        "on-node-loss" => shim.create_sandbox(SandboxSpec { has_deadline: true, ..sandbox }).await.err(),
         "/dev/shm" => shim.create_sandbox(SandboxSpec { shared_memory: "mode=1777".to_owned(), ..sandbox }).await.err(),
         "container" => shim.start(container).await.err(),
         "subPath" => shim.start(ContainerSpec { mounts: vec![mount], ..container }).await.err(),
@@ -85,7 +86,7 @@ async fn ask(shim: &Shim, what: &str) -> ShimError {
 async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
     // Each request, and the first version of abilities that supports it. 0 stands for supervisors that do not report a
     // version.
-    const SINCE: [(&str, u32); 15] = [
+    const SINCE: [(&str, u32); 16] = [
         ("sandbox", 0),
         ("container", 0),
         ("exec", 0),
@@ -100,6 +101,7 @@ async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
         ("resizes", 5),
         ("hostUsers: false", 6),
         ("/dev/shm", 7),
+        ("on-node-loss", 8),
         ("AppArmor", 7),
     ];
     let newest = SINCE.iter().map(|(_, since)| *since).max();
@@ -125,5 +127,20 @@ async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
                 assert!(text.contains(what) && text.contains("delete the pod"), "{case}");
             }
         }
+    }
+}
+
+#[test]
+fn a_pod_of_an_older_agent_or_supervisor_lacks_a_deadline() {
+    use minipod_podshim::protocol::{State, files};
+
+    let dir = tempfile::tempdir().expect("a directory");
+    assert!(!super::lacks_deadline(dir.path()), "nothing runs yet");
+    for (version, sandbox, has_deadline, lacks) in
+        [(7, 0, false, true), (8, 0, false, false), (8, 1, false, true), (8, 1, true, false)]
+    {
+        let state = State { version, sandbox, has_deadline, ..State::default() };
+        std::fs::write(dir.path().join(files::STATE), prost::Message::encode_to_vec(&state)).expect("written");
+        assert_eq!(super::lacks_deadline(dir.path()), lacks, "{state:?}");
     }
 }

@@ -117,6 +117,7 @@ fn run_of(run: protocol::Run) -> Option<(String, Run)> {
 
 fn ended_of(ended: &protocol::Ended) -> Ended {
     let reason = match ended.exit_code {
+        _ if ended.by_deadline => crate::pod::plan::LEASE_EXPIRED,
         0 => "Completed",
         // With any other exit code the program ended by itself, and the kernel has killed another process of the
         // container.

@@ -14,7 +14,7 @@ mod spawn;
 mod supervisors;
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -108,6 +108,8 @@ const SHARED_MEMORY_SINCE: u32 = 7;
 
 /// The first value that supports `ContainerSpec::apparmor_profile`.
 const APPARMOR_SINCE: u32 = 7;
+/// The first value that supports `SandboxSpec::has_deadline`.
+const DEADLINE_SINCE: u32 = 8;
 
 /// The result of the search for a pod's supervisor.
 #[derive(Debug)]
@@ -249,6 +251,9 @@ impl Shim {
     pub async fn create_sandbox(&self, spec: SandboxSpec) -> Result<u32, ShimError> {
         if spec.users.is_some() {
             self.must_know(USERS_SINCE, "hostUsers: false")?;
+        }
+        if spec.has_deadline {
+            self.must_know(DEADLINE_SINCE, minipod_proto::node_loss::ANNOTATION)?;
         }
         if !spec.shared_memory.is_empty() {
             self.must_know(SHARED_MEMORY_SINCE, "the pod's /dev/shm")?;
@@ -398,6 +403,15 @@ impl Shim {
             *known = sequence.max(*known);
             newer
         });
+    }
+}
+
+/// Whether the supervisor in a pod's run directory may run containers without a deadline.
+#[must_use]
+pub fn lacks_deadline(dir: &Path) -> bool {
+    match cleanup::saved_state(dir) {
+        Some(state) => state.version < DEADLINE_SINCE || (state.sandbox > 0 && !state.has_deadline),
+        None => !matches!(cleanup::presence(dir), Ok(Presence::Never)),
     }
 }
 

@@ -6,6 +6,7 @@
 //! steps to take, and [`crate::pod::execute`] performs them.
 
 mod desired;
+mod lease;
 mod outcomes;
 mod probing;
 mod reporting;
@@ -38,6 +39,7 @@ use crate::pod::record::{self, Record};
 use crate::pod::shim::{Shim, ShimEvent};
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::pod::state::{LatestRun, PodState};
+use lease::Lease;
 use outcomes::Failures;
 use probing::{Probed, RunningProbes};
 use reporting::Reports;
@@ -70,6 +72,7 @@ struct Worker {
     /// Set if the pod arrived while the node was under pressure, and the node therefore refuses the pod.
     refused_on_arrival: Option<Refusal>,
     supervisor: Supervisor,
+    lease: Lease,
     steps: RunningSteps,
     failures: Failures,
     /// The inputs of the newest attempt to start a container, by container. An empty name stands for the attempt to
@@ -90,6 +93,7 @@ enum Event {
     Shim(Option<Box<ShimEvent>>),
     Probe(Probed),
     StartInputs,
+    Lease,
     Time,
     AgentEnds,
 }
@@ -129,6 +133,7 @@ impl Worker {
             images: BTreeMap::new(),
             refused_on_arrival: None,
             supervisor: Supervisor::default(),
+            lease: Lease::default(),
             steps: RunningSteps::default(),
             failures: Failures::default(),
             retry_inputs: BTreeMap::new(),
@@ -229,6 +234,7 @@ impl Worker {
     async fn work(&mut self) -> bool {
         loop {
             let now_ms = boot_ms();
+            self.follow_lease();
             self.end_outdated_runs();
             self.end_needless_backoffs();
             let plan = self.plan(now_ms);
@@ -297,6 +303,7 @@ impl Worker {
             Some(Ok(probed)) = self.probes.tasks.join_next() => Event::Probe(probed),
             event = self.supervisor.next_event() => Event::Shim(event),
             Ok(()) = self.start_inputs.changed(), if lacks_something => Event::StartInputs,
+            Some(()) = self.lease.renewed() => Event::Lease,
             () = sleep => Event::Time,
         }
     }
@@ -311,7 +318,7 @@ impl Worker {
             Event::Shim(None) => self.lost_supervisor().await,
             Event::Probe(probed) => self.take_probed(&probed),
             // The next round of `Self::work` checks what has changed.
-            Event::StartInputs | Event::Time => {}
+            Event::StartInputs | Event::Lease | Event::Time => {}
         }
         true
     }

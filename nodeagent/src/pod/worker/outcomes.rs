@@ -9,6 +9,7 @@ use crate::clock::{boot_ms, wall_ms};
 use crate::image::ImageRecord;
 use crate::net::PodNetwork;
 use crate::pod::execute::{ImageOrigin, StepError, StepOutput};
+use crate::pod::plan::LEASE_EXPIRED;
 use crate::pod::plan::backoff::{forget, image_delay_ms, note_ended, note_started, step_delay_ms, waiting_for_image};
 use crate::pod::plan::model::{Ended, Image, Resources, RestartPolicy, Run, SandboxState, Shim as ShimState, Step};
 use crate::pod::plan::resize::is_in_progress;
@@ -171,10 +172,17 @@ impl Worker {
         // starts again unless its policy is `Never`, as with the kubelet.
         let is_cut_short = observed.pending_kill.is_some()
             && spec.is_some_and(|container| container.restart != RestartPolicy::Never && !container.restarts(&ended));
-        ended.restart = changed || is_cut_short;
+        // After the end of its lease a container starts again whatever its policy is, as it would on another node.
+        let is_expired = !ends && ended.reason == LEASE_EXPIRED;
+        ended.restart = changed || is_cut_short || is_expired;
         let times = (boot_ms(), self.host.settings.max_restart_backoff_ms);
         if !note_ended(observed, (attempt, sandbox), ended, times) {
             return;
+        }
+        if is_expired {
+            forget(observed);
+            let message = format!("container {name} was ended, because no API server confirmed the node's heartbeats");
+            return self.container_event(name, Severity::Warning, LEASE_EXPIRED, message);
         }
         if changed {
             forget(observed);

@@ -1,0 +1,52 @@
+//! The leases of nodes, as this server has seen them.
+
+use std::time::{Duration, Instant};
+
+use prost::Message;
+
+use super::Cache;
+
+/// A node's lease in the store. No API server moves a pod of the node while the lease lasts.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LeaseRecord {
+    /// How long the lease lasts. Each server counts from the moment at which it sees the record, so the servers need no
+    /// common clock.
+    #[prost(uint64, tag = "1")]
+    pub lasts_ms: u64,
+}
+
+/// The newest lease of a node.
+#[derive(Debug, Clone, Copy)]
+pub struct LeaseSeen {
+    /// The revision of the record.
+    pub revision: i64,
+    at: Instant,
+    lasts: Duration,
+}
+
+impl LeaseSeen {
+    pub(super) fn new(record: &LeaseRecord, revision: i64) -> LeaseSeen {
+        LeaseSeen { revision, at: Instant::now(), lasts: Duration::from_millis(record.lasts_ms) }
+    }
+
+    /// How long the lease lasts from now on.
+    pub fn rest(&self) -> Duration {
+        self.lasts.saturating_sub(self.at.elapsed())
+    }
+}
+
+impl Cache {
+    /// The lease of a node. A node that has never had a movable pod has none.
+    pub fn lease_of(&self, node: &str) -> Option<LeaseSeen> {
+        self.read().leases.get(node).copied()
+    }
+
+    /// The leases that have ended, of nodes without a ledger, each with its revision. Such a node is deleted and has no
+    /// pods.
+    pub fn orphaned_leases(&self) -> Vec<(String, i64)> {
+        let state = self.read();
+        let orphaned =
+            state.leases.iter().filter(|(node, seen)| !state.ledgers.contains_key(*node) && seen.rest().is_zero());
+        orphaned.map(|(node, seen)| (node.clone(), seen.revision)).collect()
+    }
+}

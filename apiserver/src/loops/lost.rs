@@ -1,0 +1,182 @@
+//! Takes pods from nodes that are lost, tainted or deleted. [`minipod_proto::node_loss`] decides about each pod, and
+//! [`crate::nodes`] grants the leases that a move has to wait for.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use minipod_proto::{
+    Kind, Resource,
+    node_loss::{self, MOVE_AFTER_GRACE},
+    v1::{Node, Pod},
+};
+
+use crate::{
+    entry::Entry,
+    error::ApiError,
+    events::Recorder,
+    keys,
+    nodes::{ORPHAN_GRACE, Sessions},
+    registry::{Registry, Verdict},
+    storage::{Guard, Write},
+};
+
+/// Takes pods from their nodes.
+pub(super) struct Remover<'a> {
+    registry: &'a Registry,
+    sessions: &'a Sessions,
+    recorder: &'a Recorder,
+    /// How long a node may be silent.
+    grace: Duration,
+    /// Deleted nodes that have pods, each with the time at which this server noticed that.
+    deleted: HashMap<String, Instant>,
+    /// Silent nodes whose pods have got the event that too few nodes are heard.
+    held: HashSet<String>,
+}
+
+impl<'a> Remover<'a> {
+    pub(super) fn new(registry: &'a Registry, sessions: &'a Sessions, recorder: &'a Recorder, grace: Duration) -> Self {
+        Remover { registry, sessions, recorder, grace, deleted: HashMap::new(), held: HashSet::new() }
+    }
+
+    /// Does what is due. The next call repeats what has failed.
+    pub(super) async fn check(&mut self) {
+        let nodes = self.registry.cache.all(Kind::Node);
+        let outcomes = [self.empty_lost(&nodes).await, self.empty_tainted(&nodes).await, self.empty_deleted().await];
+        for error in outcomes.into_iter().filter_map(Result::err) {
+            tracing::warn!(%error, "a pod cannot be taken from its node yet");
+        }
+    }
+
+    /// Moves the pods of the lost nodes.
+    async fn empty_lost(&mut self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
+        let told = std::mem::take(&mut self.held);
+        let mut heard = None;
+        for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node()?))) {
+            let Some(taint) = node_loss::unreachable(node) else { continue };
+            let silence = self.sessions.silence(&entry.key, Instant::now());
+            let Some(guards) = self.guards_if_lost(&entry.key, entry.revision, silence) else { continue };
+            let now_ms = self.registry.now().unix_ms();
+            let is_due = |pod: &Pod| node_loss::leaves_at(pod, node, taint).is_ok_and(|at| at.unix_ms() <= now_ms);
+            let mut pods = self.registry.cache.pods_of(&entry.key);
+            pods.retain(|pod| pod.object.as_pod().is_some_and(is_due));
+            let (heard, all) = (*heard.get_or_insert_with(|| self.count_heard(nodes)), nodes.len());
+            for pod in pods {
+                if node_loss::are_enough_heard(heard, all) {
+                    self.move_pod(&pod, &guards, "is lost").await?;
+                    continue;
+                }
+                self.held.insert(entry.key.clone());
+                if !told.contains(&entry.key) {
+                    let message = format!("only {heard} of {all} nodes are heard: the pod moves when half of them are");
+                    self.recorder.of_pod(pod.object.meta(), ("Warning", "MoveHeld", message));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn count_heard(&self, nodes: &[Arc<Entry>]) -> usize {
+        let now = Instant::now();
+        let untainted = nodes.iter().filter(|entry| entry.object.as_node().and_then(node_loss::unreachable).is_none());
+        untainted.filter(|entry| self.sessions.silence(&entry.key, now) < self.grace).count()
+    }
+
+    /// If no movable pod can run on the node any more, returns guards that hold as long as that is so. `revision` is
+    /// that of the Node object.
+    fn guards_if_lost(&self, node: &str, revision: i64, silence: Duration) -> Option<[Guard; 2]> {
+        let lease = self.registry.cache.lease_of(node);
+        is_lost(lease.map(|seen| seen.rest()), silence, self.grace).then(|| {
+            let no_new_lease = Guard::new(keys::node_lease(node), lease.map_or(0, |seen| seen.revision));
+            [no_new_lease, Guard::new(keys::object(Kind::Node, node), revision)]
+        })
+    }
+
+    async fn move_pod(&self, pod: &Entry, guards: &[Guard], why: &str) -> Result<(), ApiError> {
+        let (old, node) = (pod.object.meta(), pod.node());
+        match self.registry.move_pod(pod, guards).await? {
+            Verdict::Put(new) if new.meta().uid != old.uid => {
+                tracing::warn!(pod = pod.key, node, "the pod is made anew, because its node {why}");
+                let message = format!("node {node} {why}: this pod replaces the one with the uid {}", old.uid);
+                self.recorder.of_pod(new.meta(), ("Warning", "Moved", message));
+            }
+            Verdict::Remove => {
+                let message = format!("node {node} {why}: the deleted pod is removed without the node's report");
+                self.recorder.of_pod(old, ("Normal", "Removed", message));
+            }
+            Verdict::Put(_) | Verdict::Keep => {}
+        }
+        Ok(())
+    }
+
+    /// Deletes the pods that do not tolerate an operator's taint.
+    async fn empty_tainted(&self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
+        let evicts = |node: &&Node| node_loss::evicting_taints(node).next().is_some();
+        for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node().filter(evicts)?))) {
+            let now_ms = self.registry.now().unix_ms();
+            for pod in self.registry.cache.pods_of(&entry.key) {
+                let eviction = pod.object.as_pod().and_then(|pod| node_loss::eviction(pod, node));
+                let Some((taint, _)) = eviction.filter(|(_, at)| at.unix_ms() <= now_ms) else { continue };
+                let message = format!("the taint {}:NoExecute of node {} ends the pod", taint.key, node.name());
+                let same_taints = Guard::new(keys::object(Kind::Node, &entry.key), entry.revision);
+                if !matches!(self.registry.end_tainted(&pod, &message, same_taints).await?, Verdict::Keep) {
+                    self.recorder.of_pod(pod.object.meta(), ("Normal", "TaintManagerEviction", message));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves or removes the pods of nodes that were deleted some time ago, and then deletes the nodes' leases. No agent
+    /// will report the end of these pods.
+    async fn empty_deleted(&mut self) -> Result<(), ApiError> {
+        let Registry { cache, storage, .. } = self.registry;
+        let mut deleted = cache.nodes_with_pods();
+        deleted.retain(|node| cache.get(Kind::Node, node).is_none());
+        self.deleted.retain(|node, _| deleted.contains(node));
+        for node in deleted {
+            let since = self.deleted.entry(node.clone()).or_insert_with(Instant::now).elapsed();
+            if since < ORPHAN_GRACE {
+                continue;
+            }
+            for pod in cache.pods_of(&node) {
+                if !pod.object.as_pod().is_some_and(|pod| node_loss::is_movable(pod) && !pod.is_terminal()) {
+                    self.registry.remove_orphan(&pod).await?;
+                } else if let Some(guards) = self.guards_if_lost(&node, 0, since) {
+                    self.move_pod(&pod, &guards, "was deleted").await?;
+                }
+            }
+        }
+        for (node, revision) in cache.orphaned_leases() {
+            let key = keys::node_lease(&node);
+            storage.txn(vec![Guard::new(key.clone(), revision)], vec![Write::Delete(key)]).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a node is silent and the deadlines of its pods have passed. `lease` is the rest of the node's lease.
+fn is_lost(lease: Option<Duration>, silence: Duration, grace: Duration) -> bool {
+    match lease {
+        Some(rest) => rest.is_zero() && silence >= grace,
+        // The store may come from a snapshot that is older than the node's first lease.
+        None => silence >= grace + MOVE_AFTER_GRACE,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_lost_when_it_is_silent_and_its_lease_is_over() {
+        let s = Duration::from_secs;
+        for (lease, silence, want) in
+            [(Some(1), 999, false), (Some(0), 15, true), (Some(0), 14, false), (None, 26, false), (None, 27, true)]
+        {
+            assert_eq!(is_lost(lease.map(s), s(silence), s(15)), want, "{lease:?} {silence}");
+        }
+    }
+}

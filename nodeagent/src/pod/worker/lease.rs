@@ -1,0 +1,45 @@
+//! Passes the lease of a movable pod on to its supervisor and to the planner.
+
+use minipod_podshim::deadline::Deadline;
+use tokio::sync::watch;
+
+use super::Worker;
+use crate::pod::plan::model::{Shim, Step};
+
+/// The newest deadline from the API server, while the pod needs one.
+#[derive(Default)]
+pub(super) struct Lease(Option<watch::Receiver<Deadline>>);
+
+impl Lease {
+    /// Waits for the next deadline. `None` if none will come. Cancel safe.
+    pub(super) async fn renewed(&mut self) -> Option<()> {
+        self.0.as_mut()?.changed().await.ok()
+    }
+}
+
+impl Worker {
+    /// Asks for a lease while the pod can have processes, and saves each new deadline for the supervisor.
+    pub(super) fn follow_lease(&mut self) {
+        if self.ends() && self.observed.shim == Shim::Absent {
+            self.lease.0 = None;
+            return;
+        }
+        if self.lease.0.is_none() && !self.host.leases.is_needed_by(&self.pod) {
+            return;
+        }
+        let dir = self.host.paths.pod(&self.uid).run;
+        let deadlines = self.lease.0.get_or_insert_with(|| {
+            let saved = Deadline::load(&dir);
+            self.observed.lease_until_ms = Some(saved.term_at_ms);
+            self.host.leases.hold(&self.uid.0, saved)
+        });
+        let newest = *deadlines.borrow_and_update();
+        let has_dir = self.observed.dir && !self.observed.in_flight.contains(&Step::RemovePodDir);
+        if has_dir && self.observed.lease_until_ms != Some(newest.term_at_ms) {
+            match newest.save(&dir) {
+                Ok(()) => self.observed.lease_until_ms = Some(newest.term_at_ms),
+                Err(error) => self.warn("keep the pod's deadline", &error),
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Decides what happens to the pods of a node that is lost or has a NoExecute taint. The API server acts on these
+//! decisions, and `minictl why` shows them. `docs/lost-nodes.md` has the reasons.
+
+use std::time::Duration;
+
+use crate::{
+    Resource, claims,
+    scheduling::{NO_EXECUTE, covers},
+    v1::{Node, Pod, Taint, Time},
+};
+
+/// The annotation with which a pod asks to be moved.
+pub const ANNOTATION: &str = "minipod.dev/on-node-loss";
+/// The only value of [`ANNOTATION`].
+pub const MOVE: &str = "Move";
+/// The condition that the API server gives to a new pod with the annotation. Only pods with this condition move, so the
+/// annotation has no effect on a pod that version 0.1.0 has stored.
+pub const MOVABLE: &str = "minipod.dev/Movable";
+/// Key of the NoExecute taint of a silent node.
+pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+/// The declared feature of a node that starts no movable pod without a deadline.
+pub const DEADLINES: &str = "PodDeadlines";
+
+/// The containers of a movable pod get TERM at `--node-grace` plus this time after the last confirmed heartbeat.
+pub const TERM_AFTER_GRACE: Duration = Duration::from_secs(7);
+/// As [`TERM_AFTER_GRACE`], for KILL.
+pub const KILL_AFTER_GRACE: Duration = Duration::from_secs(10);
+/// As [`TERM_AFTER_GRACE`], for the move.
+pub const MOVE_AFTER_GRACE: Duration = Duration::from_secs(12);
+
+/// The declared feature of a node on which an older program has started this pod, without a deadline.
+pub fn without_deadline(uid: &str) -> String {
+    format!("{DEADLINES}/Except/{uid}")
+}
+
+/// The value of the pod's [`ANNOTATION`].
+pub fn wish(pod: &Pod) -> Option<&str> {
+    pod.meta().annotations.get(ANNOTATION).map(String::as_str)
+}
+
+/// Gives a new pod the condition [`MOVABLE`], if it asks for that and has no data on its node.
+pub fn admit(pod: &mut Pod, now: Time) {
+    if wish(pod) == Some(MOVE) && claims::of_pod(pod).is_empty() {
+        pod.status_mut().set_condition(MOVABLE, "True", "", "", now);
+    }
+}
+
+/// Whether the pod runs with a deadline, and moves when its node is lost.
+pub fn is_movable(pod: &Pod) -> bool {
+    pod.condition_true(MOVABLE)
+}
+
+/// Whether so many nodes are heard that the silent ones count as lost.
+pub fn are_enough_heard(heard: usize, all: usize) -> bool {
+    heard * 2 >= all
+}
+
+/// Whether a taint acts on running pods. Version 0.1.0 has stored taints without a time, and these do not.
+fn acts(taint: &Taint) -> bool {
+    taint.effect == NO_EXECUTE && taint.time_added.is_some()
+}
+
+/// The taint with which an API server has marked the node as silent.
+pub fn unreachable(node: &Node) -> Option<&Taint> {
+    node.spec().taints.iter().find(|taint| taint.key == UNREACHABLE && acts(taint))
+}
+
+/// Gives the node the taint of a silent node, unless it has that taint.
+pub fn set_unreachable(node: &mut Node, now: Time) {
+    if unreachable(node).is_none() {
+        let taints = &mut node.spec_mut().taints;
+        taints.retain(|taint| taint.key != UNREACHABLE || taint.effect != NO_EXECUTE);
+        let (key, effect) = (UNREACHABLE.to_owned(), NO_EXECUTE.to_owned());
+        taints.push(Taint { key, value: String::new(), effect, time_added: Some(now) });
+    }
+}
+
+/// Removes the taint of a silent node.
+pub fn clear_unreachable(node: &mut Node) {
+    node.spec_mut().taints.retain(|taint| taint.key != UNREACHABLE || !acts(taint));
+}
+
+/// Sets timeAdded of the node's NoExecute taints. A taint that is among the `stored` ones keeps its time, or stays
+/// without one.
+pub fn date_taints(node: &mut Node, stored: &[Taint], now: Time) {
+    for taint in node.spec.iter_mut().flat_map(|spec| &mut spec.taints).filter(|taint| taint.effect == NO_EXECUTE) {
+        let same =
+            stored.iter().find(|old| old.key == taint.key && old.value == taint.value && old.effect == NO_EXECUTE);
+        taint.time_added = same.map_or(Some(now), |old| old.time_added);
+    }
+}
+
+/// The time until which the pod tolerates a taint; `None`: for ever. The first matching toleration counts, as in
+/// Kubernetes. Its seconds begin when both the taint and the pod are on the node.
+fn tolerated_until(pod: &Pod, taint: &Taint) -> Option<Time> {
+    let added = taint.time_added?;
+    let Some(toleration) = pod.spec().tolerations.iter().find(|toleration| covers(toleration, taint)) else {
+        return Some(added);
+    };
+    let bound = pod.condition("PodScheduled").and_then(|condition| condition.last_transition_time);
+    let since = bound.filter(|bound| bound.unix_ms() > added.unix_ms()).unwrap_or(added);
+    Some(since.plus_seconds(toleration.toleration_seconds?.clamp(0, i32::MAX.into())))
+}
+
+/// The taints of operators that end pods.
+pub fn evicting_taints(node: &Node) -> impl Iterator<Item = &Taint> {
+    node.spec().taints.iter().filter(|taint| acts(taint) && taint.key != UNREACHABLE)
+}
+
+/// The operator's taint that ends the pod first, with the time of that end.
+pub fn eviction<'a>(pod: &Pod, node: &'a Node) -> Option<(&'a Taint, Time)> {
+    if pod.is_terminal() || pod.is_terminating() {
+        return None;
+    }
+    let ends = evicting_taints(node).filter_map(|taint| Some((taint, tolerated_until(pod, taint)?)));
+    ends.min_by_key(|(_, at)| at.unix_ms())
+}
+
+/// Why a pod stays on its silent node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stays {
+    /// The pod has ended.
+    Ended,
+    /// The pod has a volume claim.
+    HasClaim,
+    /// The pod has not asked to be moved.
+    NotAsked,
+    /// An API server of version 0.1.0 has stored the annotation.
+    OldPod,
+    /// The node's agent or the pod's supervisor knows no deadline.
+    NoDeadline,
+    /// The pod tolerates the taint without seconds.
+    Tolerates,
+}
+
+/// The time from which the pod's tolerations let it leave a node with the taint [`unreachable()`].
+///
+/// # Errors
+/// When the pod waits for the node.
+pub fn leaves_at(pod: &Pod, node: &Node, taint: &Taint) -> Result<Time, Stays> {
+    let declares = |feature: &str| node.status().declared_features.iter().any(|declared| declared == feature);
+    if pod.is_terminal() {
+        Err(Stays::Ended)
+    } else if !claims::of_pod(pod).is_empty() {
+        Err(Stays::HasClaim)
+    } else if !is_movable(pod) {
+        Err(if wish(pod) == Some(MOVE) { Stays::OldPod } else { Stays::NotAsked })
+    } else if !declares(DEADLINES) || declares(&without_deadline(pod.uid())) {
+        Err(Stays::NoDeadline)
+    } else {
+        tolerated_until(pod, taint).ok_or(Stays::Tolerates)
+    }
+}
+
+#[cfg(test)]
+#[path = "node_loss_tests.rs"]
+mod tests;

@@ -1,0 +1,28 @@
+//! Checks the annotation with which a pod asks to be moved from a lost node.
+
+use super::walk::Walk;
+use crate::{
+    node_loss::{ANNOTATION, MOVE, is_movable, wish},
+    v1::Pod,
+};
+
+fn field() -> String {
+    format!("metadata.annotations[{ANNOTATION}]")
+}
+
+/// Checks a new pod. A pod that version 0.1.0 has stored may have any value.
+pub(super) fn create(walk: &mut Walk, pod: &Pod) {
+    if let Some(value) = wish(pod).filter(|value| *value != MOVE) {
+        walk.bad(&field(), value, "want Move, or no such annotation");
+    }
+}
+
+/// Checks a change. An annotation without effect may be removed.
+pub(super) fn update(walk: &mut Walk, old: &Pod, new: &Pod) {
+    match wish(new) {
+        value if value == wish(old) => {}
+        Some(value) => walk.bad(&field(), value, "want it unchanged, only a new pod can get it"),
+        None if is_movable(old) => walk.missing(&field(), "want Move, it cannot be taken away"),
+        None => {}
+    }
+}
