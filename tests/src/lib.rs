@@ -8,6 +8,7 @@
 //! - [`hollow`] simulates nodes, for tests of the control plane. [`plane`] starts a control plane without nodes.
 //!   [`wire`] calls the API with little CPU time, so that a benchmark measures the servers and not its own client.
 //!   [`target`] makes connections with or without a login.
+//! - [`faults`] cuts nodes off, and waits for pods to move.
 //! - [`port`] finds free ports for servers. [`registry`] starts an image registry; the node agent's tests use the same
 //!   code.
 //! - [`e2e`] is the benchmark `schedule-e2e`, and [`access`] the benchmark `access`.
@@ -16,6 +17,7 @@
 pub mod access;
 pub mod cluster;
 pub mod e2e;
+pub mod faults;
 pub mod hollow;
 pub mod kernel;
 pub mod plane;

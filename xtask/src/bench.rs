@@ -22,6 +22,7 @@ const BENCHES: &[Bench] = &[
     Bench { name: "density", binary: "minipod-bench", arguments: &["density"], images: true, needs: &[] },
     Bench { name: "access", binary: "minipod-bench", arguments: &["access"], images: true, needs: &[] },
     Bench { name: "login", binary: "minipod-bench", arguments: &["login"], images: true, needs: &[] },
+    Bench { name: "failover", binary: "minipod-bench", arguments: &["failover"], images: true, needs: &[] },
     Bench { name: "scheduler", binary: "minipod-scheduler-bench", arguments: &[], images: false, needs: &[] },
     // This benchmark simulates the nodes, so it needs neither images nor agents.
     Bench { name: "schedule-e2e", binary: "minipod-bench", arguments: &["schedule-e2e"], images: false, needs: &[] },

@@ -2,6 +2,7 @@
 //! prints one `key value` a line. `cargo xtask bench NAME` builds this program for release, runs it, prints a table and
 //! writes a JSON file.
 
+mod failover;
 mod login;
 
 use std::path::PathBuf;
@@ -52,6 +53,8 @@ enum Bench {
     ScheduleE2e(Flags),
     /// The cost of TLS, of roles and of the token in each pod.
     Login,
+    /// The time to get over the loss of the store's leader, of an API server and of a node.
+    Failover(failover::Flags),
 }
 
 #[derive(Debug, Args)]
@@ -86,6 +89,7 @@ async fn main() -> ExitCode {
         }),
         Bench::Density { pods } => ("density", density(pods as usize).await),
         Bench::Login => ("login", login::run().await),
+        Bench::Failover(flags) => ("failover", failover::run(&flags).await),
         Bench::Access => ("access", access().await),
         Bench::ScheduleE2e(flags) => ("schedule-e2e", schedule_e2e(&flags).await),
     };

@@ -1,0 +1,54 @@
+//! Breaks parts of a cluster on this machine, and waits for the cluster's reaction.
+
+use std::process::Command;
+
+use minipod_proto::v1::{Node, Pod};
+use minipod_proto::{Resource, node_loss};
+
+use crate::cluster::{Cluster, text};
+use crate::{kernel, wait};
+
+impl Cluster {
+    /// Cuts a node's link, or mends it. The node's port leaves the cluster's bridge, so its packets get lost without an
+    /// error.
+    ///
+    /// # Panics
+    /// When there is no such node.
+    pub fn cut_link(&self, node: &str, is_cut: bool) {
+        let index = self.local.options().nodes.iter().position(|known| known.name == node).expect("a node");
+        let switch = self.local.names().expect("the cluster is up").switch_netns();
+        let change: &[&str] = if is_cut { &["nomaster"] } else { &["master", "switch"] };
+        let done =
+            Command::new("ip").args(["-n", &switch, "link", "set", &format!("node{index}")]).args(change).output();
+        let done = done.expect("ip starts");
+        assert!(done.status.success(), "{}", text(&done.stderr));
+    }
+
+    /// Waits until a node is ready and does not have the taint of a silent node.
+    ///
+    /// # Panics
+    /// When that does not happen in time.
+    pub async fn until_heard(&self, name: &str) {
+        wait::until(&format!("node {name} to be heard"), || async {
+            let node = self.client().get::<Node>("", name).await.map_err(|error| error.to_string())?;
+            if node.is_ready() && node_loss::unreachable(&node).is_none() { Ok(()) } else { Err(format!("{node:?}")) }
+        })
+        .await;
+    }
+
+    /// Waits until a new pod has replaced `old` and runs.
+    ///
+    /// # Panics
+    /// When the new pod exists while the old one has a process, or does not run on another node in time.
+    pub async fn until_moved(&self, old: &Pod) -> Pod {
+        wait::until(&format!("pod {} to be replaced", old.name()), || async {
+            let pod = self.pod(old.name()).await?;
+            if pod.uid() == old.uid() { Err(format!("{:?}", pod.status())) } else { Ok(()) }
+        })
+        .await;
+        assert_eq!(kernel::processes_in_cgroup(old.uid()), [], "the replaced pod still runs");
+        let new = self.until_phase(old.name(), "Running").await;
+        assert_ne!(new.node_name(), old.node_name());
+        new
+    }
+}

@@ -1,0 +1,216 @@
+//! Whole clusters lose nodes or all API servers. The kernel's processes show which pods run.
+
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use minictl::local::{NodeOptions, Options};
+use minipod_proto::v1::Pod;
+use minipod_proto::{Resource, node_loss};
+use minipod_tests::cluster::{Cluster, bin_dir, example, pod, text};
+use minipod_tests::{kernel, wait};
+
+/// The cases mostly wait. So all of them run at the same time, however few cores the machine has.
+#[test]
+fn clusters_lose_nodes_and_api_servers() {
+    let cases = [
+        begin("no API server", without_api_servers_only_movable_pods_end),
+        begin("stopped agent", a_pod_leaves_a_node_whose_agent_stands_still),
+        begin("cut link", a_pod_leaves_a_node_that_is_cut_off),
+        begin("minority", no_pod_moves_while_fewer_than_half_are_heard),
+        begin("operator", an_operator_taints_a_node_and_deletes_it),
+    ];
+    let failed: Vec<&str> = cases.into_iter().filter_map(|(name, case)| case.join().is_err().then_some(name)).collect();
+    assert!(failed.is_empty(), "{failed:?}");
+}
+
+fn begin<F: Future<Output = ()> + 'static>(name: &'static str, case: fn() -> F) -> (&'static str, JoinHandle<()>) {
+    let run = move || tokio::runtime::Runtime::new().expect("a runtime").block_on(case());
+    (name, std::thread::Builder::new().name(name.to_owned()).spawn(run).expect("a thread"))
+}
+
+async fn start(nodes: &[&str], apiservers: usize) -> Cluster {
+    let nodes = nodes.iter().map(|name| NodeOptions::with_memory(name, "1Gi")).collect();
+    let apiserver_flags = vec!["--node-grace=5s".to_owned()];
+    Cluster::start_with(Options { apiservers, apiserver_flags, ..Options::new(bin_dir(), nodes) }).await
+}
+
+/// The example's pod on a node, with one more line of its spec. Its program ignores TERM.
+fn movable(name: &str, node: &str, spec: &str) -> Pod {
+    let mut pod = pod(&format!("{}  nodeName: {node}\n  {spec}\n", example("move.yaml")));
+    name.clone_into(&mut pod.meta_mut().name);
+    pod
+}
+
+fn plain(name: &str, node: &str, spec: &str) -> Pod {
+    let mut pod = movable(name, node, spec);
+    pod.meta_mut().annotations.remove(node_loss::ANNOTATION);
+    pod
+}
+
+/// A pod with the process that its container had at first.
+struct Started {
+    pod: Pod,
+    process: (u32, u64),
+}
+
+impl Started {
+    async fn new(cluster: &Cluster, pod: Pod) -> Started {
+        let name = cluster.create(pod).await.name().to_owned();
+        let pod = cluster.until_phase(&name, "Running").await;
+        Started { process: process(&pod).expect("its container runs"), pod }
+    }
+
+    async fn is_untouched(&self, cluster: &Cluster) {
+        let now = cluster.until_phase(self.pod.name(), "Running").await;
+        assert_eq!((now.uid(), now.is_terminating()), (self.pod.uid(), false));
+        assert_eq!(process(&self.pod), Some(self.process), "{}", self.pod.name());
+    }
+
+    /// Waits until the same pod runs again after the end of its lease.
+    async fn runs_again(&self, cluster: &Cluster, exit_code: i32) {
+        let ended = wait::until("the pod to run again", || async {
+            let now = cluster.pod(self.pod.name()).await?;
+            assert_eq!((now.uid(), now.is_terminal()), (self.pod.uid(), false));
+            let app = now.status().container_statuses[0].clone();
+            app.last_state.and_then(|last| last.terminated).filter(|_| app.ready).ok_or(format!("{:?}", now.status()))
+        })
+        .await;
+        assert_eq!((ended.reason.as_str(), ended.exit_code), ("LeaseExpired", exit_code));
+        assert_ne!(process(&self.pod).expect("its container runs"), self.process);
+    }
+}
+
+fn process(pod: &Pod) -> Option<(u32, u64)> {
+    kernel::containers(pod.uid()).get("app").map(|process| (process.pid, process.start_ticks))
+}
+
+fn minictl(cluster: &Cluster, arguments: &[&str]) {
+    let done = cluster.minictl(arguments);
+    assert!(done.status.success(), "{arguments:?}: {}", text(&done.stderr));
+}
+
+async fn until_said(cluster: &Cluster, arguments: &[&str], part: &str) {
+    wait::until(&format!("minictl {arguments:?} to say {part:?}"), || async {
+        let said = text(&cluster.minictl(arguments).stdout);
+        if said.contains(part) {
+            return Ok(());
+        }
+        // Each attempt starts a program.
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        Err(said)
+    })
+    .await;
+}
+
+fn pause(cluster: &mut Cluster, daemon: &str, is_paused: bool) {
+    cluster.local.daemon(daemon).expect("a daemon").pause(is_paused);
+}
+
+async fn without_api_servers_only_movable_pods_end() {
+    let mut cluster = start(&["a"], 1).await;
+    let stayer = Started::new(&cluster, plain("stayer", "a", "")).await;
+    let mover = Started::new(&cluster, movable("mover", "a", "")).await;
+    // This program exits with 0 when it gets TERM, although its work is not done.
+    let mut job = movable("job", "a", "restartPolicy: Never");
+    job.spec_mut().containers[0].command =
+        ["sh", "-c", "trap 'exit 0' TERM; sleep infinity & wait"].map(str::to_owned).into();
+    let job = Started::new(&cluster, job).await;
+
+    cluster.local.daemon("apiserver").expect("it runs").kill();
+    // One minute is longer than every timer. An agent that starts in this time must not start the movable pods.
+    tokio::time::sleep(Duration::from_secs(50)).await;
+    cluster.local.restart("a").expect("started again");
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!([&stayer, &mover, &job].map(|one| process(&one.pod)), [Some(stayer.process), None, None]);
+
+    cluster.local.restart("apiserver").expect("started again");
+    mover.runs_again(&cluster, 137).await;
+    job.runs_again(&cluster, 0).await;
+    stayer.is_untouched(&cluster).await;
+}
+
+async fn a_pod_leaves_a_node_whose_agent_stands_still() {
+    let mut cluster = start(&["a", "b"], 1).await;
+    minictl(&cluster, &["apply", "-f", concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples/move.yaml")]);
+    let mover = cluster.until_phase("mover", "Running").await;
+    let (lost, other) = if mover.node_name() == Some("a") { ("a", "b") } else { ("b", "a") };
+    let stayer = Started::new(&cluster, plain("stayer", lost, "")).await;
+    let toleration = "tolerations: [{operator: Exists, effect: NoExecute, tolerationSeconds: 3600}]";
+    let patient = Started::new(&cluster, movable("patient", lost, toleration)).await;
+    let neighbour = Started::new(&cluster, movable("neighbour", other, "")).await;
+    // A new agent takes over the lease of its pod.
+    cluster.local.restart(other).expect("started again");
+
+    pause(&mut cluster, lost, true);
+    let moved = cluster.until_moved(&mover).await;
+    until_said(&cluster, &["why", "mover"], &format!("Moved: node {lost} is lost")).await;
+    until_said(&cluster, &["why", "stayer"], "the pod waits for its node").await;
+    until_said(&cluster, &["why", "patient"], "made anew for another node in about 3").await;
+    until_said(&cluster, &["describe", "node", lost], "node.kubernetes.io/unreachable:NoExecute").await;
+
+    pause(&mut cluster, lost, false);
+    cluster.until_heard(lost).await;
+    cluster.leaves_nothing(&mover).await;
+    patient.runs_again(&cluster, 137).await;
+    stayer.is_untouched(&cluster).await;
+    neighbour.is_untouched(&cluster).await;
+    assert!(process(&moved).is_some());
+    cluster.delete_completely("mover").await;
+}
+
+async fn a_pod_leaves_a_node_that_is_cut_off() {
+    let cluster = start(&["a", "b"], 3).await;
+    let stayer = Started::new(&cluster, plain("stayer", "a", "")).await;
+    let mover = Started::new(&cluster, movable("mover", "a", "")).await;
+    let deleted = Started::new(&cluster, movable("deleted", "a", "")).await;
+
+    cluster.cut_link("a", true);
+    tokio::join!(cluster.until_moved(&mover.pod), cluster.delete("deleted"));
+    assert_eq!([process(&stayer.pod), process(&deleted.pod)], [Some(stayer.process), None]);
+
+    cluster.cut_link("a", false);
+    cluster.until_heard("a").await;
+    cluster.leaves_nothing(&mover.pod).await;
+    cluster.leaves_nothing(&deleted.pod).await;
+    stayer.is_untouched(&cluster).await;
+}
+
+async fn no_pod_moves_while_fewer_than_half_are_heard() {
+    let mut cluster = start(&["a", "b", "c"], 1).await;
+    let mover = Started::new(&cluster, movable("mover", "a", "")).await;
+    pause(&mut cluster, "b", true);
+    cluster.local.daemon("a").expect("it runs").kill();
+    until_said(&cluster, &["why", "mover"], "MoveHeld: only").await;
+    until_said(&cluster, &["why", "mover"], "while fewer than half of the nodes are heard (1 of 3)").await;
+    assert_eq!(cluster.pod("mover").await.expect("it is there").uid(), mover.pod.uid());
+    assert_eq!(process(&mover.pod), None);
+
+    pause(&mut cluster, "b", false);
+    cluster.until_moved(&mover.pod).await;
+    cluster.local.restart("a").expect("started again");
+    cluster.leaves_nothing(&mover.pod).await;
+}
+
+async fn an_operator_taints_a_node_and_deletes_it() {
+    let cluster = start(&["a", "b", "c"], 1).await;
+    // The pods of a deleted node go after 40 s. The taint is tested in that time.
+    let mover = Started::new(&cluster, movable("mover", "c", "")).await;
+    cluster.cut_link("c", true);
+    minictl(&cluster, &["delete", "node", "c"]);
+
+    let tolerating =
+        |seconds: &str| format!("tolerations: [{{key: repair, operator: Exists, effect: NoExecute{seconds}}}]");
+    let at_once = Started::new(&cluster, plain("at-once", "a", "")).await;
+    let soon = Started::new(&cluster, plain("soon", "a", &tolerating(", tolerationSeconds: 3"))).await;
+    let late = Started::new(&cluster, plain("late", "a", &tolerating(", tolerationSeconds: 3600"))).await;
+    let never = Started::new(&cluster, plain("never", "a", &tolerating(""))).await;
+    minictl(&cluster, &["patch", "node", "a", "-p", r#"{"spec":{"taints":[{"key":"repair","effect":"NoExecute"}]}}"#]);
+    until_said(&cluster, &["why", "late"], "the taint repair:NoExecute of its node ends the pod in about 3").await;
+    until_said(&cluster, &["get", "events"], "TaintManagerEviction").await;
+
+    assert_eq!(cluster.until_moved(&mover.pod).await.node_name(), Some("b"));
+    cluster.leaves_nothing(&at_once.pod).await;
+    cluster.leaves_nothing(&soon.pod).await;
+    late.is_untouched(&cluster).await;
+    never.is_untouched(&cluster).await;
+}
