@@ -36,9 +36,9 @@ async fn store_old(cluster: &Cluster, kind: Kind, mut object: Object) {
     storage.put(vec![Write::Put(keys::object(kind, &object.key()), object.encode_inner())]).await.expect("written");
 }
 
-/// Asks for a lease in a session that ends with the answer.
-async fn lease(server: &Server, node: &str, pods: &[&Pod]) -> LeaseGrant {
-    let hello = Message::Hello(AgentHello { node: node.into(), ..AgentHello::default() });
+/// Asks for a lease of the node `new`, in a session that ends with the answer.
+async fn lease(server: &Server, boot_id: &str, pods: &[&Pod]) -> LeaseGrant {
+    let hello = Message::Hello(AgentHello { node: "new".into(), boot_id: boot_id.into(), ..AgentHello::default() });
     let request = LeaseRequest { sent_ms: 100, pods: pods.iter().map(|pod| pod.uid().to_owned()).collect() };
     let messages = [hello, Message::LeaseRequest(request)].map(|message| AgentMessage { message: Some(message) });
     let messages = tokio_stream::iter(messages).chain(tokio_stream::pending());
@@ -82,15 +82,16 @@ async fn a_move_is_one_transaction_and_leaves_alone_what_the_first_release_made(
     old_pod.status_mut().conditions.retain(|condition| condition.r#type != node_loss::MOVABLE);
     store_old(&cluster, Kind::Pod, old_pod.clone().into()).await;
     let mover = create_pod(server, movable("mover", "new")).await;
-    let grant = lease(server, "new", &[&mover, &under_old_agent]).await;
+    let grant = lease(server, "one", &[&mover, &under_old_agent]).await;
     assert_eq!(grant, LeaseGrant { pods: vec![mover.uid().into()], term_at_ms: 12_100, kill_at_ms: 15_100 });
+    assert!(lease(server, "two", &[&mover]).await.pods.is_empty(), "another machine has the lease");
 
     let moved = eventually("the pod is replaced", || async {
         let now = read(server, "Pod", "default", "mover").await;
         if now.meta().uid == mover.uid() { Err(format!("{now:?}")) } else { Ok(now) }
     });
     let moved = tokio::select! { moved = moved => moved, () = keep_half_heard(server) => unreachable!() };
-    assert!(lease(server, "new", &[&mover]).await.pods.is_empty(), "a moved pod gets no lease");
+    assert_eq!(lease(server, "two", &[&mover, &old_pod]).await.pods, [old_pod.uid()], "a moved pod gets no lease");
     for pod in [&old_pod, &under_old_agent] {
         let now = read(server, "Pod", "default", pod.name()).await;
         assert_eq!((now.meta().uid.as_str(), now.meta().deletion_timestamp), (pod.uid(), None), "{}", pod.name());

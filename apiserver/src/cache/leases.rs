@@ -13,20 +13,30 @@ pub struct LeaseRecord {
     /// common clock.
     #[prost(uint64, tag = "1")]
     pub lasts_ms: u64,
+    /// The boot id of the machine that has the lease.
+    #[prost(string, tag = "2")]
+    pub boot_id: String,
 }
 
 /// The newest lease of a node.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct LeaseSeen {
     /// The revision of the record.
     pub revision: i64,
+    /// The boot id of the machine that has the lease.
+    pub boot_id: String,
     at: Instant,
     lasts: Duration,
 }
 
 impl LeaseSeen {
-    pub(super) fn new(record: &LeaseRecord, revision: i64) -> LeaseSeen {
-        LeaseSeen { revision, at: Instant::now(), lasts: Duration::from_millis(record.lasts_ms) }
+    pub(super) fn new(record: LeaseRecord, revision: i64) -> LeaseSeen {
+        LeaseSeen {
+            revision,
+            boot_id: record.boot_id,
+            at: Instant::now(),
+            lasts: Duration::from_millis(record.lasts_ms),
+        }
     }
 
     /// How long the lease lasts from now on.
@@ -38,7 +48,7 @@ impl LeaseSeen {
 impl Cache {
     /// The lease of a node. A node that has never had a movable pod has none.
     pub fn lease_of(&self, node: &str) -> Option<LeaseSeen> {
-        self.read().leases.get(node).copied()
+        self.read().leases.get(node).cloned()
     }
 
     /// The leases that have ended, of nodes without a ledger, each with its revision. Such a node is deleted and has no

@@ -587,7 +587,7 @@ impl State {
                 );
             }
             What::Session(node, None) => drop(self.sessions.remove(&node)),
-            What::NodeLease(node, Some(record)) => drop(self.leases.insert(node, LeaseSeen::new(&record, revision))),
+            What::NodeLease(node, Some(record)) => drop(self.leases.insert(node, LeaseSeen::new(record, revision))),
             What::NodeLease(node, None) => drop(self.leases.remove(&node)),
             What::NodeIdentity(node, Some(record)) => drop(self.identities.insert(node, record)),
             What::NodeIdentity(node, None) => drop(self.identities.remove(&node)),

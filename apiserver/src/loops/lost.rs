@@ -14,6 +14,7 @@ use minipod_proto::{
 };
 
 use crate::{
+    cache::LeaseSeen,
     entry::Entry,
     error::ApiError,
     events::Recorder,
@@ -88,7 +89,7 @@ impl<'a> Remover<'a> {
     /// that of the Node object.
     fn guards_if_lost(&self, node: &str, revision: i64, silence: Duration) -> Option<[Guard; 2]> {
         let lease = self.registry.cache.lease_of(node);
-        is_lost(lease.map(|seen| seen.rest()), silence, self.grace).then(|| {
+        is_lost(lease.as_ref().map(LeaseSeen::rest), silence, self.grace).then(|| {
             let no_new_lease = Guard::new(keys::node_lease(node), lease.map_or(0, |seen| seen.revision));
             [no_new_lease, Guard::new(keys::object(Kind::Node, node), revision)]
         })

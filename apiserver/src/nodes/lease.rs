@@ -24,14 +24,21 @@ use crate::{
     storage::{Guard, Outcome, Part, Write},
 };
 
-/// The newest request of one session.
-#[derive(Default)]
-pub(super) struct Renewals(watch::Sender<Option<LeaseRequest>>);
+/// The requests of one session.
+pub(super) struct Renewals {
+    /// The boot id of the agent's machine.
+    boot_id: String,
+    newest: watch::Sender<Option<LeaseRequest>>,
+}
 
 impl Renewals {
+    pub(super) fn new(boot_id: String) -> Renewals {
+        Renewals { boot_id, newest: watch::Sender::default() }
+    }
+
     /// Takes a request. It replaces one that has no answer yet.
     pub(super) fn ask(&self, request: LeaseRequest) {
-        self.0.send_replace(Some(request));
+        self.newest.send_replace(Some(request));
     }
 
     /// Answers the requests until the session ends. `session` has the node's name and the session's guard.
@@ -42,14 +49,14 @@ impl Renewals {
         grace: Duration,
         control: &mpsc::Sender<ServerMessage>,
     ) -> Option<Status> {
-        let mut requests = self.0.subscribe();
+        let mut requests = self.newest.subscribe();
         requests.mark_changed();
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         loop {
             requests.changed().await.ok()?;
             let Some(request) = requests.borrow_and_update().clone() else { continue };
             // The box keeps the sessions small that never get here.
-            match Box::pin(confirm(registry, session, grace, request.pods)).await {
+            match Box::pin(confirm(registry, session, &self.boot_id, grace, request.pods)).await {
                 Ok(pods) => {
                     backoff.reset();
                     let at_ms = |after_grace| request.sent_ms.saturating_add(millis(grace + after_grace));
@@ -74,16 +81,20 @@ impl Renewals {
 async fn confirm(
     registry: &Registry,
     (node, session): (&str, &Guard),
+    boot_id: &str,
     grace: Duration,
     mut pods: Vec<String>,
 ) -> Result<Vec<String>, ApiError> {
     let cache = &registry.cache;
-    if cache.get(Kind::Node, node).is_none() {
+    let former = cache.lease_of(node);
+    // This machine may have taken the name of one that is only cut off, and still runs the pods.
+    let is_taken = former.as_ref().is_some_and(|seen| seen.boot_id != boot_id && !seen.rest().is_zero());
+    if is_taken || cache.get(Kind::Node, node).is_none() {
         return Ok(Vec::new());
     }
     // A server with a longer grace may have promised more, and the node may never get this server's answer.
-    let (revision, rest) = cache.lease_of(node).map_or((0, Duration::ZERO), |seen| (seen.revision, seen.rest()));
-    let record = LeaseRecord { lasts_ms: millis(rest.max(grace + MOVE_AFTER_GRACE)) };
+    let (revision, rest) = former.map_or((0, Duration::ZERO), |seen| (seen.revision, seen.rest()));
+    let record = LeaseRecord { lasts_ms: millis(rest.max(grace + MOVE_AFTER_GRACE)), boot_id: boot_id.to_owned() };
     let guards = vec![session.clone(), Guard::new(keys::node_lease(node), revision)];
     let writes = vec![Write::Put(keys::node_lease(node), record.encode_to_vec())];
     let Outcome::Done { revision } = registry.write_batched(Part { guards, writes }).await? else {

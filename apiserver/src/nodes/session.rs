@@ -98,7 +98,7 @@ pub async fn open(shared: Arc<Shared>, mut inbound: Streaming<AgentMessage>) -> 
     let slot = shared.sessions.open(&node, guard.revision)?;
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
     let (out, receiver) = mpsc::channel(READY);
-    tokio::spawn(run(shared, slot, guard, inbound, pods, out));
+    tokio::spawn(run(shared, slot, guard, inbound, pods, out, Renewals::new(hello.boot_id)));
     Ok(ReceiverStream::new(receiver))
 }
 
@@ -111,6 +111,7 @@ async fn run(
     inbound: Streaming<AgentMessage>,
     pods: Subscription,
     out: Out,
+    renewals: Renewals,
 ) {
     let node = slot.node.clone();
     let reports = Reports::default();
@@ -123,7 +124,7 @@ async fn run(
         node: &node,
         reports: &reports,
         resizes: &resizes,
-        renewals: Renewals::default(),
+        renewals,
         control,
         guard: &guard,
         overtaken: &overtaken,
