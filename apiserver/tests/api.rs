@@ -641,7 +641,10 @@ async fn watches_are_resumed_by_another_server_until_the_past_is_compacted() {
     let third = Server::start(config(&cluster.etcd)).await;
     let refused = third.objects().await.watch(watch("Pod", start)).await.expect_err("too old");
     assert_eq!(refused.code(), Grpc::OutOfRange, "{refused}");
-    assert!(refused.message().contains(&format!("oldest resumable revision is {now}")), "{refused}");
+    // Servers that start write some keys of their own, so the third one may begin at a later revision.
+    let mut revisions = now..=storage.revision().await.expect("its revision");
+    let is_named = |oldest| refused.message().contains(&format!("oldest resumable revision is {oldest}"));
+    assert!(revisions.any(is_named), "{refused}");
     let mut page = list("Pod");
     page.limit = 1;
     page.r#continue = format!("{start}/default/a");

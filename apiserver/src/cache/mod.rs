@@ -9,6 +9,7 @@
 mod counts;
 pub mod feed;
 mod history;
+mod leases;
 mod locked;
 mod pending_writes;
 mod state;
@@ -24,6 +25,7 @@ use minipod_daemon::metrics::Registry;
 use minipod_proto::{Kind, disruption::Counted};
 use tokio::sync::{Notify, watch};
 
+pub use leases::{LeaseRecord, LeaseSeen};
 pub use locked::Locked;
 use pending_writes::PendingWrites;
 pub use pending_writes::{DecodedValue, WriteNote};

@@ -4,6 +4,7 @@
 //! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
 //! - `store` writes the agent's reports into the store.
 //! - `send` sends pods (from the cache's watch), acknowledgements and routes.
+//! - `renewals` confirms heartbeats, see [`super::lease`].
 //! - `grant` grants resizes of pods that wait for free resources.
 
 use std::{
@@ -28,6 +29,7 @@ use tonic::{Status, Streaming};
 
 use super::{
     Ending, RouteTable, SessionSlot, Sessions,
+    lease::Renewals,
     outage::{self, CONNECTED, is_marked_silent},
     pressure::follow_pressure,
     register::connected_status,
@@ -114,7 +116,7 @@ pub async fn open(
     let slot = shared.sessions.open(&node, guard.revision, revoked_before_us)?;
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
     let (out, receiver) = mpsc::channel(READY);
-    tokio::spawn(run(shared, slot, guard, inbound, pods, out));
+    tokio::spawn(run(shared, slot, guard, inbound, pods, out, Renewals::new(hello.boot_id)));
     Ok(ReceiverStream::new(receiver))
 }
 
@@ -127,6 +129,7 @@ async fn run(
     inbound: Streaming<AgentMessage>,
     pods: Subscription,
     out: Out,
+    renewals: Renewals,
 ) {
     let node = slot.node.clone();
     let reports = Reports::default();
@@ -139,6 +142,7 @@ async fn run(
         node: &node,
         reports: &reports,
         resizes: &resizes,
+        renewals,
         control,
         guard: &guard,
         overtaken: &overtaken,
@@ -163,6 +167,7 @@ async fn run(
     parts.push(Box::pin(session.send(&mut slot, pods, &out)));
     parts.push(Box::pin(session.store()));
     parts.push(Box::pin(session.grant()));
+    parts.push(Box::pin(session.renewals.run(&shared.registry, (&node, &guard), shared.grace, &session.control)));
     parts.push(Box::pin(must_end));
     parts.push(Box::pin(overtaken_by));
     let end = parts.next().await.flatten();
@@ -195,6 +200,7 @@ struct Session<'a> {
     node: &'a str,
     reports: &'a Reports,
     resizes: &'a WaitingResizes,
+    renewals: Renewals,
     control: mpsc::Sender<ServerMessage>,
     /// Holds until another session of the node begins on any API server. Reports are written only while it holds, so
     /// that they cannot overwrite reports of the next session.
@@ -225,6 +231,10 @@ impl Session<'_> {
                         ServerMessage { message: Some(server_message::Message::Heartbeat(Heartbeat { sequence })) };
                     // If the channel is full, the agent gets enough other messages to know that the server is alive.
                     let _ = self.control.try_send(echo);
+                    Ok(())
+                }
+                Some(agent_message::Message::LeaseRequest(request)) => {
+                    self.renewals.ask(request);
                     Ok(())
                 }
                 Some(agent_message::Message::PodStatus(report)) => self.reports.pod(report),
@@ -381,6 +391,7 @@ impl Session<'_> {
                 return Ok(Verdict::Keep);
             }
             node.status = Some(status);
+            minipod_proto::node_loss::clear_unreachable(&mut node);
             follow_pressure(&mut node, now);
             Ok(Verdict::put(node))
         });

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
+use crate::api::leases::Leases;
 use crate::api::outbox::Outbox;
 use crate::api::servers::KnownServers;
 use crate::api::session::Sessions;
@@ -131,7 +132,8 @@ impl Agent {
 
         let machine = Machine::read(&config.data_dir, config.stated_allocatable());
         let name = config.node_name(&machine.hostname);
-        let settings = node_settings(config);
+        let leases = Arc::new(Leases::except(crate::pod::recover::without_deadline(&paths)));
+        let settings = node_settings(config, leases.features());
         let known = KnownServers::load(paths.api_servers());
         let network = Arc::new(NodeNetwork::new(net_config(config, &settings, &known), paths.pod_cidr()));
         let cluster = Arc::new(Membership::load(paths.cluster()));
@@ -169,6 +171,7 @@ impl Agent {
             security: security.clone(),
             supervisors,
             steps: StepPermits::default(),
+            leases: leases.clone(),
             states: states.clone(),
             start_inputs,
             metrics: metrics.clone(),
@@ -193,6 +196,7 @@ impl Agent {
             dialer,
             node: node.name.clone(),
             boot_id: node.machine.info.boot_id.clone(),
+            leases,
             outbox,
             sources,
             cluster,
@@ -343,10 +347,11 @@ fn pod_settings(config: &Config) -> PodSettings {
     }
 }
 
-fn node_settings(config: &Config) -> NodeSettings {
+fn node_settings(config: &Config, features: Vec<String>) -> NodeSettings {
     NodeSettings {
         labels: config.labels.clone(),
         taints: config.taints.clone(),
+        features,
         data_dir: config.data_dir.clone(),
         stated_ip: config.node_ip,
         servers: config.server.clone(),

@@ -58,6 +58,8 @@ pub struct Plan {
 pub const REJECTED: &str = "Pod was rejected: ";
 /// Reason in the status and the event of a pod that has reached its activeDeadlineSeconds.
 pub const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
+/// Reason of a container that its supervisor has ended because the pod's lease was over.
+pub const LEASE_EXPIRED: &str = "LeaseExpired";
 /// Shortest time between the stop signal and SIGKILL, as in Kubernetes. Only a restart of all containers
 /// ([`sandbox_restart`]) kills them at once.
 pub const MINIMUM_GRACE_MS: u64 = 2_000;
@@ -198,8 +200,10 @@ impl Planner<'_> {
         let is_sandbox_lost = self.observed.sandbox_attempt > 0
             && (self.observed.sandbox == SandboxState::Ended || self.observed.shim != Shim::Up)
             && self.observed.containers.values().any(|container| container.run.is_some());
-        let any_app_restarts = of_kind(Kind::App).any(|app| ended(app).is_some_and(|run| app.restarts(run)));
-        if is_sandbox_lost && self.spec.restart == RestartPolicy::Never && !any_app_restarts && !self.anything_live() {
+        // A pod with a lease loses its sandbox whenever the lease ends, and then begins anew.
+        let restarts = self.observed.lease_until_ms.is_some()
+            || of_kind(Kind::App).any(|app| ended(app).is_some_and(|run| app.restarts(run)));
+        if is_sandbox_lost && self.spec.restart == RestartPolicy::Never && !restarts && !self.anything_live() {
             return terminal(false, "", "the pod's sandbox ended and restartPolicy is Never");
         }
         None
@@ -241,7 +245,8 @@ impl Planner<'_> {
             }
             Shim::Up => {
                 self.prepare_volumes_and_images();
-                if !self.ends_round() && self.ensure_sandbox() {
+                let may_run = self.observed.lease_until_ms.is_none_or(|until_ms| self.now_ms < until_ms);
+                if may_run && !self.ends_round() && self.ensure_sandbox() {
                     self.run_hooks_and_kills();
                     self.resize();
                     self.run_containers();

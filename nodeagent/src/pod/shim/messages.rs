@@ -120,6 +120,7 @@ fn run_of(run: protocol::Run) -> Option<(String, Run)> {
 
 fn ended_of(ended: &protocol::Ended) -> Ended {
     let reason = match ended.exit_code {
+        _ if ended.by_deadline => crate::pod::plan::LEASE_EXPIRED,
         0 => "Completed",
         // `oom` says that the kernel has killed some process of the container. Only the exit code 137 (SIGKILL) shows
         // that it was the main process.

@@ -8,6 +8,7 @@
 //! The pod's containers are children of a separate process, the supervisor (`Shim`), which sends events to the worker.
 
 mod desired;
+mod lease;
 mod outcomes;
 mod probing;
 mod reporting;
@@ -40,6 +41,7 @@ use crate::pod::record::{self, Record};
 use crate::pod::shim::{Shim, ShimEvent};
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::pod::state::{LatestRun, PodState};
+use lease::Lease;
 use outcomes::Failures;
 use probing::{ProbeResult, RunningProbes};
 use reporting::Reports;
@@ -74,6 +76,7 @@ struct Worker {
     /// Set if the pod arrived while the node was under pressure, and the node therefore refuses the pod.
     refused_on_arrival: Option<Refusal>,
     supervisor: Supervisor,
+    lease: Lease,
     steps: RunningSteps,
     failures: Failures,
     /// The inputs of the newest attempt to start a container, by container. An empty name stands for the attempt to
@@ -94,6 +97,7 @@ enum Event {
     Shim(Option<Box<ShimEvent>>),
     Probe(ProbeResult),
     StartInputs,
+    Lease,
     Time,
     AgentEnds,
 }
@@ -133,6 +137,7 @@ impl Worker {
             images: BTreeMap::new(),
             refused_on_arrival: None,
             supervisor: Supervisor::default(),
+            lease: Lease::default(),
             steps: RunningSteps::default(),
             failures: Failures::default(),
             retry_inputs: BTreeMap::new(),
@@ -233,6 +238,7 @@ impl Worker {
     async fn work(&mut self) -> bool {
         loop {
             let now_ms = boot_ms();
+            self.follow_lease();
             self.end_outdated_runs();
             self.end_needless_backoffs();
             let plan = self.plan(now_ms);
@@ -301,6 +307,7 @@ impl Worker {
             Some(Ok(result)) = self.probes.tasks.join_next() => Event::Probe(result),
             event = self.supervisor.next_event() => Event::Shim(event),
             Ok(()) = self.start_inputs.changed(), if waits_for_inputs => Event::StartInputs,
+            Some(()) = self.lease.renewed() => Event::Lease,
             () = sleep => Event::Time,
         }
     }
@@ -315,7 +322,7 @@ impl Worker {
             Event::Shim(None) => self.handle_lost_connection().await,
             Event::Probe(result) => self.handle_probe_result(&result),
             // The next round of `Self::work` checks what has changed.
-            Event::StartInputs | Event::Time => {}
+            Event::StartInputs | Event::Lease | Event::Time => {}
         }
         true
     }
