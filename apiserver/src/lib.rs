@@ -31,7 +31,7 @@
 //!  cache
 //!  rules
 //!  entry  keys  space
-//!  error
+//!  error  notes
 //!  storage  ledger  events  pki  plain_door  pod_security
 //! ```
 #![forbid(unsafe_code)]
@@ -49,6 +49,7 @@ pub mod members;
 #[cfg(test)]
 mod module_order;
 pub mod nodes;
+mod notes;
 pub mod pki;
 pub mod plain_door;
 pub mod pod_security;

@@ -9,7 +9,7 @@ use std::{
 
 use clap::Parser;
 use minipod_apiserver::{
-    auth::door::PlainRule,
+    auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs},
     cache::Limits,
     nodes::cidr::ClusterCidr,
     pki,
@@ -133,6 +133,10 @@ struct Args {
     /// or restricted.
     #[arg(long, env = "MINIPOD_POD_SECURITY", default_value = "privileged")]
     pod_security: Level,
+    #[command(flatten)]
+    audit: AuditArgs,
+    #[command(flatten)]
+    oidc: OidcArgs,
     /// How long the store keeps its history, so that clients can continue lists and watches. 0: this server does not
     /// compact the store, and somebody else has to.
     #[arg(long, env = "MINIPOD_KEEP_HISTORY", default_value = "5m", value_parser = duration)]
@@ -363,6 +367,8 @@ async fn serve(args: Args) -> Result<(), MainError> {
         cluster_cidr: args.cluster_cidr.with_node_bits(args.node_cidr_mask_size).map_err(MainError::NodeCidr)?,
         node_grace: args.node_grace,
         keep_history: Some(args.keep_history).filter(|keep| !keep.is_zero()),
+        audit: args.audit,
+        oidc: args.oidc,
         pod_security: args.pod_security,
         limits: Limits::default(),
     };

@@ -1,5 +1,6 @@
 //! The secure port: who gets in, with which login, and what they may do there.
 
+mod access;
 mod support;
 
 use std::{
@@ -7,7 +8,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use minipod_apiserver::{pki::Settings, serve::SecureListen};
+use minipod_apiserver::{
+    pki::Settings,
+    serve::{Config, SecureListen},
+};
 use minipod_identity::{
     KeyAndCertificate, NODE_REMOVED,
     authority::{Authority, MONTH, Subject, signing_request},
@@ -39,11 +43,16 @@ struct Secure {
 
 impl Secure {
     async fn start() -> Secure {
+        Secure::with_config(|_| ()).await
+    }
+
+    async fn with_config(change: impl FnOnce(&mut Config)) -> Secure {
         let files = tempfile::tempdir().expect("a directory");
         let cluster = Cluster::with(|config| {
             let address = SocketAddr::from(([127, 0, 0, 1], 0));
             config.secure = Some(SecureListen { address, or_any_port: false });
             config.pki = Settings { dir: files.path().join("pki"), ..Settings::default() };
+            change(config);
         });
         let cluster = cluster.await;
         let pki = cluster.server.pki.wait().await;

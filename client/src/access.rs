@@ -417,7 +417,7 @@ impl Client {
         data: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Result<ImageLoadSummary, ClientError> {
         let operation = Operation::new("load", "image");
-        self.choose().await;
+        self.choose_for_stream().await;
         let (failed, failure) = oneshot::channel();
         let mut failed = Some(failed);
         let message = |message| ImageLoadRequest { message: Some(message) };

@@ -1,20 +1,23 @@
 //! Connections to the API servers. The client uses one server, and changes to the next one when that server cannot be
 //! reached.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use minipod_daemon::backoff::Backoff;
-use minipod_identity::credentials::Credentials;
+use minipod_identity::credentials::{Credentials, Secret};
+use minipod_identity::{OPEN_PORT, USE_TLS, WARNING};
 use minipod_proto::Kind;
 use minipod_proto::v1::GetRequest;
 use minipod_proto::v1::objects_client::ObjectsClient;
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Response, Status};
 
 use crate::error::{ClientError, Operation, connection_broke, never_sent, reason, speaks_otherwise};
 use crate::servers::{Next, Retry, Servers, Tries};
-use crate::transport::{Transport, transport};
+use crate::transport::{Impersonation, Transport, transport};
 
 /// The API server's default address.
 pub const DEFAULT_SERVER: &str = "http://127.0.0.1:7650";
@@ -44,8 +47,16 @@ pub struct Options {
     /// client closes the connection.
     pub keep_alive: Duration,
     /// The credentials for `https://` servers. `None`: the client looks for them in the file that `MINIPOD_KUBECONFIG`
-    /// names, and in that of an API server on this machine.
+    /// names, in those of minictl's contexts, and in that of an API server on this machine.
     pub credentials: Option<Credentials>,
+    /// minictl's configuration file, if it is not the usual one.
+    pub config: Option<PathBuf>,
+    /// A bearer token that replaces the login of the credentials. The client sends it only with TLS.
+    pub token: Option<Secret>,
+    /// The user to act as.
+    pub impersonation: Option<Impersonation>,
+    /// Gets each warning that a server adds to an answer.
+    pub on_warning: fn(&str),
 }
 
 impl Default for Options {
@@ -57,6 +68,10 @@ impl Default for Options {
             // The client notices within twice this time that a server has stopped.
             keep_alive: Duration::from_secs(4),
             credentials: None,
+            config: None,
+            token: None,
+            impersonation: None,
+            on_warning: |warning| tracing::warn!(warning, "the API server warns"),
         }
     }
 }
@@ -95,18 +110,35 @@ struct Shared {
     servers: Vec<Server>,
     /// Index of the server in use.
     current: AtomicUsize,
-    request_timeout: Duration,
+    options: Options,
+    open_port: OnceLock<String>,
 }
 
 #[derive(Debug)]
 struct Server {
     address: String,
     channel: Transport,
+    /// Replaces `channel` when a server with an `http://` address has asked for TLS.
+    secure: OnceLock<Transport>,
     /// Time of the server's last answer; `None` before the first one.
     answered: Mutex<Option<Instant>>,
 }
 
 impl Server {
+    fn channel(&self) -> Transport {
+        self.secure.get().unwrap_or(&self.channel).clone()
+    }
+
+    fn is_plain(&self) -> bool {
+        self.secure.get().is_none() && self.address.starts_with("http://")
+    }
+
+    fn change_to_tls(&self, options: &Options) -> Result<(), ClientError> {
+        let secure = transport(&self.address.replacen("http://", "https://", 1), options)?;
+        self.secure.get_or_init(|| secure);
+        Ok(())
+    }
+
     fn has_answered(&self) {
         *self.answered.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
@@ -125,8 +157,12 @@ impl Client {
     pub fn new(options: &Options) -> Result<Client, ClientError> {
         let servers = Servers::new(options.servers.iter().map(String::as_str))?;
         let servers = servers.as_slice().iter().map(|address| server(address, options)).collect::<Result<_, _>>()?;
-        let shared = Shared { servers, current: AtomicUsize::new(0), request_timeout: options.request_timeout };
-        Ok(Client { shared: Arc::new(shared) })
+        Ok(Client::of(servers, options))
+    }
+
+    fn of(servers: Vec<Server>, options: &Options) -> Client {
+        let (current, open_port) = Default::default();
+        Client { shared: Arc::new(Shared { servers, current, options: options.clone(), open_port }) }
     }
 
     /// A client of the servers that `MINIPOD_SERVER` names, or of [`DEFAULT_SERVER`] if the variable is not set.
@@ -147,11 +183,24 @@ impl Client {
     /// One client for each server, over the same connections.
     pub fn each(&self) -> impl Iterator<Item = Client> + '_ {
         self.shared.servers.iter().map(|server| {
-            let server =
-                Server { address: server.address.clone(), channel: server.channel.clone(), answered: Mutex::default() };
-            let request_timeout = self.shared.request_timeout;
-            Client { shared: Arc::new(Shared { servers: vec![server], current: AtomicUsize::new(0), request_timeout }) }
+            let (address, channel, secure) = (server.address.clone(), server.channel.clone(), server.secure.clone());
+            Client::of(vec![Server { address, channel, secure, answered: Mutex::default() }], &self.shared.options)
         })
+    }
+
+    /// The address of a plain port at which everybody gets in, if a server has told of one in its answer to a list.
+    #[must_use]
+    pub fn open_port(&self) -> Option<&str> {
+        self.shared.open_port.get().map(String::as_str)
+    }
+
+    /// Takes the warnings from the metadata of an answer.
+    fn note_warnings(&self, metadata: &MetadataMap) {
+        let texts = |name: &'static str| metadata.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+        texts(WARNING).for_each(self.shared.options.on_warning);
+        if let Some(address) = texts(OPEN_PORT).next() {
+            self.shared.open_port.get_or_init(|| address.to_owned());
+        }
     }
 
     pub(crate) async fn objects<Q: Clone, A, Fut>(
@@ -178,7 +227,7 @@ impl Client {
     where
         Fut: Future<Output = Result<Response<A>, Status>>,
     {
-        self.call_for(self.shared.request_timeout, operation, retry, call).await
+        self.call_for(self.request_timeout(), operation, retry, call).await
     }
 
     /// As [`Client::call`], with another time limit.
@@ -198,11 +247,18 @@ impl Client {
         self.choose().await;
         loop {
             let index = shared.current.load(Ordering::Relaxed) % shared.servers.len();
-            let answer = tokio::time::timeout(patience, call(shared.servers[index].channel.clone())).await;
+            let was_plain = shared.servers[index].is_plain();
+            let answer = tokio::time::timeout(patience, call(shared.servers[index].channel())).await;
             let status = match answer {
                 Ok(Ok(answer)) => {
                     shared.servers[index].has_answered();
+                    self.note_warnings(answer.metadata());
                     return Ok(answer.into_inner());
+                }
+                // The server has refused the request, so even a write can be repeated.
+                Ok(Err(status)) if was_plain && status.metadata().contains_key(USE_TLS) => {
+                    shared.servers[index].change_to_tls(&shared.options)?;
+                    continue;
                 }
                 Ok(Err(status)) => status,
                 Err(_) => {
@@ -238,7 +294,7 @@ impl Client {
                 namespace: String::new(),
                 name: "default".to_owned(),
             };
-            let mut api = objects_client(servers[index].channel.clone());
+            let mut api = objects_client(servers[index].channel());
             match tokio::time::timeout(PROBE, api.get(request)).await {
                 Ok(Err(status)) if is_away(&status) => self.leave(index),
                 Err(_) => self.leave(index),
@@ -248,15 +304,26 @@ impl Client {
         }
     }
 
+    /// As [`Client::choose`], before a request that the client cannot repeat. Also finds out whether the server wants TLS.
+    pub(crate) async fn choose_for_stream(&self) {
+        self.choose().await;
+        let servers = &self.shared.servers;
+        let server = &servers[self.shared.current.load(Ordering::Relaxed) % servers.len()];
+        if server.is_plain() && (servers.len() > 1 || !server.answered_lately()) {
+            // The request itself reports what is wrong with the server.
+            let _ = tokio::time::timeout(PROBE, self.who_am_i()).await;
+        }
+    }
+
     /// Time limit for an answer.
     pub(crate) fn request_timeout(&self) -> Duration {
-        self.shared.request_timeout
+        self.shared.options.request_timeout
     }
 
     /// The channel of the server in use, for a request that the client cannot repeat.
     pub(crate) fn channel(&self) -> Transport {
         let servers = &self.shared.servers;
-        servers[self.shared.current.load(Ordering::Relaxed) % servers.len()].channel.clone()
+        servers[self.shared.current.load(Ordering::Relaxed) % servers.len()].channel()
     }
 
     /// The error of a call that ended with this status.
@@ -289,5 +356,10 @@ pub(crate) fn objects_client(channel: Transport) -> ObjectsClient<Transport> {
 }
 
 fn server(address: &str, options: &Options) -> Result<Server, ClientError> {
-    Ok(Server { address: address.to_owned(), channel: transport(address, options)?, answered: Mutex::default() })
+    Ok(Server {
+        address: address.to_owned(),
+        channel: transport(address, options)?,
+        secure: OnceLock::new(),
+        answered: Mutex::default(),
+    })
 }

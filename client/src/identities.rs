@@ -2,8 +2,8 @@
 
 use minipod_proto::v1::identities_client::IdentitiesClient;
 use minipod_proto::v1::{
-    CanIRequest, CanIResponse, CreateJoinTokenRequest, CreateJoinTokenResponse, DeleteJoinTokenRequest, JoinTokenInfo,
-    ListJoinTokensRequest, WhoAmIRequest, WhoAmIResponse,
+    CanIRequest, CanIResponse, CreateJoinTokenRequest, CreateJoinTokenResponse, CreateTokenRequest,
+    DeleteJoinTokenRequest, JoinTokenInfo, ListJoinTokensRequest, TokenResponse, WhoAmIRequest, WhoAmIResponse,
 };
 
 use crate::client::Client;
@@ -30,6 +30,19 @@ impl Client {
         self.call(Operation::new("ask for", "rights"), Retry::Always, |channel| {
             let request = request.clone();
             async move { IdentitiesClient::new(channel).can_i(request).await }
+        })
+        .await
+    }
+
+    /// Makes a token with which a service account logs in.
+    ///
+    /// # Errors
+    /// `NotFound` if there is no such account, and the errors that every call has.
+    pub async fn create_token(&self, request: &CreateTokenRequest) -> Result<TokenResponse, ClientError> {
+        let account = format!("ServiceAccount {}/{}", request.namespace, request.name);
+        self.call(Operation::new("create a token for", account), Retry::Always, |channel| {
+            let request = request.clone();
+            async move { IdentitiesClient::new(channel).create_token(request).await }
         })
         .await
     }

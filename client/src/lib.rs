@@ -45,9 +45,10 @@ pub use access::{
 pub use calls::{Created, DeleteOptions, EvictOptions, List, Objects, Query};
 pub use client::{Client, DEFAULT_SERVER, Options, SERVER_VARIABLE};
 pub use error::{ClientError, Operation};
-pub use login::{KUBECONFIG_VARIABLE, LOCAL_ADMIN};
+pub use login::{KUBECONFIG_VARIABLE, LOCAL_ADMIN, config_path, local_server};
 pub use minipod_identity::credentials::Credentials;
 pub use minipod_identity::kubeconfig::{Kubeconfig, KubeconfigError, Login};
 pub use servers::Servers;
 pub use store::StoreSnapshot;
+pub use transport::Impersonation;
 pub use watch::{Change, ChangeKind, ObjectChange, Watch};

@@ -1,33 +1,101 @@
 //! Finds the login for an `https://` server that the program has named without one.
 //!
-//! It looks in the file that `MINIPOD_KUBECONFIG` names, and then in the file that an API server on this machine has
-//! written for its administrator. It never reads `~/.kube/config`, which may be for a production cluster.
+//! It looks in the file that `MINIPOD_KUBECONFIG` names, in the kubeconfig files of minictl's contexts, and then in the
+//! file that an API server on this machine has written for its administrator. It never reads `~/.kube/config`, which
+//! may be for a production cluster.
 
-use std::path::PathBuf;
+use std::net::{TcpStream, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use minipod_identity::kubeconfig::{Kubeconfig, Login};
+use minipod_proto::manifest;
+
+use crate::client::DEFAULT_SERVER;
 
 /// The environment variable with the path of a kubeconfig file.
 pub const KUBECONFIG_VARIABLE: &str = "MINIPOD_KUBECONFIG";
 /// The administrator's kubeconfig of an API server with the default data directory.
 pub const LOCAL_ADMIN: &str = "/var/lib/minipod/store/pki/admin.conf";
+/// Time limit for a connection within this machine.
+const LOCAL_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The login for a server, from the first file that has one.
-pub(crate) fn find(server: &str) -> Option<Login> {
-    let named = std::env::var_os(KUBECONFIG_VARIABLE).filter(|value| !value.is_empty()).map(PathBuf::from);
-    named.into_iter().chain([PathBuf::from(LOCAL_ADMIN)]).find_map(|path| {
-        let file =
-            Kubeconfig::read(&path).inspect_err(|error| tracing::debug!(%error, "no login from this file")).ok()?;
-        let names: Vec<String> = file.contexts().map(str::to_owned).collect();
-        let logins = names.iter().filter_map(|name| file.login(Some(name), &path).ok());
-        logins.into_iter().find(|login| is_same(&login.server, server))
+/// The login for a server, from the first file that has one. `config`: minictl's file, if it is not the usual one.
+pub(crate) fn find(server: &str, config: Option<&Path>) -> Option<Login> {
+    let in_file = |path: &Path| logins(path).into_iter().find(|login| is_same(&login.server, server));
+    let of_context = |(servers, path): (String, PathBuf)| {
+        if servers.split(',').any(|own| is_same(own, server)) {
+            logins(&path).into_iter().next()
+        } else {
+            in_file(&path)
+        }
+    };
+    // The local server is at loopback too, whichever of its addresses the file has.
+    let is_local = |login: &Login| {
+        let port = login.server.rsplit(':').next().unwrap_or_default();
+        is_same(&login.server, server) || is_same(&format!("localhost:{port}"), server)
+    };
+    variable(KUBECONFIG_VARIABLE)
+        .and_then(|path| in_file(&path))
+        .or_else(|| contexts(&config_path(config)?)?.into_iter().find_map(of_context))
+        .or_else(|| logins(Path::new(LOCAL_ADMIN)).into_iter().find(is_local))
+}
+
+/// The address of the API server on this machine. This is the plain port, unless only the secure port is open and the
+/// user may read [`LOCAL_ADMIN`].
+#[must_use]
+pub fn local_server() -> String {
+    let is_open = |url: &str| {
+        let mut addresses = authority(url).to_socket_addrs().into_iter().flatten();
+        addresses.any(|address| TcpStream::connect_timeout(&address, LOCAL_PATIENCE).is_ok())
+    };
+    match logins(Path::new(LOCAL_ADMIN)).into_iter().next() {
+        Some(login) if !is_open(DEFAULT_SERVER) && is_open(&login.server) => login.server,
+        _ => DEFAULT_SERVER.to_owned(),
+    }
+}
+
+/// The path of minictl's configuration file: the given one, that of `MINIPOD_CONFIG`, or a file in the user's directory
+/// for configuration. `None` if there is no home directory.
+#[must_use]
+pub fn config_path(given: Option<&Path>) -> Option<PathBuf> {
+    given.map(Path::to_owned).or_else(|| variable("MINIPOD_CONFIG")).or_else(|| {
+        let dir = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?;
+        Some(dir.join("minipod/config.yaml"))
     })
+}
+
+fn variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+}
+
+/// The servers and the kubeconfig file of each of minictl's contexts that has such a file. The context in use is first.
+fn contexts(config: &Path) -> Option<Vec<(String, PathBuf)>> {
+    let file = manifest::parse_value(&std::fs::read_to_string(config).ok()?).ok()?;
+    let mut all: Vec<_> = file["contexts"].as_array()?.iter().collect();
+    all.sort_by_key(|context| context["name"] != file["currentContext"]);
+    let found = all.into_iter().filter_map(|context| {
+        Some((context["server"].as_str().unwrap_or_default().to_owned(), context["kubeconfig"].as_str()?.into()))
+    });
+    Some(found.collect())
+}
+
+/// The logins of a kubeconfig file. That of its current context is first.
+fn logins(path: &Path) -> Vec<Login> {
+    let file = Kubeconfig::read(path).inspect_err(|error| tracing::debug!(%error, "no login from this file"));
+    let Ok(file) = file else { return Vec::new() };
+    [None].into_iter().chain(file.contexts().map(Some)).filter_map(|name| file.login(name, path).ok()).collect()
 }
 
 /// Whether two URLs name the same server.
 fn is_same(one: &str, other: &str) -> bool {
-    let authority = |url: &str| url.trim_end_matches('/').trim_start_matches("https://").to_ascii_lowercase();
     authority(one) == authority(other)
+}
+
+/// The `HOST:PORT` of a URL.
+fn authority(url: &str) -> String {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest).trim().trim_end_matches('/').to_ascii_lowercase();
+    rest.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}")).unwrap_or(rest)
 }
 
 #[cfg(test)]

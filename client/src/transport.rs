@@ -2,6 +2,7 @@
 
 use minipod_daemon::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::{
+    IMPERSONATE_GROUP, IMPERSONATE_USER,
     credentials::Credentials,
     tls::{TlsError, Trust},
 };
@@ -14,17 +15,39 @@ use tonic::{
 
 use crate::{client::Options, error::ClientError};
 
-/// A connection that adds the client's bearer token to each request.
-pub(crate) type Transport = InterceptedService<Channel, Bearer>;
+/// The header with a bearer token.
+const AUTHORIZATION: &str = "authorization";
 
-/// Adds a bearer token, if there is one.
+/// A connection that adds the client's bearer token and its impersonation to each request.
+pub(crate) type Transport = InterceptedService<Channel, Headers>;
+
+/// The user that a client acts as. The client's own user needs the verb `impersonate`.
 #[derive(Debug, Clone)]
-pub(crate) struct Bearer(Option<MetadataValue<Ascii>>);
+pub struct Impersonation {
+    /// The name of the user.
+    pub user: String,
+    /// The groups of the user.
+    pub groups: Vec<String>,
+}
 
-impl Interceptor for Bearer {
+/// The headers of each request.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Headers(Vec<(&'static str, MetadataValue<Ascii>)>);
+
+impl Headers {
+    fn add(&mut self, name: &'static str, text: &str) -> Result<(), String> {
+        let value = MetadataValue::<Ascii>::try_from(text.as_bytes());
+        let mut value = value.map_err(|_| format!("the header {name} cannot have control characters"))?;
+        value.set_sensitive(name == AUTHORIZATION);
+        self.0.push((name, value));
+        Ok(())
+    }
+}
+
+impl Interceptor for Headers {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(token) = &self.0 {
-            request.metadata_mut().insert("authorization", token.clone());
+        for (name, value) in &self.0 {
+            request.metadata_mut().append(*name, value.clone());
         }
         Ok(request)
     }
@@ -47,18 +70,25 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
             .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
     };
+    let mut headers = Headers::default();
+    if let Some(Impersonation { user, groups }) = &options.impersonation {
+        headers.add(IMPERSONATE_USER, user).map_err(bad)?;
+        groups.iter().try_for_each(|group| headers.add(IMPERSONATE_GROUP, group)).map_err(bad)?;
+    }
     if !address.starts_with("https://") {
         let endpoint = Endpoint::from_shared(address.to_owned()).map_err(|error| bad(error.to_string()))?;
-        return Ok(InterceptedService::new(set_up(endpoint).connect_lazy(), Bearer(None)));
+        return Ok(InterceptedService::new(set_up(endpoint).connect_lazy(), headers));
     }
     let unusable = |error: TlsError| bad(format!("its login cannot be used: {error}"));
-    let credentials = match (&options.credentials, crate::login::find(address)) {
-        (Some(credentials), _) => credentials.clone(),
-        (None, Some(login)) => Credentials::of(&login).map_err(unusable)?,
-        (None, None) => Credentials::none(Trust::System),
-    };
-    let channel = credentials.channel(address, set_up).map_err(unusable)?;
-    let token = credentials.token.map(|token| format!("Bearer {}", token.0).parse::<MetadataValue<Ascii>>());
-    let token = token.transpose().map_err(|_| bad("its token has characters that no token has".to_owned()))?;
-    Ok(InterceptedService::new(channel, Bearer(token)))
+    let found = || crate::login::find(address, options.config.as_deref()).as_ref().map(Credentials::of);
+    let credentials = options.credentials.clone().map(Ok).or_else(found).transpose().map_err(unusable)?;
+    let mut credentials = credentials.unwrap_or_else(|| Credentials::none(Trust::System));
+    if let Some(token) = &options.token {
+        // The server would prefer a certificate to the token.
+        (credentials.own, credentials.token) = (None, Some(token.clone()));
+    }
+    if let Some(token) = &credentials.token {
+        headers.add(AUTHORIZATION, &format!("Bearer {}", token.0)).map_err(bad)?;
+    }
+    Ok(InterceptedService::new(credentials.channel(address, set_up).map_err(unusable)?, headers))
 }

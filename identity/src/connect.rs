@@ -9,7 +9,7 @@ use std::{
 };
 
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, Error, InvalidMessage, pki_types::ServerName};
+use rustls::{CertificateError as Reason, ClientConfig, Error, InvalidMessage, pki_types::ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::{
@@ -63,15 +63,25 @@ impl Service<Uri> for Connector {
             let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await?;
             stream.set_nodelay(true)?;
             let connected = TlsConnector::from(config).connect(name, stream).await;
-            connected.map(TokioIo::new).map_err(|error| if is_plain(&error) { io::Error::other(PLAIN) } else { error })
+            connected.map(TokioIo::new).map_err(explained)
         })
     }
 }
 
 const PLAIN: &str = "the server does not speak TLS at this port: use http://, or the port of --secure-listen";
 
-/// Whether the server's first bytes are no TLS.
-fn is_plain(error: &io::Error) -> bool {
-    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
-    matches!(cause, Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)))
+/// Adds to the error of a handshake what the user can do.
+fn explained(error: io::Error) -> io::Error {
+    let advice = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => return io::Error::other(PLAIN),
+        Some(Error::InvalidCertificate(reason)) => match reason {
+            Reason::NotValidForName | Reason::NotValidForNameContext { .. } => {
+                "use one of the server's names, or start the API server with --tls-san=NAME"
+            }
+            Reason::UnknownIssuer | Reason::BadSignature => "use a kubeconfig or a join token of this server's cluster",
+            _ => return error,
+        },
+        _ => return error,
+    };
+    io::Error::other(format!("{error}; {advice}"))
 }

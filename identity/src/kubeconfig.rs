@@ -156,6 +156,21 @@ impl Kubeconfig {
     /// `authority` is the PEM text of the cluster's CA.
     #[must_use]
     pub fn new(servers: &[String], authority: &str, user: &str, certificate: &KeyAndCertificate) -> Kubeconfig {
+        let fields = UserFields {
+            client_certificate_data: base64::encode(certificate.certificate.as_bytes()),
+            client_key_data: base64::encode(certificate.key.as_bytes()),
+            ..UserFields::default()
+        };
+        Kubeconfig::of_user(servers, authority, user, fields, "")
+    }
+
+    /// As [`Kubeconfig::new`], for a user who has a token and works in this namespace.
+    #[must_use]
+    pub fn with_token(servers: &[String], authority: &str, user: &str, token: String, namespace: &str) -> Kubeconfig {
+        Kubeconfig::of_user(servers, authority, user, UserFields { token, ..UserFields::default() }, namespace)
+    }
+
+    fn of_user(servers: &[String], authority: &str, user: &str, fields: UserFields, namespace: &str) -> Kubeconfig {
         let name = |index: usize| if index == 0 { "minipod".to_owned() } else { format!("minipod-{}", index + 1) };
         let cluster = |(index, server): (usize, &String)| {
             let certificate_authority_data = base64::encode(authority.as_bytes());
@@ -164,13 +179,9 @@ impl Kubeconfig {
             Cluster { name: name(index), cluster }
         };
         let context = |index: usize| {
-            let context = ContextFields { cluster: name(index), user: user.to_owned(), namespace: String::new() };
+            let context =
+                ContextFields { cluster: name(index), user: user.to_owned(), namespace: namespace.to_owned() };
             Context { name: format!("{user}@{}", name(index)), context }
-        };
-        let fields = UserFields {
-            client_certificate_data: base64::encode(certificate.certificate.as_bytes()),
-            client_key_data: base64::encode(certificate.key.as_bytes()),
-            ..UserFields::default()
         };
         Kubeconfig {
             api_version: "v1".to_owned(),

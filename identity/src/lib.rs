@@ -26,6 +26,16 @@ pub mod user;
 /// The API server adds this metadata to its refusal when a node's certificate is revoked because the Node object was
 /// deleted. The agent then ends its pods.
 pub const NODE_REMOVED: &str = "minipod-node-removed";
+/// The API server adds this metadata to its refusal when a client speaks no TLS at the secure port.
+pub const USE_TLS: &str = "minipod-use-tls";
+/// The API server adds this metadata to lists if it has a plain port that lets everybody in. The value is its address.
+pub const OPEN_PORT: &str = "minipod-open-port";
+/// The metadata of an answer with a warning for the user. An answer can have several.
+pub const WARNING: &str = "minipod-warning";
+/// The header with the user that a caller wants to act as.
+pub const IMPERSONATE_USER: &str = "impersonate-user";
+/// The header with a group of that user. A request can have several.
+pub const IMPERSONATE_GROUP: &str = "impersonate-group";
 
 pub use authority::KeyAndCertificate;
 pub use certificate::Certificate;

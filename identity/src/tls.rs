@@ -135,13 +135,13 @@ pub struct ClientCertificates(Arc<dyn ClientCertVerifier>);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The certificate has expired.
-    #[error("the client's certificate has expired")]
+    #[error("the client's certificate has expired; ask the cluster's administrator for a new login or join token")]
     Expired,
     /// The certificate is not valid yet. One of the clocks is wrong.
     #[error("the client's certificate is not valid yet; compare the clocks of both machines")]
     NotYetValid,
     /// Another authority has issued the certificate.
-    #[error("the client's certificate was not issued by this cluster's CA")]
+    #[error("the client's certificate was not issued by this cluster's CA; use a kubeconfig of this cluster")]
     OtherAuthority,
     /// Any other reason.
     #[error("the client's certificate cannot be accepted: {0}")]
@@ -227,6 +227,9 @@ pub fn server(own: Arc<OwnCertificate>, clients: Arc<ClientCertificates>) -> Res
     let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.map_err(|error| TlsError::Unusable(error.to_string()))?;
     let mut config = config.with_client_cert_verifier(clients).with_cert_resolver(own);
+    // A resumed session has the client's certificate of the first one, so a renewed certificate would never count.
+    config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(config))
 }

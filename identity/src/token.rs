@@ -157,11 +157,14 @@ impl TokenKey {
 }
 
 /// Base64 for URLs, without padding.
-fn encode(bytes: &[u8]) -> String {
+#[must_use]
+pub fn encode(bytes: &[u8]) -> String {
     base64::encode(bytes).trim_end_matches('=').replace('+', "-").replace('/', "_")
 }
 
-fn decode(text: &str) -> Option<Vec<u8>> {
+/// The reverse of [`encode`]; `None` for any other text.
+#[must_use]
+pub fn decode(text: &str) -> Option<Vec<u8>> {
     if text.contains(['+', '/', '=', '\n', '\r']) {
         return None;
     }

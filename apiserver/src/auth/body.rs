@@ -8,12 +8,21 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use http_body::{Body as _, Frame, SizeHint};
-use tonic::{Status, body::Body};
+use tonic::{
+    Status,
+    body::Body,
+    codegen::http::{HeaderMap, header::CONTENT_TYPE},
+};
 
 use crate::wire::REQUEST_LIMIT_BYTES;
 
 /// Bytes before each message: whether it is compressed, and its length.
-const HEAD: usize = 5;
+pub const HEAD: usize = 5;
+
+/// Whether the body of a request has messages of gRPC.
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
 
 /// Reads a request's body up to the end of the first message. Returns that message, and a body that still has
 /// everything. An empty body has an empty message.

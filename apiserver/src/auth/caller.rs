@@ -14,6 +14,8 @@ pub enum Login {
     Certificate(Arc<Certificate>),
     /// The client has shown no certificate.
     None,
+    /// The client speaks no TLS at the secure port, and is refused.
+    WithoutTls,
     /// The client is refused, for this reason.
     Refused(Arc<str>),
 }

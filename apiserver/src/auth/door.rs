@@ -133,7 +133,7 @@ impl Door {
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
         timeout(HANDSHAKE, stream.peek(&mut first)).await.map_err(late)??;
         if first != [TLS_HANDSHAKE] {
-            return plain(stream, Login::Refused("this port speaks TLS: use https:// in the server's address".into()));
+            return plain(stream, Login::WithoutTls);
         }
         let acceptor = TlsAcceptor::from(Arc::clone(config));
         let stream = timeout(HANDSHAKE, acceptor.accept(stream)).await.map_err(late)??;
@@ -169,6 +169,10 @@ macro_rules! inner {
 
 impl AsyncRead for Connection {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        // A connection ends with its certificate. A daemon then connects again, and shows its renewed one.
+        if matches!(&self.peer.login, Login::Certificate(shown) if shown.not_after < SystemTime::now()) {
+            return Poll::Ready(Err(io::Error::other("the client's certificate has expired")));
+        }
         inner!(self, stream => Pin::new(stream).poll_read(context, buffer))
     }
 }

@@ -2,13 +2,13 @@
 
 use minipod_identity::{
     User,
-    rbac::{ClusterRoleBinding, Escalation, RoleBinding},
+    rbac::{Escalation, RoleBinding},
 };
 use minipod_proto::{
-    Kind,
+    Kind, defaults,
     v1::{Document, Object, object},
+    validate,
 };
-use serde::de::DeserializeOwned;
 
 use super::Access;
 use crate::error::ApiError;
@@ -18,38 +18,57 @@ impl Access {
     /// replaces.
     ///
     /// # Errors
-    /// [`ApiError::Forbidden`] when the object would grant rights that the user lacks.
+    /// [`ApiError::Forbidden`] when the object would grant rights that the user lacks, and [`ApiError::Invalid`] when
+    /// the server cannot tell what it would grant.
     pub fn may_write(&self, user: &User, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
         let (Some(kind), Some(document)) = (new.kind_of(), document_in(new)) else { return Ok(()) };
-        let old = old.and_then(document_in);
-        self.may_grant(user, kind, old, document).map_err(|refused| ApiError::Forbidden(refused.to_string()))
-    }
-
-    fn may_grant(&self, user: &User, kind: Kind, old: Option<&Document>, new: &Document) -> Result<(), Escalation> {
-        let policy = self.policy();
-        // The registry refuses an object that cannot be read.
-        match kind {
-            Kind::Role => match new.read() {
-                Ok(new) => policy.may_write_role(user, stored(old).as_ref(), &new),
-                Err(_) => Ok(()),
-            },
-            Kind::ClusterRole => match new.read() {
-                Ok(new) => policy.may_write_cluster_role(user, stored(old).as_ref(), &new),
-                Err(_) => Ok(()),
-            },
-            Kind::RoleBinding => match (new.read::<RoleBinding>(), stored::<RoleBinding>(old)) {
-                (Ok(new), Some(old)) if (&old.subjects, &old.role_ref) == (&new.subjects, &new.role_ref) => Ok(()),
-                (Ok(new), _) => policy.may_bind(user, &new.metadata.namespace, &new.role_ref),
-                (Err(_), _) => Ok(()),
-            },
-            Kind::ClusterRoleBinding => match (new.read::<ClusterRoleBinding>(), stored::<ClusterRoleBinding>(old)) {
-                (Ok(new), Some(old)) if (&old.subjects, &old.role_ref) == (&new.subjects, &new.role_ref) => Ok(()),
-                (Ok(new), _) => policy.may_bind(user, "", &new.role_ref),
-                (Err(_), _) => Ok(()),
-            },
-            _ => Ok(()),
+        check_content(document)?;
+        let mut document = document.clone();
+        if kind.namespaced() && document.meta().namespace.is_empty() {
+            defaults::NAMESPACE.clone_into(&mut document.meta_mut().namespace);
+        }
+        match self.may_grant(user, kind, old.and_then(document_in), &document) {
+            Ok(decision) => decision.map_err(|refused| ApiError::Forbidden(refused.to_string())),
+            Err(error) => Err(unreadable(document, &error)),
         }
     }
+
+    fn may_grant(
+        &self,
+        user: &User,
+        kind: Kind,
+        old: Option<&Document>,
+        new: &Document,
+    ) -> serde_json::Result<Result<(), Escalation>> {
+        let policy = self.roles.policy();
+        Ok(match kind {
+            Kind::Role => policy.may_write_role(user, old.and_then(|old| old.read().ok()).as_ref(), &new.read()?),
+            Kind::ClusterRole => {
+                policy.may_write_cluster_role(user, old.and_then(|old| old.read().ok()).as_ref(), &new.read()?)
+            }
+            // Both kinds have the same fields. A change of the metadata alone grants nothing.
+            Kind::RoleBinding | Kind::ClusterRoleBinding if old.is_none_or(|old| old.content != new.content) => {
+                let namespace = if kind.namespaced() { new.meta().namespace.as_str() } else { "" };
+                policy.may_bind(user, namespace, &new.read::<RoleBinding>()?.role_ref)
+            }
+            _ => Ok(()),
+        })
+    }
+}
+
+/// Refuses content with a second kind or second metadata. The check of rights would read one, and the store the other.
+fn check_content(document: &Document) -> Result<(), ApiError> {
+    let fields = document.fields().unwrap_or_default();
+    match ["apiVersion", "kind", "metadata"].into_iter().find(|name| fields.contains_key(*name)) {
+        Some(name) => Err(ApiError::Invalid(format!("content: found {name:?}: want it in the document's own field"))),
+        None => Ok(()),
+    }
+}
+
+/// The error for a document that cannot be read. Validation has the better texts, if it finds the problem too.
+fn unreadable(document: Document, error: &serde_json::Error) -> ApiError {
+    let problems: Vec<String> = validate::create(&document.into()).iter().map(ToString::to_string).collect();
+    ApiError::Invalid(if problems.is_empty() { format!("object: {error}") } else { problems.join("\n") })
 }
 
 fn document_in(object: &Object) -> Option<&Document> {
@@ -57,8 +76,4 @@ fn document_in(object: &Object) -> Option<&Document> {
         Some(object::Kind::Document(document)) => Some(document),
         _ => None,
     }
-}
-
-fn stored<T: DeserializeOwned>(old: Option<&Document>) -> Option<T> {
-    old.and_then(|old| old.read().ok())
 }

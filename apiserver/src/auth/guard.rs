@@ -1,42 +1,47 @@
-//! The guard of the API: finds out who makes a request, and refuses what the caller may not do. Every request passes it
-//! before a service sees it.
+//! The guard of the API. Every request passes it before a service sees it. The guard refuses what the caller may not do,
+//! tells the audit log, and adds warnings to the answer.
 
 use std::{
     convert::Infallible,
+    net::SocketAddr,
     sync::Arc,
     task::{Context, Poll},
-    time::SystemTime,
 };
 
 use futures_util::future::BoxFuture;
-use minipod_identity::{
-    User,
-    rbac::{Decision, Request as Question},
-};
+use minipod_identity::{OPEN_PORT, WARNING};
 use tonic::{
     Status,
     body::Body,
-    codegen::{Service, http},
+    codegen::{
+        Service,
+        http::{HeaderMap, HeaderValue, Request, Response},
+    },
 };
 use tower::Layer;
 
-use super::{
-    Access,
-    body::first_message,
-    caller::{Caller, Login, Peer},
-    plain_http,
-    table::{Needs, Right, needs},
-};
+use super::{Access, Caller, admit::Admission, audit::AuditLog, body::is_grpc, plain_http, reviews::Review};
+use crate::notes;
+
+/// Most warnings in one answer, and the most characters of each. Clients accept 8 KiB of headers or more.
+const WARNINGS: (usize, usize) = (4, 1_500);
 
 /// Puts the guard before all services.
 #[derive(Clone)]
-pub struct GuardLayer(Arc<Access>);
+pub struct GuardLayer(Arc<Shared>);
+
+struct Shared {
+    access: Arc<Access>,
+    audit: Option<Arc<AuditLog>>,
+    open_port: Option<HeaderValue>,
+}
 
 impl GuardLayer {
-    /// A guard that decides by `access`.
+    /// A guard that decides by `access`. `open_port`: the address of a plain port at which everybody gets in.
     #[must_use]
-    pub fn new(access: Arc<Access>) -> GuardLayer {
-        GuardLayer(access)
+    pub fn new(access: Arc<Access>, audit: Option<AuditLog>, open_port: Option<SocketAddr>) -> GuardLayer {
+        let open_port = open_port.and_then(|address| address.to_string().parse().ok());
+        GuardLayer(Arc::new(Shared { access, audit: audit.map(Arc::new), open_port }))
     }
 }
 
@@ -44,147 +49,92 @@ impl<S> Layer<S> for GuardLayer {
     type Service = Guard<S>;
 
     fn layer(&self, inner: S) -> Guard<S> {
-        Guard { access: Arc::clone(&self.0), inner }
+        Guard { shared: Arc::clone(&self.0), inner }
     }
 }
 
 /// A service behind the guard.
 #[derive(Clone)]
 pub struct Guard<S> {
-    access: Arc<Access>,
+    shared: Arc<Shared>,
     inner: S,
 }
 
-impl<S> Service<http::Request<Body>> for Guard<S>
+impl<S> Service<Request<Body>> for Guard<S>
 where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible> + Clone + Send + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send,
 {
-    type Response = http::Response<Body>;
+    type Response = Response<Body>;
     type Error = Infallible;
-    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
         // The service that was polled must take this request, so the clone stays here.
-        let clone = self.inner.clone();
-        let mut inner = std::mem::replace(&mut self.inner, clone);
-        let is_grpc = is_grpc(&request);
-        if !is_grpc && let Some(answer) = plain_http::public(request.uri().path(), self.access.trouble()) {
-            return Box::pin(std::future::ready(Ok(answer)));
+        let clone = self.clone();
+        Box::pin(std::mem::replace(self, clone).answer(request))
+    }
+}
+
+impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> Guard<S> {
+    async fn answer(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+        let Guard { shared, mut inner } = self;
+        let (mut head, mut body) = request.into_parts();
+        let is_grpc = is_grpc(&head.headers);
+        if !is_grpc && let Some(answer) = plain_http::public(head.uri.path(), shared.access.trouble()) {
+            return Ok(answer);
         }
-        let peer = request.extensions().get::<Peer>().cloned();
-        if let Some(Peer { address, login: Login::Root }) = peer {
-            request.extensions_mut().insert(Caller::root(address));
-            return Box::pin(inner.call(request));
-        }
-        let access = Arc::clone(&self.access);
-        Box::pin(async move {
-            match admit(&access, peer, request).await {
-                Ok(request) => {
-                    let pki = if is_grpc { None } else { access.pki.get() };
-                    match plain_http::with_login(request.uri().path(), pki.as_ref().map(|pki| &pki.tokens)) {
-                        Some(answer) => Ok(answer),
-                        None => inner.call(request).await,
-                    }
+        let mut admission = Admission { is_audited: shared.audit.is_some(), ..Admission::default() };
+        let admitted = admission.check(&shared.access, &head, &mut body).await;
+        let mut record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
+        let answer = match admitted {
+            Err(status) if is_grpc => status.into_http(),
+            Err(status) => plain_http::error(&status),
+            Ok(caller) if is_grpc => {
+                let open_port = shared.open_port.as_ref().filter(|_| head.uri.path() == "/minipod.v1.Objects/List");
+                head.extensions.insert(caller);
+                let (Ok(mut answer), notes) = notes::collect(inner.call(Request::from_parts(head, body))).await;
+                if let Some(address) = open_port {
+                    answer.headers_mut().insert(OPEN_PORT, address.clone());
                 }
-                Err(status) if is_grpc => Ok(status.into_http()),
-                Err(status) => Ok(plain_http::error(&status)),
+                add_warnings(answer.headers_mut(), notes.warnings);
+                if let Some(record) = &mut record {
+                    record.violations = notes.violations;
+                }
+                answer
             }
+            // Boxed, because this future is large and rarely needed.
+            Ok(caller) => Box::pin(answer_http(&shared.access, &caller, Request::from_parts(head, body))).await,
+        };
+        Ok(match record {
+            Some(record) => record.follow(answer, is_grpc),
+            None => answer,
         })
     }
 }
 
-fn is_grpc(request: &http::Request<Body>) -> bool {
-    let kind = request.headers().get(http::header::CONTENT_TYPE);
-    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
-}
-
-/// Checks a request. Returns it with its [`Caller`] if the caller may make it.
-async fn admit(
-    access: &Access,
-    peer: Option<Peer>,
-    request: http::Request<Body>,
-) -> Result<http::Request<Body>, Status> {
-    let peer = peer.ok_or_else(|| Status::unauthenticated("the connection has no login"))?;
-    let needed = needs(request.uri().path());
-    let bearer = request.headers().get(http::header::AUTHORIZATION).map(http::HeaderValue::as_bytes);
-    let user = match needed {
-        Some(Needs::Nothing | Needs::ApiServer) if !matches!(peer.login, Login::Refused(_)) => User::anonymous(),
-        _ => identify(access, &peer.login, bearer, SystemTime::now()).await?,
-    };
-    let caller = Caller { user: Arc::new(user), address: peer.address };
-    let request = match needed {
-        None if caller.is_master() => request,
-        None => return Err(denied(&caller.user, "call", request.uri().path())),
-        Some(Needs::Login | Needs::Nothing | Needs::ApiServer) => request,
-        Some(_) if caller.is_master() => request,
-        Some(Needs::AnyNode) if caller.user.node_name().is_some() => request,
-        Some(Needs::AnyNode) => return Err(denied(&caller.user, "serve a request to a node:", "it is no node")),
-        Some(needed) => {
-            let (head, body) = request.into_parts();
-            let (message, body) = first_message(body).await?;
-            let invalid = |error| Status::invalid_argument(format!("the message cannot be decoded: {error}"));
-            match needed {
-                Needs::Node(read) => caller.check_node(&read(&message).map_err(invalid)?)?,
-                Needs::Rights(read) => access.check(&caller.user, &read(&message).map_err(invalid)?)?,
-                Needs::Nothing | Needs::Login | Needs::AnyNode | Needs::ApiServer => {}
-            }
-            http::Request::from_parts(head, body)
-        }
-    };
-    let mut request = request;
-    request.extensions_mut().insert(caller);
-    Ok(request)
-}
-
-/// Finds the user by the connection's certificate, or else by the request's bearer token.
-async fn identify(access: &Access, login: &Login, bearer: Option<&[u8]>, now: SystemTime) -> Result<User, Status> {
-    match login {
-        // The guard lets these requests through without a check.
-        Login::Root => Ok(Caller::root(None).user.as_ref().clone()),
-        Login::Refused(why) => Err(Status::unauthenticated(why.as_ref())),
-        Login::Certificate(certificate) if certificate.not_after < now => {
-            Err(Status::unauthenticated("the client's certificate has expired"))
-        }
-        Login::Certificate(certificate) => access.check_revoked(certificate).map(|()| certificate.user.clone()),
-        Login::None => match bearer {
-            Some(header) => access.user_of_token(header).await,
-            None => Err(Status::unauthenticated(
-                "a login is needed: a client certificate or a token; `minictl --kubeconfig FILE` uses those of a file",
-            )),
-        },
+/// Answers an allowed request that is not gRPC.
+async fn answer_http(access: &Access, caller: &Caller, request: Request<Body>) -> Response<Body> {
+    let path = request.uri().path();
+    if let Some(review) = Review::at(path) {
+        return review.answer(access, &caller.user, request).await.unwrap_or_else(|status| plain_http::error(&status));
     }
+    let answer = plain_http::with_login(path, access.pki.get().as_ref().map(|pki| &pki.tokens));
+    answer.unwrap_or_else(|| plain_http::error(&Status::not_found(format!("this server has nothing at {path}"))))
 }
 
-fn denied(user: &User, verb: &str, what: &str) -> Status {
-    Status::permission_denied(format!("user {:?} cannot {verb} {what}", user.name))
-}
-
-impl Access {
-    /// Checks that a user has all these rights.
-    ///
-    /// # Errors
-    /// PERMISSION_DENIED for the first right that is missing, with a role that has it.
-    pub fn check(&self, user: &User, rights: &[Right]) -> Result<(), Status> {
-        let policy = self.policy();
-        for right in rights {
-            let question = Question {
-                user,
-                verb: right.verb,
-                group: &right.group,
-                resource: &right.resource,
-                subresource: right.subresource,
-                namespace: &right.namespace,
-                name: &right.name,
-            };
-            if let Decision::Denied { reason } = policy.authorize(&question) {
-                return Err(Status::permission_denied(reason));
-            }
+fn add_warnings(headers: &mut HeaderMap, mut warnings: Vec<String>) {
+    warnings.sort_unstable();
+    warnings.dedup();
+    for warning in warnings.iter().take(WARNINGS.0) {
+        let text: String =
+            warning.chars().take(WARNINGS.1).map(|c| if c.is_ascii_graphic() { c } else { ' ' }).collect();
+        if let Ok(value) = HeaderValue::try_from(text) {
+            headers.append(WARNING, value);
         }
-        Ok(())
     }
 }

@@ -4,6 +4,10 @@ use minipod_identity::join::BootstrapToken;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
+/// The refusal of a token that has no use left.
+pub const USED: &str = "the join token was used already; make one for each machine, or one for several: \
+                        minictl token create --uses=N";
+
 /// The daemon that a token is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Daemon {
@@ -86,8 +90,7 @@ impl TokenRecord {
             return Ok((daemon, false));
         }
         if self.machines.len() >= usize::try_from(self.uses).unwrap_or(0) {
-            return Err("the join token was used already; make one for each machine, or one for several: \
-                        minictl token create --uses=N");
+            return Err(USED);
         }
         self.machines.push(machine.to_owned());
         Ok((daemon, true))

@@ -2,54 +2,60 @@
 //!
 //! Every connection comes through a [`door`], which finds the login of the connection. Every request then passes the
 //! [`guard`], which finds the user and asks the roles ([`minipod_identity::rbac`]) for the rights that [`table`] lists.
-//! Services find the [`Caller`] in the request. `grants.rs` has the rule that nobody grants more rights than they have.
+//! `admit.rs` has these checks in their order. Services find the [`Caller`] in the request. `grants.rs` has the rule that
+//! nobody grants more rights than they have. The [`audit`] log gets each request with its outcome.
 
+mod admit;
+pub mod audit;
+mod authorize;
 mod body;
 pub mod caller;
 pub mod door;
 mod grants;
 pub mod guard;
+mod identify;
 pub mod join_tokens;
+pub mod oidc;
 mod plain_http;
+pub mod reviews;
+pub mod roles;
 pub mod table;
 pub mod tokens;
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::{fmt::Display, sync::Arc};
 
-use minipod_identity::{
-    Certificate, NODE_REMOVED,
-    rbac::{Objects, Policy, defaults},
-};
+use minipod_identity::{Certificate, NODE_REMOVED};
 use tonic::{Status, metadata::MetadataValue};
 
 pub use caller::{Caller, Login, Peer};
 
 use crate::{cache::Cache, pki::PkiSlot};
 
+/// The value of a flag cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct FlagError(String);
+
+impl FlagError {
+    fn new(flag: &str, value: impl Display, why: impl Display) -> FlagError {
+        FlagError(format!("--{flag} {value}: {why}"))
+    }
+}
+
 /// Decides who may do what.
 pub struct Access {
     cache: Arc<Cache>,
     pki: PkiSlot,
-    policy: RwLock<Arc<Policy>>,
+    provider: Option<oidc::Provider>,
+    /// The roles and bindings of the cluster.
+    pub roles: roles::Roles,
 }
 
 impl Access {
-    /// Decides by the default roles, until [`Access::set_policy`] brings those of the cluster.
+    /// Lets only administrators in, until [`roles::Roles::refresh`] has read the roles of the cluster.
     #[must_use]
-    pub fn new(cache: Arc<Cache>, pki: PkiSlot) -> Arc<Access> {
-        let policy = Policy::new(&Objects { cluster: defaults(), ..Objects::default() });
-        Arc::new(Access { cache, pki, policy: RwLock::new(Arc::new(policy)) })
-    }
-
-    /// The present roles and bindings.
-    #[must_use]
-    pub fn policy(&self) -> Arc<Policy> {
-        Arc::clone(&self.policy.read().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Replaces the roles and bindings.
-    pub fn set_policy(&self, policy: Policy) {
-        *self.policy.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
+    pub fn new(cache: Arc<Cache>, pki: PkiSlot, provider: Option<oidc::Provider>) -> Arc<Access> {
+        Arc::new(Access { roles: roles::Roles::new(Arc::clone(&cache)), cache, pki, provider })
     }
 
     /// The reason why this server cannot work now.

@@ -55,17 +55,30 @@ fn version() -> serde_json::Value {
     })
 }
 
-/// An error as a `Status` object of Kubernetes.
+/// The HTTP code and Kubernetes' reason for a code of gRPC.
 #[must_use]
-pub fn error(status: &Status) -> http::Response<Body> {
-    let (code, reason) = match status.code() {
+pub fn code_and_reason(code: Code) -> (u16, &'static str) {
+    match code {
+        Code::Ok => (200, ""),
+        Code::InvalidArgument | Code::OutOfRange => (400, "BadRequest"),
         Code::Unauthenticated => (401, "Unauthorized"),
         Code::PermissionDenied => (403, "Forbidden"),
         Code::NotFound => (404, "NotFound"),
-        Code::InvalidArgument | Code::OutOfRange => (400, "BadRequest"),
+        Code::Unimplemented => (405, "MethodNotAllowed"),
+        Code::AlreadyExists => (409, "AlreadyExists"),
+        Code::Aborted | Code::FailedPrecondition => (409, "Conflict"),
+        Code::ResourceExhausted => (429, "TooManyRequests"),
+        Code::Cancelled => (499, "ClientClosedRequest"),
         Code::Unavailable => (503, "ServiceUnavailable"),
-        _ => (500, "InternalError"),
-    };
+        Code::DeadlineExceeded => (504, "Timeout"),
+        Code::Unknown | Code::Internal | Code::DataLoss => (500, "InternalError"),
+    }
+}
+
+/// An error as a `Status` object of Kubernetes.
+#[must_use]
+pub fn error(status: &Status) -> http::Response<Body> {
+    let (code, reason) = code_and_reason(status.code());
     let answer = json!({
         "kind": "Status",
         "apiVersion": "v1",
@@ -78,7 +91,8 @@ pub fn error(status: &Status) -> http::Response<Body> {
     json_answer(code, &answer)
 }
 
-fn json_answer(code: u16, value: &serde_json::Value) -> http::Response<Body> {
+/// An answer with this HTTP code and a body of JSON.
+pub fn json_answer(code: u16, value: &serde_json::Value) -> http::Response<Body> {
     answer(code, "application/json", value.to_string())
 }
 

@@ -2,22 +2,24 @@
 //!
 //! A call that is missing here is refused, and a test compares this table with the API's definition.
 
+use minipod_identity::user::SCHEDULER;
 use minipod_proto::{
-    Kind,
+    Kind, Resource, defaults,
+    selector::FieldSelector,
     v1::{
-        AcceptNodeRequest, AgentMessage, BindBatchRequest, CopyFrame, CreateManyRequest, CreateRequest,
-        CreateTokenRequest, DeleteRequest, EvictRequest, ExecFrame, ExplainRequest, GetRequest, ListRequest,
-        LogsRequest, Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest, RegisterRequest,
-        ReportUnschedulableRequest, ResizeRequest, UpdateRequest, WatchRequest, agent_message, copy_frame, exec_frame,
-        port_frame,
+        AcceptNodeRequest, AgentMessage, BindBatchRequest, CopyFrame, CreateJoinTokenRequest, CreateManyRequest,
+        CreateRequest, CreateTokenRequest, DeleteRequest, EvictRequest, ExecFrame, ExplainRequest, FitRequest,
+        GetRequest, ListRequest, LogsRequest, Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest,
+        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, UpdateRequest, WatchRequest, agent_message,
+        copy_frame, exec_frame, port_frame,
     },
 };
 use prost::{DecodeError, Message};
 
-use super::plain_http;
+use super::{join_tokens::Daemon, plain_http, reviews::Review};
 
 /// A right: a verb for a resource.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Right {
     /// The verb, such as `get`.
     pub verb: &'static str,
@@ -31,6 +33,16 @@ pub struct Right {
     pub namespace: String,
     /// The object's name; empty if the call is not about one object.
     pub name: String,
+    /// For a list or watch of pods: the one node whose pods it selects. That node needs no role.
+    pub pods_of_node: String,
+}
+
+impl Right {
+    /// A right for all objects of a resource, in all namespaces.
+    #[must_use]
+    pub fn new(verb: &'static str, group: &str, resource: &str) -> Right {
+        Right { verb, group: group.to_owned(), resource: resource.to_owned(), ..Right::default() }
+    }
 }
 
 /// What a call needs.
@@ -40,6 +52,10 @@ pub enum Needs {
     Nothing,
     /// Any login.
     Login,
+    /// The caller's own certificate. A token or impersonation must not lead to a login that outlasts it.
+    Certificate,
+    /// The right for this review, which is no call of gRPC.
+    Review(Review),
     /// All rights that the function reads from the call's first message.
     Rights(fn(&[u8]) -> Result<Vec<Right>, DecodeError>),
     /// The certificate of the node that the function reads from the call's first message.
@@ -73,11 +89,11 @@ pub fn needs(path: &str) -> Option<Needs> {
             }),
             "Objects/List" => Rights(|bytes| {
                 let request = ListRequest::decode(bytes)?;
-                Ok(vec![of_kind("list", &request.kind, "", request.namespace, String::new())])
+                Ok(vec![selected("list", &request.kind, request.namespace, &request.field_selector)])
             }),
             "Objects/Watch" => Rights(|bytes| {
                 let request = WatchRequest::decode(bytes)?;
-                Ok(vec![of_kind("watch", &request.kind, "", request.namespace, String::new())])
+                Ok(vec![selected("watch", &request.kind, request.namespace, &request.field_selector)])
             }),
             "Objects/Update" => Rights(|bytes| updated(bytes, "")),
             "Objects/UpdateStatus" => Rights(|bytes| updated(bytes, "status")),
@@ -153,7 +169,11 @@ pub fn needs(path: &str) -> Option<Needs> {
                 let ExplainRequest { namespace, pod } = ExplainRequest::decode(bytes)?;
                 Ok(vec![Right { namespace, name: pod, ..own("get", "schedulings") }])
             }),
-            "Explaining/Fit" => Rights(|_| Ok(vec![own("fit", "schedulings")])),
+            "Explaining/Fit" => Rights(|bytes| {
+                let pods = FitRequest::decode(bytes)?.pods;
+                let namespaces = pods.iter().map(|pod| or_default(pod.namespace()));
+                Ok(distinct(namespaces, |namespace| Right { namespace, ..own("fit", "schedulings") }))
+            }),
             "Explaining/Answer" => Rights(|_| Ok(vec![own("update", "schedulings")])),
 
             "NodeAccess/Accept" => Rights(|bytes| {
@@ -169,7 +189,8 @@ pub fn needs(path: &str) -> Option<Needs> {
             "Stores/Snapshot" => Rights(|_| Ok(vec![own("create", "stores")])),
             "Stores/AddMember" | "Stores/RemoveMember" => Rights(|_| Ok(vec![own("update", "stores")])),
 
-            "Identities/WhoAmI" | "Identities/CanI" | "Identities/Renew" => Login,
+            "Identities/WhoAmI" | "Identities/CanI" => Login,
+            "Identities/Renew" => Needs::Certificate,
             // The token in the message is the login.
             "Identities/Join" => Needs::Nothing,
             "Identities/CreateToken" => Rights(|bytes| {
@@ -177,11 +198,8 @@ pub fn needs(path: &str) -> Option<Needs> {
                 Ok(vec![of_kind("create", Kind::ServiceAccount.name(), "token", namespace, name)])
             }),
             "Identities/PodToken" => Node(|bytes| Ok(PodTokenRequest::decode(bytes)?.node)),
-            "Identities/ReviewToken" => Rights(|_| {
-                let (group, resource) = ("authentication.k8s.io".to_owned(), "tokenreviews".to_owned());
-                Ok(vec![Right { group, resource, ..own("create", "") }])
-            }),
-            "Identities/CreateJoinToken" => Rights(|_| Ok(vec![own("create", "jointokens")])),
+            "Identities/ReviewToken" => Rights(|_| Ok(vec![Review::Token.right()])),
+            "Identities/CreateJoinToken" => Rights(join_token),
             "Identities/ListJoinTokens" => Rights(|_| Ok(vec![own("list", "jointokens")])),
             "Identities/DeleteJoinToken" => Rights(|_| Ok(vec![own("delete", "jointokens")])),
 
@@ -200,11 +218,32 @@ pub fn needs(path: &str) -> Option<Needs> {
             _ => return None,
         });
     }
+    if let Some(review) = Review::at(path) {
+        return Some(Needs::Review(review));
+    }
     // The health of this server, the definition of its API, and the key that checks the tokens of service accounts.
     if [plain_http::ISSUER, plain_http::KEYS].contains(&path) {
         return Some(Login);
     }
     ["/grpc.health.v1.Health/", "/grpc.reflection."].iter().any(|prefix| path.starts_with(prefix)).then_some(Login)
+}
+
+/// Whoever has a join token can become its daemon. An API server gets the key of the CA, and with it every right.
+fn join_token(bytes: &[u8]) -> Result<Vec<Right>, DecodeError> {
+    let of_daemon = match Daemon::parse(&CreateJoinTokenRequest::decode(bytes)?.daemon) {
+        Some(Daemon::ApiServer) => Some(Right::new("*", "*", "*")),
+        Some(Daemon::Scheduler) => Some(Right { name: SCHEDULER.to_owned(), ..Right::new("impersonate", "", "users") }),
+        Some(Daemon::Node) | None => None,
+    };
+    Ok([own("create", "jointokens")].into_iter().chain(of_daemon).collect())
+}
+
+/// The right for a list or a watch. A field selector can narrow it to one name, or to the pods of one node.
+fn selected(verb: &'static str, kind: &str, namespace: String, fields: &str) -> Right {
+    let selector = Kind::from_name(kind).and_then(|kind| FieldSelector::parse(kind, fields).ok());
+    let exact = |field| selector.as_ref().and_then(|selector| selector.exact(field)).unwrap_or_default().to_owned();
+    let pods_of_node = if kind == Kind::Pod.name() { exact("spec.nodeName") } else { String::new() };
+    Right { pods_of_node, ..of_kind(verb, kind, "", namespace, exact("metadata.name")) }
 }
 
 fn updated(bytes: &[u8], subresource: &'static str) -> Result<Vec<Right>, DecodeError> {
@@ -218,24 +257,34 @@ fn of_objects<'a>(
     subresource: &'static str,
     objects: impl Iterator<Item = &'a Object>,
 ) -> Vec<Right> {
-    let rights = objects.map(|object| {
-        let kind = object.kind_of().map_or("", Kind::name);
-        let name = if verb == "create" { String::new() } else { object.meta().name.clone() };
-        // The registry writes an object without a namespace into this one.
-        let is_default = object.meta().namespace.is_empty() && object.kind_of().is_some_and(Kind::namespaced);
-        let namespace = if is_default { "default" } else { &object.meta().namespace };
-        of_kind(verb, kind, subresource, namespace.to_owned(), name)
-    });
-    let mut rights: Vec<Right> = rights.collect();
+    let mut rights: Vec<Right> = objects.map(|object| of_object(verb, subresource, object)).collect();
     rights.sort();
     rights.dedup();
     rights
 }
 
+pub(super) fn of_object(verb: &'static str, subresource: &'static str, object: &Object) -> Right {
+    let name = if verb == "create" { String::new() } else { object.meta().name.clone() };
+    of_kind(verb, object.kind_of().map_or("", Kind::name), subresource, or_default(&object.meta().namespace), name)
+}
+
+/// The namespace into which the registry writes an object.
+fn or_default(namespace: &str) -> String {
+    if namespace.is_empty() { defaults::NAMESPACE } else { namespace }.to_owned()
+}
+
 fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace: String, name: String) -> Right {
-    // Of an unknown kind nobody but an administrator has a right. The service then refuses the kind.
-    let (group, resource) = Kind::from_name(kind).map_or(("", kind), |kind| (kind.group(), kind.plural()));
-    Right { verb, group: group.to_owned(), resource: resource.to_owned(), subresource, namespace, name }
+    let known = Kind::from_name(kind);
+    let namespace = match known {
+        // As in Kubernetes, a role in a namespace can allow to read that namespace.
+        Some(Kind::Namespace) if verb == "get" => name.clone(),
+        Some(kind) if kind.namespaced() => namespace,
+        // A role in a namespace does not count for objects of the whole cluster, whatever the request says.
+        _ => String::new(),
+    };
+    // The service refuses an unknown kind.
+    let (group, resource) = known.map_or(("", kind), |kind| (kind.group(), kind.plural()));
+    Right { subresource, namespace, name, ..Right::new(verb, group, resource) }
 }
 
 fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name: String) -> Right {
@@ -244,13 +293,15 @@ fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name
 
 /// A right for a resource of minipod, in all namespaces.
 fn own(verb: &'static str, resource: &str) -> Right {
-    let (namespace, name) = Default::default();
-    Right { verb, group: OWN.to_owned(), resource: resource.to_owned(), subresource: "", namespace, name }
+    Right::new(verb, OWN, resource)
 }
 
-/// One right for each different namespace.
+/// One right for each different namespace. An empty list needs the right in all namespaces.
 fn distinct(namespaces: impl Iterator<Item = String>, right: impl Fn(String) -> Right) -> Vec<Right> {
     let mut namespaces: Vec<String> = namespaces.collect();
+    if namespaces.is_empty() {
+        namespaces.push(String::new());
+    }
     namespaces.sort();
     namespaces.dedup();
     namespaces.into_iter().map(right).collect()

@@ -1,103 +1,101 @@
-//! Writes the default roles at the start, and gives [`Access`] the roles of the cluster after each change.
+//! Tells [`Access`] of each change of the roles. Writes the default roles, and the rules of roles that collect others.
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::select_all;
-use minipod_identity::rbac::{ClusterObjects, Objects, Policy, defaults, reconcile};
-use minipod_proto::{
-    Kind,
-    v1::{CreateRequest, Document, Object, UpdateRequest, object},
-};
-use serde::{Serialize, de::DeserializeOwned};
+use futures_util::future::{join_all, select_all};
+use minipod_daemon::backoff::Backoff;
+use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, defaults, reconcile};
+use minipod_proto::v1::{CreateRequest, Document, Object, UpdateRequest};
+use serde::Serialize;
 
 use crate::{
-    auth::Access,
-    cache::{Cache, Cut, Filter, Subscription},
+    auth::{
+        Access,
+        roles::{KINDS, Roles, cluster_objects},
+    },
+    cache::{Cache, Filter},
     error::ApiError,
     registry::{ANY_WRITE, Registry},
 };
 
-/// The kinds of roles and bindings.
-const KINDS: [Kind; 4] = [Kind::Role, Kind::ClusterRole, Kind::RoleBinding, Kind::ClusterRoleBinding];
-/// Pause after a failed attempt to write the default roles.
-const RETRY: Duration = Duration::from_secs(1);
+/// First and longest pause after a write that failed.
+const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// Writes the default roles, and then follows the changes of all roles.
+/// Follows and writes at the same time, so that a store that takes no writes keeps nobody out.
 pub async fn run(registry: Arc<Registry>, access: Arc<Access>) {
-    while let Err(error) = write_defaults(&registry).await {
-        tracing::debug!(%error, "the default roles are not there yet");
-        tokio::time::sleep(RETRY).await;
-    }
-    loop {
+    registry.cache.passed(0).await;
+    let following = async {
         // If a watch is cut, new ones begin.
-        if let Err(error) = follow(&registry.cache, &access).await {
+        while let Err(error) = follow(&registry.cache, &access.roles).await {
             tracing::debug!(%error, "the roles are read again");
         }
-    }
+    };
+    let writing = async {
+        let mut changes = access.roles.changes();
+        persist(|| write_defaults(&registry)).await;
+        access.roles.defaults_are_stored();
+        while changes.changed().await.is_ok() {
+            persist(|| write_collected(&registry)).await;
+        }
+    };
+    tokio::join!(following, writing);
 }
 
-async fn follow(cache: &Arc<Cache>, access: &Access) -> Result<(), ApiError> {
+async fn follow(cache: &Arc<Cache>, roles: &Roles) -> Result<(), ApiError> {
     let mut watches = Vec::new();
     for kind in KINDS {
         watches.push(cache.subscribe(kind, Filter::everything(kind)?, cache.revision())?);
     }
     loop {
-        // The objects are of this revision or a later one, so older changes need no new policy.
-        let known = cache.revision();
-        access.set_policy(Policy::new(&objects(cache)));
-        while changed(&mut watches).await? <= known {}
+        roles.refresh();
+        select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))).await.0?;
     }
 }
 
-/// Waits for the next changes. Returns the revision of the last one.
-async fn changed(watches: &mut [Subscription]) -> Result<i64, Cut> {
-    let waiting = watches.iter_mut().map(|watch| Box::pin(watch.next()));
-    let deliveries = select_all(waiting).await.0?;
-    Ok(deliveries.iter().filter_map(|delivery| delivery.entry.as_ref()).map(|entry| entry.revision).max().unwrap_or(0))
-}
-
-fn objects(cache: &Cache) -> Objects {
-    Objects {
-        cluster: cluster_objects(cache),
-        roles: read(cache, Kind::Role),
-        bindings: read(cache, Kind::RoleBinding),
+/// Repeats a write until it succeeds.
+async fn persist<F: Future<Output = Result<(), ApiError>>>(write: impl Fn() -> F) {
+    let mut pauses = Backoff::new(RETRY.0, RETRY.1);
+    while let Err(error) = write().await {
+        tracing::debug!(%error, "roles are not written yet");
+        tokio::time::sleep(pauses.next_wait()).await;
     }
 }
 
-fn cluster_objects(cache: &Cache) -> ClusterObjects {
-    ClusterObjects { roles: read(cache, Kind::ClusterRole), bindings: read(cache, Kind::ClusterRoleBinding) }
-}
-
-fn read<T: DeserializeOwned>(cache: &Cache, kind: Kind) -> Vec<T> {
-    let entries = cache.all(kind);
-    let read = entries.iter().filter_map(|entry| match &entry.object.kind {
-        Some(object::Kind::Document(document)) => {
-            let read = document.read();
-            read.inspect_err(|error| tracing::error!(kind = %kind, key = entry.key, %error, "no effect")).ok()
-        }
-        _ => None,
-    });
-    read.collect()
-}
-
-/// Creates and extends the default roles and bindings.
+/// Creates and extends the default roles and bindings, and waits until the cache has them.
 async fn write_defaults(registry: &Registry) -> Result<(), ApiError> {
-    registry.cache.reach(registry.storage.revision().await?).await?;
     let changes = reconcile(&cluster_objects(&registry.cache), &defaults());
-    for notice in changes.notices {
-        tracing::warn!("{notice}");
-    }
-    for object in written(&changes.create) {
-        match registry.create(CreateRequest { object: Some(object), dry_run: false }).await {
+    // The registry joins writes of the same moment into one transaction.
+    let create = |object| registry.create_stored(CreateRequest { object: Some(object), dry_run: false });
+    for created in join_all(written(&changes.create).into_iter().map(create)).await {
+        match created {
             // Another API server may have started at the same time.
             Ok(_) | Err(ApiError::Exists { .. }) => {}
             Err(error) => return Err(error),
         }
     }
-    for object in written(&changes.update) {
-        registry.update(UpdateRequest { object: Some(object), dry_run: false }, ANY_WRITE).await?;
+    update(registry, &changes.update).await?;
+    for notice in changes.notices {
+        tracing::warn!("{notice}");
     }
-    Ok(())
+    registry.cache.reach(registry.storage.revision().await?).await
+}
+
+/// Writes into each role with an aggregation rule what it has collected. That is for readers: decisions do not wait
+/// for it.
+async fn write_collected(registry: &Registry) -> Result<(), ApiError> {
+    let roles = cluster_objects(&registry.cache).roles;
+    let mut collected = aggregate(&roles);
+    let outdated = roles.into_iter().filter_map(|role| {
+        let rules = collected.remove(&role.metadata.name).filter(|rules| *rules != role.rules)?;
+        Some(ClusterRole { rules, ..role })
+    });
+    let outdated = ClusterObjects { roles: outdated.collect(), bindings: Vec::new() };
+    update(registry, &outdated).await
+}
+
+async fn update(registry: &Registry, objects: &ClusterObjects) -> Result<(), ApiError> {
+    let update = |object| registry.update(UpdateRequest { object: Some(object), dry_run: false }, ANY_WRITE);
+    join_all(written(objects).into_iter().map(update)).await.into_iter().try_for_each(|updated| updated.map(drop))
 }
 
 fn written(objects: &ClusterObjects) -> Vec<Object> {

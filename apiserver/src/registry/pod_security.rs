@@ -10,6 +10,7 @@ use minipod_proto::{
 use super::{Registry, admission};
 use crate::{
     error::ApiError,
+    notes::{self, Violation},
     pod_security::{Level, Policy, decide, is_significant},
 };
 
@@ -59,7 +60,14 @@ impl Registry {
 
     fn check_in(&self, namespace: &Object, pod: &Pod) -> Result<(), ApiError> {
         let (policy, _) = Policy::of(&namespace.meta().labels, self.pod_security);
-        match decide(&policy, pod).refuse {
+        let outcome = decide(&policy, pod);
+        notes::add(|notes| {
+            let violation =
+                |text| Violation { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), text };
+            notes.violations.extend(outcome.audit.into_iter().map(violation));
+            notes.warnings.extend(outcome.warnings);
+        });
+        match outcome.refuse {
             Some(why) => Err(ApiError::Forbidden(format!("pods {:?} is forbidden: {why}", pod.name()))),
             None => Ok(()),
         }

@@ -5,7 +5,13 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 use minipod_store::{members::Members, peer::tls::TlsFiles};
 
 use super::StartError;
-use crate::{auth::door::PlainRule, cache::Limits, nodes::cidr::ClusterCidr, pki, pod_security::Level};
+use crate::{
+    auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs},
+    cache::Limits,
+    nodes::cidr::ClusterCidr,
+    pki,
+    pod_security::Level,
+};
 
 /// The store of the cluster's objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,6 +115,10 @@ pub struct Config {
     pub node_grace: Duration,
     /// How long the store keeps its history; `None`: somebody else compacts the store.
     pub keep_history: Option<Duration>,
+    /// The audit log.
+    pub audit: AuditArgs,
+    /// The provider of OpenID Connect whose tokens are logins.
+    pub oidc: OidcArgs,
     /// The Pod Security Standard of namespaces without a label that names one.
     pub pod_security: Level,
     /// Limits on the memory of the cache.

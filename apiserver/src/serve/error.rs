@@ -17,6 +17,9 @@ pub enum StartError {
         /// The error of the operating system.
         source: std::io::Error,
     },
+    /// A flag for the audit log or for OpenID Connect is wrong.
+    #[error(transparent)]
+    Flag(#[from] crate::auth::FlagError),
     /// Both ports are off.
     #[error("--listen and --secure-listen are both off, so nobody could reach this server")]
     NoPort,

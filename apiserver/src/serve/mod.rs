@@ -31,7 +31,13 @@ pub use config::{Config, Replica, SecureListen, StoreAt, StoreListen};
 pub use error::{ServeError, StartError};
 
 use crate::{
-    auth::{Access, door::Connection, guard::GuardLayer},
+    auth::{
+        Access,
+        audit::AuditLog,
+        door::{Connection, PlainRule},
+        guard::GuardLayer,
+        oidc::Provider,
+    },
     cache::{Cache, feed},
     events::{Queue, Recorder},
     loops::{
@@ -81,6 +87,7 @@ struct Parts {
 pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
     let ports = Ports::bind(&config).await?;
+    let (audit, provider) = (AuditLog::open(&config.audit)?, Provider::new(&config.oidc)?);
     let metrics = Arc::new(Metrics::default());
     let cache = Cache::new(config.limits, &metrics);
 
@@ -94,7 +101,7 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let store = store::open(&config, dialer.clone(), (&tunnels, &slot), &metrics).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
-    let access = Access::new(Arc::clone(&cache), slot.clone());
+    let access = Access::new(Arc::clone(&cache), slot.clone(), provider);
     let registry = Arc::new(Registry::new(store.storage, cache, &metrics).with_pod_security(config.pod_security));
     let (recorder, queue) = Recorder::new(&metrics);
     let members = store.members;
@@ -115,7 +122,8 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
         parts.start_pki(&config, dialer, &shutdown);
     }
     let connections = ports.open(parts.pki.clone(), &shutdown);
-    let guard = GuardLayer::new(Arc::clone(&parts.access));
+    let open_port = plain.filter(|_| matches!(config.listen, Some((_, PlainRule::Everybody))));
+    let guard = GuardLayer::new(Arc::clone(&parts.access), audit, open_port);
     let ended = tokio::spawn(serve(connections, (services, guard), store.embedded, shutdown));
     // `Ports::bind` refuses a configuration without any port.
     let address = plain.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));

@@ -29,9 +29,9 @@ use tonic::{Request, Response, Status};
 use crate::{
     auth::{
         Access, Caller,
-        join_tokens::{Daemon, TokenRecord},
-        table::Right,
-        tokens::{self, WantedToken},
+        join_tokens::{Daemon, TokenRecord, USED},
+        reviews::Review,
+        tokens::WantedToken,
     },
     cache::NodeIdentity,
     entry::Entry,
@@ -118,6 +118,10 @@ impl IdentitiesApi {
             }
             if daemon == Daemon::Node {
                 let claim = self.claim_node(&request.name, &request.machine).await?;
+                // A machine may repeat its request. It may not become a second node, or a deleted one again.
+                if !changed && claim.write.is_some() {
+                    return Err(refused(&USED));
+                }
                 guards.push(claim.guard);
                 writes.extend(claim.write);
                 issued = issued.max(claim.revoked_before);
@@ -205,15 +209,7 @@ impl identities_server::Identities for IdentitiesApi {
         let user = if request.user.is_empty() {
             caller.user
         } else {
-            let right = Right {
-                verb: "create",
-                group: "authorization.k8s.io".to_owned(),
-                resource: "subjectaccessreviews".to_owned(),
-                subresource: "",
-                namespace: String::new(),
-                name: String::new(),
-            };
-            self.access.check(&caller.user, &[right])?;
+            self.access.check(&caller.user, &[Review::SubjectAccess.right()])?;
             Arc::new(User::new(request.user, request.groups))
         };
         let question = Question {
@@ -225,7 +221,7 @@ impl identities_server::Identities for IdentitiesApi {
             namespace: &request.namespace,
             name: &request.name,
         };
-        Ok(Response::new(match self.access.policy().authorize(&question) {
+        Ok(Response::new(match self.access.authorize(&question) {
             Decision::Allowed => CanIResponse { allowed: true, reason: String::new() },
             Decision::Denied { reason } => CanIResponse { allowed: false, reason },
         }))
@@ -285,16 +281,7 @@ impl identities_server::Identities for IdentitiesApi {
         request: Request<ReviewTokenRequest>,
     ) -> Result<Response<ReviewTokenResponse>, Status> {
         let ReviewTokenRequest { token, audiences } = request.into_inner();
-        let wanted: Vec<&str> = audiences.iter().map(String::as_str).collect();
-        Ok(Response::new(match self.access.check_token(&token, &wanted).await {
-            Ok(claims) => {
-                let User { name: user, groups } = tokens::user(&claims);
-                let audiences = audiences.into_iter().filter(|audience| claims.aud.contains(audience)).collect();
-                let uid = claims.kubernetes.serviceaccount.uid;
-                ReviewTokenResponse { authenticated: true, user, uid, groups, audiences, error: String::new() }
-            }
-            Err(error) => ReviewTokenResponse { error, ..ReviewTokenResponse::default() },
-        }))
+        Ok(Response::new(self.access.review_token(&token, audiences).await))
     }
 
     async fn create_join_token(

@@ -14,6 +14,7 @@ use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
+    auth::Caller,
     error::ApiError,
     keys,
     nodes::{
@@ -96,6 +97,7 @@ impl nodes_server::Nodes for NodesApi {
     }
 
     async fn tunnel(&self, request: Request<Streaming<TunnelFrame>>) -> Result<Response<Self::TunnelStream>, Status> {
-        Ok(Response::new(self.tunnels.arrive(request.into_inner()).await?))
+        let caller = Caller::of(&request);
+        Ok(Response::new(self.tunnels.arrive(request.into_inner(), caller.user.node_name()).await?))
     }
 }

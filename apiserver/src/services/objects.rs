@@ -17,7 +17,7 @@ use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status};
 
 use crate::{
-    auth::{Access, Caller},
+    auth::{Access, Caller, roles},
     binding::Binder,
     cache::{Filter, Subscription},
     entry::Entry,
@@ -65,9 +65,25 @@ impl ObjectsApi {
         ObjectsApi { registry, binder, recorder, access }
     }
 
+    /// After a write of a role or a binding, waits until this server decides by it. So the change counts for the
+    /// caller's next request.
+    async fn apply_roles(&self, written: Option<Kind>) {
+        if !written.is_some_and(|kind| roles::KINDS.contains(&kind)) {
+            return;
+        }
+        // Boxed, so that other writes need no memory for it.
+        let reached = Box::pin(async { self.registry.cache.reach(self.registry.storage.revision().await?).await });
+        match reached.await {
+            Ok(()) => self.access.roles.refresh(),
+            Err(error) => tracing::warn!(%error, "a change of the roles is stored, and counts only later"),
+        }
+    }
+
     /// Deletes an object. For a node it also records an event, because the node's pods are removed with it.
     async fn delete_with_event(&self, request: DeleteRequest) -> Result<DeleteResponse, ApiError> {
+        let kind = Kind::from_name(&request.kind);
         let deleted = self.registry.delete(request).await?;
+        self.apply_roles(kind).await;
         if let Some(node) = deleted.object.as_ref().filter(|_| deleted.gone).and_then(Object::as_node) {
             let seconds = ORPHAN_GRACE.as_secs();
             let message = format!("the Node object was deleted; its pods are removed after {seconds} s");
@@ -86,7 +102,9 @@ impl ObjectsApi {
             // need as much memory.
             return Box::pin(self.binder.create(request)).await;
         }
-        self.registry.create_stored(request).await
+        let stored = self.registry.create_stored(request).await?;
+        self.apply_roles(Some(stored.kind)).await;
+        Ok(stored)
     }
 
     /// Creates an object.
@@ -356,7 +374,9 @@ impl objects_server::Objects for ObjectsApi {
     async fn update(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
         let user = Caller::of(&request).user;
         let may_write = |old: Option<&Object>, new: &Object| self.access.may_write(&user, old, new);
-        Ok(Response::new(self.registry.update(request.into_inner(), &may_write).await?))
+        let object = self.registry.update(request.into_inner(), &may_write).await?;
+        self.apply_roles(object.kind_of()).await;
+        Ok(Response::new(object))
     }
 
     async fn update_status(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
@@ -370,7 +390,9 @@ impl objects_server::Objects for ObjectsApi {
     async fn patch(&self, request: Request<PatchRequest>) -> Result<Response<Object>, Status> {
         let user = Caller::of(&request).user;
         let may_write = |old: Option<&Object>, new: &Object| self.access.may_write(&user, old, new);
-        Ok(Response::new(self.registry.patch(request.into_inner(), &may_write).await?))
+        let object = self.registry.patch(request.into_inner(), &may_write).await?;
+        self.apply_roles(object.kind_of()).await;
+        Ok(Response::new(object))
     }
 
     async fn resize(&self, request: Request<ResizeRequest>) -> Result<Response<Object>, Status> {

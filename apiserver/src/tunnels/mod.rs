@@ -57,8 +57,8 @@ pub struct Tunnels {
     sessions: Arc<Sessions>,
     cache: Arc<Cache>,
     dialer: Dialer,
-    /// The requests that wait for an agent's stream, by the id with which the stream begins.
-    waiting: Mutex<HashMap<String, oneshot::Sender<Ends>>>,
+    /// The requests that wait for an agent's stream, by the id with which the stream begins, each with its node.
+    waiting: Mutex<HashMap<String, (String, oneshot::Sender<Ends>)>>,
 }
 
 /// The frames from an agent, and the sender of frames to the agent.
@@ -146,7 +146,7 @@ impl Tunnels {
             if waiting.len() >= WAITING {
                 return Err(ApiError::TooLarge(format!("{WAITING} requests wait for nodes already; try again later")));
             }
-            waiting.insert(id.clone(), sender);
+            waiting.insert(id.clone(), (node.to_owned(), sender));
         }
         let _given_up = Waiting { tunnels: self, id: id.clone() };
         let open = OpenStream { stream_id: id, request: Some(request), pod_uid: pod_uid.to_owned() };
@@ -161,19 +161,25 @@ impl Tunnels {
         }
     }
 
-    /// Accepts a stream from an agent, and passes it to the request that waits for it.
+    /// Accepts a stream from an agent, and passes it to the request that waits for it. `caller`: the node in the agent's
+    /// certificate; `None` for an administrator, who may act for every node.
     ///
     /// # Errors
-    /// When no request waits for the stream.
+    /// When no request waits for the stream, or the request is for another node.
     pub async fn arrive(
         &self,
         mut inbound: Streaming<TunnelFrame>,
+        caller: Option<&str>,
     ) -> Result<ReceiverStream<Result<TunnelFrame, Status>>, ApiError> {
         let first = tokio::time::timeout(ARRIVAL, inbound.message()).await;
         let Ok(Ok(Some(TunnelFrame { frame: Some(Frame::Open(id)) }))) = first else {
             return Err(ApiError::Invalid("frame: a tunnel begins with open and the id of the OpenStream".into()));
         };
-        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+        let mut all = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(caller) = caller.filter(|caller| all.get(&id).is_some_and(|(node, _)| node != caller)) {
+            return Err(ApiError::Forbidden(format!("open: the request is for another node than {caller}")));
+        }
+        let waiting = all.remove(&id).map(|(_, sender)| sender);
         let nobody = || ApiError::Precondition("open: nobody waits for this stream (any more)".into());
         let (outbound, receiver) = mpsc::channel(FRAMES);
         waiting.ok_or_else(nobody)?.send((inbound, outbound)).map_err(|_| nobody())?;

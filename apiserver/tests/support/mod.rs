@@ -153,6 +153,8 @@ pub fn config(etcd: &Etcd) -> Config {
         cluster_cidr: "10.42.0.0/16".parse().expect("a good range"),
         node_grace: Duration::from_secs(600),
         keep_history: None,
+        audit: Default::default(),
+        oidc: Default::default(),
         pod_security: minipod_apiserver::pod_security::Level::Privileged,
         limits: Limits::default(),
     }

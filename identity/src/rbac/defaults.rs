@@ -21,6 +21,7 @@
 //! | `stores` | `get` | shows the members of the store and their status | |
 //! | `stores` | `create` | makes a snapshot | |
 //! | `stores` | `update` | adds and removes members | |
+//! | `jointokens` | `create`, `list`, `delete` | manages the tokens with which machines join | |
 //! | `nodes/accept` | `update` | accepts a node that has pods of another cluster | |
 //!
 //! As in Kubernetes, only `cluster-admin` has `pods/ephemeralcontainers` and `pods/resize`. An operator can add them to

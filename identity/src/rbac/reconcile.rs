@@ -52,7 +52,10 @@ pub fn reconcile(existing: &ClusterObjects, defaults: &ClusterObjects) -> Change
 }
 
 /// The role with everything that it lacks; `None` if it lacks nothing.
-fn extended_role(existing: &ClusterRole, default: &ClusterRole) -> Result<Option<ClusterRole>, String> {
+///
+/// # Errors
+/// A notice, when only one of the roles has an aggregation rule.
+pub fn extended_role(existing: &ClusterRole, default: &ClusterRole) -> Result<Option<ClusterRole>, String> {
     if is_fixed(&existing.metadata) {
         return Ok(None);
     }
@@ -75,7 +78,10 @@ fn extended_role(existing: &ClusterRole, default: &ClusterRole) -> Result<Option
 }
 
 /// The binding with everything that it lacks; `None` if it lacks nothing.
-fn extended_binding(
+///
+/// # Errors
+/// A notice, when the bindings refer to different roles.
+pub fn extended_binding(
     existing: &ClusterRoleBinding,
     default: &ClusterRoleBinding,
 ) -> Result<Option<ClusterRoleBinding>, String> {
@@ -111,7 +117,9 @@ fn existing_selects(role: &ClusterRole, selector: &minipod_proto::v1::LabelSelec
     role.aggregation_rule.iter().any(|rule| rule.cluster_role_selectors.contains(selector))
 }
 
-fn is_fixed(metadata: &ObjectMeta) -> bool {
+/// Whether an annotation keeps this object from being reconciled.
+#[must_use]
+pub fn is_fixed(metadata: &ObjectMeta) -> bool {
     metadata.annotations.get(AUTOUPDATE).is_some_and(|value| value == "false")
 }
 

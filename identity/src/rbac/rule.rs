@@ -12,6 +12,14 @@ use super::{
 const MAX_RIGHTS: usize = 10_000;
 
 impl PolicyRule {
+    /// The resources of the rule as kubectl writes them, and its paths.
+    #[must_use]
+    pub fn targets(&self) -> Vec<String> {
+        let groups = self.api_groups.iter();
+        let resources = groups.flat_map(|group| self.resources.iter().map(move |resource| qualified(group, resource)));
+        resources.chain(self.non_resource_urls.iter().cloned()).collect()
+    }
+
     /// Whether the rule allows a request. `resource`: the resource with its subresource, such as `pods/log`.
     pub(super) fn allows(&self, request: &Request, resource: &str) -> bool {
         has(&self.verbs, request.verb)
@@ -146,10 +154,7 @@ pub(super) fn qualified(group: &str, resource: &str) -> String {
 /// In words, as in `get,list pods,deployments.apps` or `get secrets named a`.
 impl fmt::Display for PolicyRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let groups = self.api_groups.iter();
-        let resources = groups.flat_map(|group| self.resources.iter().map(move |resource| qualified(group, resource)));
-        let objects: Vec<String> = resources.chain(self.non_resource_urls.iter().cloned()).collect();
-        write!(f, "{} {}", self.verbs.join(","), objects.join(","))?;
+        write!(f, "{} {}", self.verbs.join(","), self.targets().join(","))?;
         if !self.resource_names.is_empty() {
             write!(f, " named {}", self.resource_names.join(","))?;
         }

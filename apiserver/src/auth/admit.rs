@@ -1,0 +1,93 @@
+//! The checks of one request, in their order: the login, impersonation, and the rights that the table lists.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minipod_identity::User;
+use tonic::{Status, body::Body, codegen::http::request::Parts};
+
+use super::{
+    Access, Caller, Login, Peer,
+    body::{first_message, is_grpc},
+    identify::impersonation,
+    table::{Needs, Right, needs},
+};
+
+/// The checks of one request, and what they have found out. The audit log reads this, after a refusal too.
+#[derive(Default)]
+pub(super) struct Admission {
+    /// Whether to find the rights of an administrator's request too, which no decision needs.
+    pub is_audited: bool,
+    /// The user who has logged in.
+    pub user: Option<Arc<User>>,
+    /// The user that the caller wants to act as.
+    pub impersonated: Option<Arc<User>>,
+    /// The rights that the request needs.
+    pub rights: Vec<Right>,
+    /// The first message of the request, if a check has read it.
+    pub message: Bytes,
+}
+
+impl Admission {
+    /// Checks a request. Returns its caller, if the caller may make it.
+    pub async fn check(&mut self, access: &Access, head: &Parts, body: &mut Body) -> Result<Caller, Status> {
+        let peer = head.extensions.get::<Peer>();
+        let peer = peer.ok_or_else(|| Status::unauthenticated("the connection has no login"))?;
+        let needed = needs(head.uri.path());
+        let user = match (needed, &peer.login) {
+            (Some(Needs::Nothing | Needs::ApiServer), Login::None | Login::Certificate(_))
+                if is_grpc(&head.headers) =>
+            {
+                User::anonymous().into()
+            }
+            _ => self.find_user(access, &peer.login, head).await?,
+        };
+        let caller = Caller { user, address: peer.address };
+        let denied = |what: &str| Err(Status::permission_denied(format!("user {:?} cannot {what}", caller.user.name)));
+        match needed {
+            Some(Needs::Certificate) if self.impersonated.is_some() || !matches!(peer.login, Login::Certificate(_)) => {
+                return denied("renew a certificate without showing it");
+            }
+            _ if caller.is_master() && !self.is_audited => {}
+            None | Some(Needs::AnyNode) if caller.is_master() => {}
+            None => return denied(&format!("call {}", head.uri.path())),
+            Some(Needs::AnyNode) if caller.user.node_name().is_none() => {
+                return denied("serve a request to a node: it is no node");
+            }
+            Some(Needs::Nothing | Needs::Login | Needs::Certificate | Needs::AnyNode | Needs::ApiServer) => {}
+            Some(Needs::Node(read)) => caller.check_node(&self.read(body, read).await?)?,
+            Some(Needs::Review(review)) => self.check_rights(access, &caller, vec![review.right()])?,
+            Some(Needs::Rights(read)) => {
+                let rights = self.read(body, read).await?;
+                self.check_rights(access, &caller, rights)?;
+            }
+        }
+        Ok(caller)
+    }
+
+    /// The user whose rights count.
+    async fn find_user(&mut self, access: &Access, login: &Login, head: &Parts) -> Result<Arc<User>, Status> {
+        let user = access.identify(login, &head.headers).await?;
+        self.user = Some(Arc::clone(&user));
+        let Some((other, rights)) = impersonation(&head.headers)? else { return Ok(user) };
+        let other = Arc::clone(self.impersonated.insert(Arc::new(other)));
+        access.roles.known().await?;
+        access.check(&user, &rights)?;
+        Ok(other)
+    }
+
+    fn check_rights(&mut self, access: &Access, caller: &Caller, rights: Vec<Right>) -> Result<(), Status> {
+        self.rights = rights;
+        if caller.is_master() { Ok(()) } else { access.check(&caller.user, &self.rights) }
+    }
+
+    /// Reads something from the first message, which stays in the body.
+    async fn read<T>(
+        &mut self,
+        body: &mut Body,
+        read: fn(&[u8]) -> Result<T, prost::DecodeError>,
+    ) -> Result<T, Status> {
+        (self.message, *body) = first_message(std::mem::take(body)).await?;
+        read(&self.message).map_err(|error| Status::invalid_argument(format!("the message cannot be decoded: {error}")))
+    }
+}

@@ -1,0 +1,66 @@
+//! A file of limited size. Full files get a number after their name, and `NAME.1` is the newest of them.
+
+use std::{
+    fs::{self, File},
+    io::{self, ErrorKind, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+};
+
+/// A file that only its owner can read. The bytes of one write stay together.
+pub struct RotatingFile {
+    path: PathBuf,
+    file: File,
+    /// 0: no limit.
+    limit_bytes: u64,
+    /// The number of full files to keep; 0: all.
+    backups: usize,
+}
+
+impl RotatingFile {
+    pub fn open(path: &Path, limit_bytes: u64, backups: usize) -> io::Result<RotatingFile> {
+        Ok(RotatingFile { path: path.to_owned(), file: append_to(path)?, limit_bytes, backups })
+    }
+
+    fn backup(&self, number: usize) -> PathBuf {
+        self.path.with_added_extension(number.to_string())
+    }
+
+    fn rotate(&mut self) -> io::Result<()> {
+        let mut last = 1;
+        while last != self.backups && self.backup(last).exists() {
+            last += 1;
+        }
+        for number in (1..last).rev() {
+            fs::rename(self.backup(number), self.backup(number + 1))?;
+        }
+        match fs::rename(&self.path, self.backup(1)) {
+            // Somebody else may have moved the file away.
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => self.file = append_to(&self.path)?,
+        }
+        Ok(())
+    }
+}
+
+impl Write for RotatingFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut size = self.file.metadata()?.len();
+        if self.limit_bytes > 0 && size > 0 && size + bytes.len() as u64 > self.limit_bytes {
+            self.rotate()?;
+            size = 0;
+        }
+        // On a full disk half a line would spoil the next one too.
+        self.file.write_all(bytes).inspect_err(|_| drop(self.file.set_len(size)))?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+fn append_to(path: &Path) -> io::Result<File> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    File::options().append(true).create(true).mode(0o600).open(path)
+}

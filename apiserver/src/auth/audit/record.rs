@@ -1,0 +1,289 @@
+//! Follows a request from the guard's decision to the end of its answer, and makes its events.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::SystemTime,
+};
+
+use bytes::Bytes;
+use http_body::Frame;
+use minipod_identity::User;
+use minipod_proto::v1::{CreateManyResponse, CreateResult, MicroTime, Object, Time};
+use prost::Message;
+use serde_json::{Value as Json, json};
+use tonic::{
+    Code, Status,
+    body::Body,
+    codegen::http::{Response, header::USER_AGENT, request::Parts},
+};
+
+use super::{
+    AuditLog,
+    policy::{Asked, Level, Stage},
+    targets::{self, Target},
+};
+use crate::{
+    auth::{Login, Peer, admit::Admission, body::HEAD, plain_http},
+    notes::Violation,
+};
+
+/// Most objects of one request in the log. The services refuse a request with more.
+const MOST_TARGETS: usize = 8_192;
+/// Most objects of a refused request in the log, so that a user without rights cannot flood it with few requests.
+const MOST_REFUSED: usize = 8;
+/// Most characters of a text that the caller has chosen.
+const MOST_CHARS: usize = 1_024;
+/// The calls that can last long. They have an event when their answer begins.
+const LONG: [&str; 8] = ["Watch", "Logs", "Exec", "Attach", "PortForward", "Copy", "Session", "Answer"];
+
+/// A request that has not ended. Dropping it writes the last events, so a caller who leaves early is in the log too.
+pub(in crate::auth) struct Record {
+    log: Arc<AuditLog>,
+    /// The fields that all events of the request have.
+    common: Json,
+    entries: Vec<Entry>,
+    is_long: bool,
+    /// The present value of `responseStatus`.
+    status: Json,
+    answer_type: AnswerType,
+    answer: Vec<u8>,
+    pub violations: Vec<Violation>,
+}
+
+/// A target that the policy wants in the log.
+struct Entry {
+    /// Its place in the request.
+    index: usize,
+    target: Target,
+    level: Level,
+    omitted: Vec<Stage>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AnswerType {
+    Object,
+    CreateResults,
+    /// The log does not read this answer.
+    Other,
+}
+
+impl AuditLog {
+    /// Begins the record of a request; `None` if the policy wants none. `refusal`: the guard's error, if it has one.
+    pub(in crate::auth) fn begin(
+        self: &Arc<Self>,
+        head: &Parts,
+        found: Admission,
+        refusal: Option<&Status>,
+    ) -> Option<Box<Record>> {
+        let (path, method) = (head.uri.path(), head.method.as_str().to_ascii_lowercase());
+        let call = path.strip_prefix("/minipod.v1.Objects/").unwrap_or_default();
+        let user = found.user.unwrap_or_else(|| User::anonymous().into());
+        let allowed = found.rights.first().filter(|_| refusal.is_none());
+        let all = allowed.and_then(|right| targets::of_message(call, &found.message, right));
+        let all = all.unwrap_or_else(|| targets::of_rights(found.rights));
+        let entries = all.into_iter().enumerate().filter_map(|(index, target)| {
+            let object = target.right.as_ref();
+            let verb = object.map_or(method.as_str(), |right| right.verb);
+            let (level, omitted) = self.policy.decide(&Asked { user: &user, verb, path, object })?;
+            Some(Entry { index, target, level, omitted })
+        });
+        let entries: Vec<Entry> = entries.take(if refusal.is_some() { MOST_REFUSED } else { MOST_TARGETS }).collect();
+        if entries.is_empty() {
+            return None;
+        }
+        let record = Box::new(Record {
+            log: Arc::clone(self),
+            common: common_fields(head, &user, found.impersonated.as_deref(), refusal),
+            entries,
+            is_long: path.rsplit('/').next().is_some_and(|name| LONG.contains(&name)),
+            status: status_of(Code::Cancelled, ""),
+            answer_type: AnswerType::of(call),
+            answer: Vec::new(),
+            violations: Vec::new(),
+        });
+        record.write(Stage::RequestReceived);
+        Some(record)
+    }
+}
+
+impl AnswerType {
+    /// `call`: a call of the service Objects.
+    fn of(call: &str) -> AnswerType {
+        match call {
+            "Create" | "Get" | "Update" | "UpdateStatus" | "UpdateEphemeralContainers" | "Patch" | "Resize" => {
+                AnswerType::Object
+            }
+            "CreateMany" => AnswerType::CreateResults,
+            _ => AnswerType::Other,
+        }
+    }
+}
+
+fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal: Option<&Status>) -> Json {
+    let shown = |user: &User| json!({"username": user.name, "groups": user.groups});
+    let peer = head.extensions.get::<Peer>();
+    let sources = Vec::from_iter(peer.and_then(|peer| peer.address).map(|address| address.ip().to_canonical()));
+    let mut fields = json!({
+        "kind": "Event",
+        "apiVersion": "audit.k8s.io/v1",
+        "auditID": uuid::Uuid::new_v4().to_string(),
+        // The query stays out, because some clients put tokens there.
+        "requestURI": cut(head.uri.path()),
+        "verb": cut(head.method.as_str()).to_ascii_lowercase(),
+        "user": shown(user),
+        "sourceIPs": sources,
+        "userAgent": cut(head.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default()),
+        "requestReceivedTimestamp": now(),
+        "annotations": {"authorization.k8s.io/decision": if refusal.is_some() { "forbid" } else { "allow" }},
+    });
+    if let Some(other) = impersonated {
+        fields["impersonatedUser"] = shown(other);
+    }
+    if let Some(refusal) = refusal {
+        fields["annotations"]["authorization.k8s.io/reason"] = cut(refusal.message()).into();
+    }
+    if peer.is_some_and(|peer| matches!(peer.login, Login::Root)) {
+        fields["annotations"]["minipod.dev/port"] = "plain".into();
+    }
+    fields
+}
+
+impl Record {
+    /// Notes the beginning of the answer. Returns the answer with a body that notes its end.
+    pub fn follow(mut self: Box<Self>, answer: Response<Body>, is_grpc: bool) -> Response<Body> {
+        if !is_grpc {
+            self.status = json!({"metadata": {}, "code": answer.status().as_u16()});
+            return answer;
+        }
+        if let Some(status) = Status::from_header_map(answer.headers()) {
+            self.status = status_of(status.code(), status.message());
+            return answer;
+        }
+        self.status = status_of(Code::Ok, "");
+        if self.is_long {
+            self.write(Stage::ResponseStarted);
+        }
+        answer.map(|body| Body::new(Followed { body, record: Some(self) }))
+    }
+
+    /// Writes an event for each target.
+    fn write(&self, stage: Stage) {
+        let answer = |wanted| self.answer.get(HEAD..).filter(|_| self.answer_type == wanted);
+        let object = answer(AnswerType::Object).and_then(|bytes| Object::decode(bytes).ok());
+        let many = answer(AnswerType::CreateResults).and_then(|bytes| CreateManyResponse::decode(bytes).ok());
+        let results = many.unwrap_or_default().results;
+        for entry in self.entries.iter().filter(|entry| !entry.omitted.contains(&stage)) {
+            self.log.write(&self.event(stage, entry, object.as_ref(), results.get(entry.index)));
+        }
+    }
+
+    fn event(&self, stage: Stage, entry: &Entry, answer: Option<&Object>, result: Option<&CreateResult>) -> Json {
+        let mut event = self.common.clone();
+        event["level"] = json!(entry.level);
+        event["stage"] = json!(stage);
+        event["stageTimestamp"] = json!(now());
+        // Only the answer has a name that the server has generated.
+        let name = answer.map(|object| &object.meta().name).or(result.map(|result| &result.name));
+        self.describe(&mut event, &entry.target, name.filter(|name| !name.is_empty()));
+        if stage == Stage::RequestReceived {
+            return event;
+        }
+        event["responseStatus"] =
+            result.map_or_else(|| self.status.clone(), |one| status_of(one.code.into(), &one.message));
+        if entry.level >= Level::Request
+            && let Some(sent) = entry.target.sent()
+        {
+            event["requestObject"] = sent;
+        }
+        if entry.level == Level::RequestResponse
+            && let Some(answer) = answer.and_then(targets::shown)
+        {
+            event["responseObject"] = answer;
+        }
+        event
+    }
+
+    /// Adds the fields that say which object the event is about.
+    fn describe(&self, event: &mut Json, target: &Target, stored_name: Option<&String>) {
+        let Some(right) = &target.right else { return };
+        let name = stored_name.unwrap_or(&right.name);
+        let fields = [
+            ("apiGroup", right.group.as_str()),
+            ("resource", &right.resource),
+            ("subresource", right.subresource),
+            ("namespace", &right.namespace),
+            ("name", name),
+        ];
+        event["verb"] = right.verb.into();
+        event["objectRef"] =
+            fields.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key, cut(text))).collect();
+        if target.is_dry_run {
+            event["annotations"]["minipod.dev/dry-run"] = "true".into();
+        }
+        let is_meant =
+            |one: &&Violation| right.resource == "pods" && one.namespace == right.namespace && one.pod == *name;
+        if let Some(violation) = self.violations.iter().find(is_meant) {
+            event["annotations"]["pod-security.kubernetes.io/audit-violations"] = violation.text.as_str().into();
+        }
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        self.write(Stage::ResponseComplete);
+    }
+}
+
+/// The value of `responseStatus`. Only a denial keeps its message: other errors may quote a Secret or a token.
+fn status_of(code: Code, message: &str) -> Json {
+    let (number, reason) = plain_http::code_and_reason(code);
+    let mut status = json!({"metadata": {}, "code": number});
+    if code != Code::Ok {
+        status["status"] = "Failure".into();
+        status["reason"] = reason.into();
+    }
+    if code == Code::PermissionDenied {
+        status["message"] = cut(message).into();
+    }
+    status
+}
+
+fn cut(text: &str) -> String {
+    text.chars().take(MOST_CHARS).collect()
+}
+
+fn now() -> MicroTime {
+    Time::from(SystemTime::now()).into()
+}
+
+/// The body of an answer in gRPC. Its trailers have the outcome.
+struct Followed {
+    body: Body,
+    record: Option<Box<Record>>,
+}
+
+impl http_body::Body for Followed {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let next = ready!(Pin::new(&mut self.body).poll_frame(context));
+        if let (Some(Ok(frame)), Some(record)) = (&next, &mut self.record) {
+            if let Some(data) = frame.data_ref().filter(|_| record.answer_type != AnswerType::Other) {
+                record.answer.extend_from_slice(data);
+            }
+            if let Some(status) = frame.trailers_ref().and_then(Status::from_header_map) {
+                record.status = status_of(status.code(), status.message());
+                // The log has the outcome before the caller does.
+                self.record = None;
+            }
+        }
+        Poll::Ready(next)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}

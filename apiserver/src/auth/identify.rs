@@ -1,0 +1,87 @@
+//! Finds the user of a request: by certificate or bearer token, and then by the headers for impersonation.
+
+use std::sync::Arc;
+
+use minipod_identity::{
+    IMPERSONATE_GROUP, IMPERSONATE_USER, USE_TLS, User,
+    user::{ANONYMOUS, MASTERS, SERVICE_ACCOUNT},
+};
+use tonic::{
+    Status,
+    codegen::http::{HeaderMap, header::AUTHORIZATION},
+    metadata::MetadataValue,
+};
+
+use super::{Access, Caller, Login, table::Right};
+
+const NO_LOGIN: &str =
+    "a login is needed: a client certificate or a token; `minictl --kubeconfig FILE` uses those of a file";
+
+impl Access {
+    /// Finds the user by the connection's certificate, or else by the request's bearer token.
+    pub(super) async fn identify(&self, login: &Login, headers: &HeaderMap) -> Result<Arc<User>, Status> {
+        match login {
+            Login::Root => Ok(Caller::root(None).user),
+            Login::Refused(why) => Err(Status::unauthenticated(why.as_ref())),
+            Login::WithoutTls => {
+                let mut refusal = Status::unauthenticated("this port speaks TLS: use https:// in the server's address");
+                refusal.metadata_mut().insert(USE_TLS, MetadataValue::from_static("true"));
+                Err(refusal)
+            }
+            Login::Certificate(certificate) => {
+                // Administrators must get in while the store is down, to repair it.
+                if !certificate.user.is_in(MASTERS) {
+                    self.roles.known().await?;
+                    self.check_revoked(certificate)?;
+                }
+                Ok(Arc::new(certificate.user.clone()))
+            }
+            Login::None => {
+                let header = headers.get(AUTHORIZATION).ok_or_else(|| Status::unauthenticated(NO_LOGIN))?;
+                self.roles.known().await?;
+                let token = header.to_str().ok().and_then(|text| text.strip_prefix("Bearer ")).unwrap_or_default();
+                match self.user_of_provider(token.trim()).await {
+                    Some(user) => user.map(Arc::new),
+                    None => self.user_of_token(header.as_bytes()).await.map(Arc::new),
+                }
+            }
+        }
+    }
+
+    /// The user of a token of the OpenID Connect provider; `None` if the token names another issuer.
+    pub(super) async fn user_of_provider(&self, token: &str) -> Option<Result<User, Status>> {
+        // Boxed, because this future is large and most requests do not need it.
+        Box::pin(self.provider.as_ref()?.user(token)).await
+    }
+}
+
+/// The user that a request wants to act as, and the rights that this needs.
+pub(super) fn impersonation(headers: &HeaderMap) -> Result<Option<(User, Vec<Right>)>, Status> {
+    let (names, groups) = (texts(headers, IMPERSONATE_USER)?, texts(headers, IMPERSONATE_GROUP)?);
+    let name = match names.as_slice() {
+        [] if groups.is_empty() => return Ok(None),
+        [name] => name,
+        _ => return Err(Status::invalid_argument(format!("{IMPERSONATE_USER}: found {names:?}: want one user"))),
+    };
+    let right = |resource, name: &str| Right { name: name.to_owned(), ..Right::new("impersonate", "", resource) };
+    let account = name.strip_prefix(SERVICE_ACCOUNT).and_then(|account| account.split_once(':'));
+    let mut rights = vec![match account {
+        Some((namespace, account)) => Right { namespace: namespace.to_owned(), ..right("serviceaccounts", account) },
+        None => right("users", name),
+    }];
+    rights.extend(groups.iter().map(|group| right("groups", group)));
+    let user = match account {
+        Some((namespace, account)) if groups.is_empty() => User::service_account(namespace, account),
+        _ if name == ANONYMOUS && groups.is_empty() => User::anonymous(),
+        _ => User::new(name, groups),
+    };
+    Ok(Some((user, rights)))
+}
+
+fn texts(headers: &HeaderMap, name: &'static str) -> Result<Vec<String>, Status> {
+    let texts = headers.get_all(name).iter().map(|value| match std::str::from_utf8(value.as_bytes()) {
+        Ok(text) if !text.is_empty() => Ok(text.to_owned()),
+        _ => Err(Status::invalid_argument(format!("{name}: found {value:?}: want a name in UTF-8"))),
+    });
+    texts.collect()
+}

@@ -1,0 +1,72 @@
+//! Finds the user in the claims of a token whose signature is good. Pure.
+
+use minipod_identity::User;
+use serde_json::Value as Json;
+
+use super::OidcArgs;
+
+/// How far the provider's clock may be ahead, seconds.
+const CLOCK_SKEW_S: i64 = 300;
+/// Names with this beginning belong to the cluster. Who may name a group at the provider must not become a node or an
+/// administrator by that.
+const RESERVED: &str = "system:";
+
+/// The user, or the reason why the token is no login.
+pub fn user(args: &OidcArgs, claims: &Json, now_s: i64) -> Result<User, String> {
+    check(args, claims, now_s)?;
+    let groups = match &args.oidc_groups_claim {
+        Some(claim) => texts(&claims[claim]).ok_or_else(|| wrong(claims, claim, "a text or a list of texts"))?,
+        None => Vec::new(),
+    };
+    let prefix = args.oidc_groups_prefix.as_deref().unwrap_or_default();
+    let groups = groups.into_iter().map(|group| format!("{prefix}{group}"));
+    Ok(User::new(name(args, claims)?, groups.filter(|group| !group.starts_with(RESERVED))))
+}
+
+fn check(args: &OidcArgs, claims: &Json, now_s: i64) -> Result<(), String> {
+    let client = args.oidc_client_id.as_deref().unwrap_or_default();
+    if !texts(&claims["aud"]).is_some_and(|audiences| audiences.contains(&client)) {
+        return Err(wrong(claims, "aud", client));
+    }
+    if claims["exp"].as_f64().ok_or_else(|| wrong(claims, "exp", "a time"))? <= now_s as f64 {
+        return Err("the token has expired; log in at the provider again".to_owned());
+    }
+    if claims["nbf"].as_f64().is_some_and(|begin| begin > (now_s + CLOCK_SKEW_S) as f64) {
+        return Err("the token is not valid yet; compare the clocks of the provider and the API server".to_owned());
+    }
+    match args.oidc_required_claim.iter().find(|(claim, value)| claims[claim] != *value) {
+        Some((claim, value)) => Err(wrong(claims, claim, value)),
+        None => Ok(()),
+    }
+}
+
+fn name(args: &OidcArgs, claims: &Json) -> Result<String, String> {
+    let claim = args.oidc_username_claim.as_deref().unwrap_or("sub");
+    let name = claims[claim].as_str().filter(|name| !name.is_empty());
+    let name = name.ok_or_else(|| wrong(claims, claim, "the user's name"))?;
+    if claim == "email" && claims.get("email_verified").is_some_and(|verified| verified.as_bool() != Some(true)) {
+        return Err(wrong(claims, "email_verified", "true"));
+    }
+    let name = match args.oidc_username_prefix.as_deref().unwrap_or_default() {
+        "" if claim != "email" => format!("{}#{name}", args.oidc_issuer.as_deref().unwrap_or_default()),
+        "-" => name.to_owned(),
+        prefix => format!("{prefix}{name}"),
+    };
+    if name.starts_with(RESERVED) {
+        return Err(wrong(claims, claim, "a name that does not begin with system:"));
+    }
+    Ok(name)
+}
+
+/// The values of a claim that is missing, a text, or a list of texts.
+fn texts(claim: &Json) -> Option<Vec<&str>> {
+    match claim {
+        Json::Null => Some(Vec::new()),
+        Json::Array(list) => list.iter().map(Json::as_str).collect(),
+        other => Some(vec![other.as_str()?]),
+    }
+}
+
+fn wrong(claims: &Json, claim: &str, wanted: &str) -> String {
+    format!("the token's claim {claim}: found {}: want {wanted}", claims[claim])
+}

@@ -1,0 +1,129 @@
+//! Fetches the public keys of the provider (OpenID Connect Discovery), and again when they may have changed.
+
+use std::{
+    path::Path,
+    sync::{Arc, PoisonError, RwLock},
+    time::{Duration, Instant},
+};
+
+use minipod_daemon::report;
+use minipod_identity::tls::{self, Trust};
+use reqwest::{Client, Url};
+use serde_json::Value as Json;
+use tokio::sync::Mutex;
+use tonic::Status;
+
+use super::jwt::{Jwt, Key};
+use crate::auth::{FlagError, plain_http::ISSUER};
+
+/// Shortest pause between two fetches, so that forged tokens cannot flood the provider.
+const PAUSE: Duration = Duration::from_secs(2);
+/// The age at which the server fetches the keys again, so that a withdrawn key ends.
+const MAX_AGE: Duration = Duration::from_secs(300);
+/// Time limit for each answer of the provider.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Largest answer of the provider, bytes. A key has about 2 KiB.
+const LIMIT_BYTES: usize = 1 << 20;
+
+/// The keys of a provider.
+pub struct Keys {
+    pub issuer: String,
+    client: Client,
+    /// The keys of the last fetch that succeeded. They stay in use while the provider is down.
+    known: RwLock<Vec<Key>>,
+    /// The request that fetches holds this lock.
+    last: Mutex<Fetch>,
+}
+
+#[derive(Default)]
+struct Fetch {
+    at: Option<Instant>,
+    error: Option<String>,
+}
+
+impl Keys {
+    pub fn new(issuer: &str, ca_file: Option<&Path>) -> Result<Keys, FlagError> {
+        let is_good = |url: &Url| url.scheme() == "https" && url.query().is_none() && url.fragment().is_none();
+        let url = Url::parse(issuer).ok().filter(is_good);
+        let url = url.ok_or_else(|| FlagError::new("oidc-issuer", issuer, "want https://HOST or https://HOST/PATH"))?;
+        let client = client(&url, ca_file).map_err(|error| match ca_file {
+            Some(file) => FlagError::new("oidc-ca-file", file.display(), error),
+            None => FlagError::new("oidc-issuer", issuer, format!("{error}; name its CA with --oidc-ca-file")),
+        })?;
+        Ok(Keys { issuer: issuer.to_owned(), client, known: RwLock::default(), last: Mutex::default() })
+    }
+
+    /// Checks that the provider has signed a token.
+    pub async fn verify(&self, token: &Jwt<'_>) -> Result<(), Status> {
+        // Other requests go on with the known keys while one fetches.
+        if let Ok(mut last) = self.last.try_lock() {
+            self.refresh(&mut last, MAX_AGE).await;
+        }
+        if self.has_signed(token) {
+            return Ok(());
+        }
+        let error = {
+            let mut last = self.last.lock().await;
+            self.refresh(&mut last, PAUSE).await;
+            last.error.clone()
+        };
+        match error {
+            _ if self.has_signed(token) => Ok(()),
+            Some(error) => Err(Status::unavailable(format!("fetch the keys of {}: {error}", self.issuer))),
+            None => Err(Status::unauthenticated(format!(
+                "no key of {} has signed the token with RS256 or ES256; log in at the provider again",
+                self.issuer
+            ))),
+        }
+    }
+
+    fn has_signed(&self, token: &Jwt) -> bool {
+        self.known.read().unwrap_or_else(PoisonError::into_inner).iter().any(|key| token.is_signed_by(key))
+    }
+
+    /// Fetches the keys if the last attempt is older than `age`. A fetch whose caller leaves does not count, or such
+    /// callers could keep a withdrawn key alive.
+    async fn refresh(&self, last: &mut Fetch, age: Duration) {
+        if last.at.is_some_and(|at| at.elapsed() < age) {
+            return;
+        }
+        let fetched = self.fetch().await.map(|keys| *self.known.write().unwrap_or_else(PoisonError::into_inner) = keys);
+        let error =
+            fetched.err().inspect(|error| tracing::warn!(issuer = self.issuer, error, "no keys of the provider"));
+        *last = Fetch { at: Some(Instant::now()), error };
+    }
+
+    async fn fetch(&self) -> Result<Vec<Key>, String> {
+        let provider = self.get(&format!("{}{ISSUER}", self.issuer.trim_end_matches('/'))).await?;
+        if provider["issuer"] != self.issuer {
+            return Err(format!("issuer: found {}: want the value of --oidc-issuer", provider["issuer"]));
+        }
+        let set =
+            self.get(provider["jwks_uri"].as_str().ok_or("jwks_uri: missing: want the address of the keys")?).await?;
+        Ok(set["keys"].as_array().ok_or("keys: missing: want a list")?.iter().filter_map(Key::parse).collect())
+    }
+
+    async fn get(&self, url: &str) -> Result<Json, String> {
+        let failed = |error: reqwest::Error| report::chain(&error);
+        let mut answer =
+            self.client.get(url).send().await.and_then(reqwest::Response::error_for_status).map_err(failed)?;
+        let mut body = Vec::new();
+        while let Some(chunk) = answer.chunk().await.map_err(failed)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > LIMIT_BYTES {
+                return Err(format!("{url}: the answer has more than {LIMIT_BYTES} bytes"));
+            }
+        }
+        serde_json::from_slice(&body).map_err(|error| format!("{url}: the answer is no JSON: {error}"))
+    }
+}
+
+fn client(issuer: &Url, ca_file: Option<&Path>) -> Result<Client, Box<dyn std::error::Error>> {
+    let trust = ca_file.map(std::fs::read_to_string).transpose()?.map_or(Trust::System, Trust::Authorities);
+    let mut tls = Arc::unwrap_or_clone(tls::client(&trust, None)?);
+    tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let client = Client::builder().tls_backend_preconfigured(tls).https_only(true).timeout(PATIENCE);
+    // The proxy of HTTPS_PROXY cannot reach a provider on this machine's loopback.
+    let is_local = matches!(issuer.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
+    Ok(if is_local { client.no_proxy() } else { client }.build()?)
+}

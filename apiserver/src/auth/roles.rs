@@ -1,0 +1,107 @@
+//! The roles and bindings by which this server decides. They come from the cache.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use minipod_identity::rbac::{ClusterObjects, Objects, Policy, defaults, reconcile};
+use minipod_proto::{Kind, v1::object};
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+use tonic::Status;
+
+use crate::cache::Cache;
+
+/// The kinds of roles and bindings.
+pub const KINDS: [Kind; 4] = [Kind::Role, Kind::ClusterRole, Kind::RoleBinding, Kind::ClusterRoleBinding];
+/// How long a request waits for a server that has just started to read its store.
+const FIRST_READ: Duration = Duration::from_secs(2);
+
+/// The roles and bindings of the cluster.
+pub struct Roles {
+    cache: Arc<Cache>,
+    /// `None` until the cache has the content of the store.
+    policy: watch::Sender<Option<Arc<Policy>>>,
+    /// The lock also keeps an older policy from replacing a newer one.
+    source: Mutex<Source>,
+}
+
+/// What the present policy was made from.
+#[derive(Default)]
+struct Source {
+    /// The revisions of all roles and bindings; `None`: the policy has to be made in any case.
+    revisions: Option<Vec<i64>>,
+    are_defaults_stored: bool,
+}
+
+impl Roles {
+    pub(super) fn new(cache: Arc<Cache>) -> Roles {
+        Roles { cache, policy: watch::Sender::new(None), source: Mutex::default() }
+    }
+
+    /// The present policy. It has no roles until the server has read its store.
+    #[must_use]
+    pub fn policy(&self) -> Arc<Policy> {
+        self.policy.borrow().clone().unwrap_or_default()
+    }
+
+    /// Tells of each new policy.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<Option<Arc<Policy>>> {
+        self.policy.subscribe()
+    }
+
+    /// Checks that the server has read its store. Before that it knows neither roles nor revoked certificates.
+    pub(super) async fn known(&self) -> Result<(), Status> {
+        if self.policy.borrow().is_some()
+            || tokio::time::timeout(FIRST_READ, self.changes().wait_for(Option::is_some)).await.is_ok()
+        {
+            return Ok(());
+        }
+        Err(Status::unavailable("this API server has not read its store yet, so it cannot check rights; try again"))
+    }
+
+    /// Makes a new policy if the cache has other roles or bindings than before. Call it only after the cache is filled.
+    pub fn refresh(&self) {
+        let (cache, mut source) = (&self.cache, self.source.lock().unwrap_or_else(PoisonError::into_inner));
+        let revisions = Some(KINDS.into_iter().flat_map(|kind| cache.all(kind)).map(|entry| entry.revision).collect());
+        if source.revisions == revisions {
+            return;
+        }
+        source.revisions = revisions;
+        let mut cluster = cluster_objects(cache);
+        // The default objects that the server is about to create count already, so that nobody waits for the write.
+        if !source.are_defaults_stored {
+            let missing = reconcile(&cluster, &defaults()).create;
+            cluster.roles.extend(missing.roles);
+            cluster.bindings.extend(missing.bindings);
+        }
+        let objects = Objects { cluster, roles: read(cache, Kind::Role), bindings: read(cache, Kind::RoleBinding) };
+        self.policy.send_replace(Some(Arc::new(Policy::new(&objects))));
+    }
+
+    /// Notes that the cache has the default roles. From now on only stored objects count.
+    pub fn defaults_are_stored(&self) {
+        *self.source.lock().unwrap_or_else(PoisonError::into_inner) =
+            Source { revisions: None, are_defaults_stored: true };
+        self.refresh();
+    }
+}
+
+/// The stored cluster roles and their bindings.
+pub fn cluster_objects(cache: &Cache) -> ClusterObjects {
+    ClusterObjects { roles: read(cache, Kind::ClusterRole), bindings: read(cache, Kind::ClusterRoleBinding) }
+}
+
+fn read<T: DeserializeOwned>(cache: &Cache, kind: Kind) -> Vec<T> {
+    let entries = cache.all(kind);
+    let read = entries.iter().filter_map(|entry| match &entry.object.kind {
+        Some(object::Kind::Document(document)) => {
+            let read = document.read();
+            read.inspect_err(|error| tracing::error!(kind = %kind, key = entry.key, %error, "no effect")).ok()
+        }
+        _ => None,
+    });
+    read.collect()
+}

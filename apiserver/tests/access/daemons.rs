@@ -1,0 +1,175 @@
+//! The narrow rights of nodes, and the certificates of daemons.
+
+use std::time::{Duration, SystemTime};
+
+use minipod_client::{Client, DeleteOptions, Kubeconfig, Options, Query, daemon::DaemonLogin};
+use minipod_identity::{
+    IMPERSONATE_USER,
+    authority::{MONTH, Subject, signing_request},
+    credentials::Credentials,
+    user::{MASTERS, NODES, SCHEDULER},
+};
+use minipod_proto::{
+    Kind,
+    v1::{identities_client::IdentitiesClient, nodes_client::NodesClient, *},
+};
+use tokio_stream::StreamExt;
+use tonic::{Code, Streaming, transport::Channel};
+
+use super::{object, refused};
+use crate::{
+    Secure,
+    support::{eventually, node, register},
+};
+
+/// The nodes a and b. Each has a pod of its name, which uses a Secret of that name.
+async fn two_nodes() -> Secure {
+    let secure = Secure::start().await;
+    for name in ["a", "b"] {
+        register(&secure.cluster.server, node(name, "4", "8Gi", "10")).await;
+        secure.add(object("Secret", &format!("name: {name}"), "")).await;
+        let spec = format!(
+            "spec: {{nodeName: {name}, containers: [{{name: c, image: i, envFrom: [{{secretRef: {{name: {name}}}}}]}}]}}"
+        );
+        secure.add(object("Pod", &format!("name: {name}"), &spec)).await;
+    }
+    secure.admin().list_objects(Kind::Pod, &Query::all()).await.expect("a list waits for the cache");
+    secure
+}
+
+fn agent(secure: &Secure, name: &str) -> NodesClient<Channel> {
+    NodesClient::new(secure.user(&format!("system:node:{name}"), NODES))
+}
+
+/// Opens a session of node a, which sends this report.
+async fn session(secure: &Secure, report: Option<PodStatusReport>) -> Streaming<ServerMessage> {
+    let hello = agent_message::Message::Hello(AgentHello { node: "a".into(), ..AgentHello::default() });
+    let messages = [Some(hello), report.map(agent_message::Message::PodStatus)].map(|message| AgentMessage { message });
+    let opened = agent(secure, "a").session(tokio_stream::iter(messages).chain(tokio_stream::pending())).await;
+    opened.expect("a session").into_inner()
+}
+
+async fn next(session: &mut Streaming<ServerMessage>) -> server_message::Message {
+    let next = tokio::time::timeout(Duration::from_secs(30), session.message()).await.expect("a message in time");
+    next.expect("no error").and_then(|next| next.message).expect("a message")
+}
+
+#[tokio::test]
+async fn a_node_reads_only_its_own_objects() {
+    let secure = two_nodes().await;
+    let (a, why) = (secure.client("system:node:a", NODES), "a node may use its own objects");
+    for (kind, namespace) in [(Kind::Node, ""), (Kind::Pod, "default"), (Kind::Secret, "default")] {
+        a.get_object(kind, namespace, "a").await.expect("its own");
+        refused(a.get_object(kind, namespace, "b").await, why);
+        refused(a.list_objects(kind, &Query::namespace(namespace)).await, why);
+        refused(a.patch_object(kind, namespace, "a", "{}").await, why);
+    }
+    refused(a.get_object(Kind::Secret, "other", "a").await, why);
+    refused(a.get_object(Kind::ConfigMap, "default", "a").await, why);
+    let list = async |kind, fields| a.list_objects(kind, &Query::all().with_fields(fields)).await;
+    assert_eq!(list(Kind::Pod, "spec.nodeName=a").await.expect("its pods").items.len(), 1);
+    for fields in ["spec.nodeName=b", "spec.nodeName!=a", "spec.nodeName="] {
+        refused(list(Kind::Pod, fields).await, why);
+    }
+    refused(list(Kind::Secret, "metadata.name=a").await, why);
+}
+
+#[tokio::test]
+async fn a_node_cannot_write_the_pods_of_another() {
+    let secure = two_nodes().await;
+    let before: Pod = secure.admin().get("default", "b").await.expect("the pod");
+    refused(secure.client("system:node:a", NODES).update_status(before.clone()).await, "cannot update pods/status");
+    let ObjectMeta { namespace, name, uid, .. } = before.metadata.clone().expect("metadata");
+    let status = Some(PodStatus { phase: "Failed".into(), ..PodStatus::default() });
+    let mut session =
+        session(&secure, Some(PodStatusReport { namespace, name, uid, status, sequence: 1, finished: true })).await;
+    let mut secrets = Vec::new();
+    let error = loop {
+        match next(&mut session).await {
+            server_message::Message::PodStatusAck(ack) => break ack.error,
+            server_message::Message::Secret(secret) => secrets.push(secret.metadata.expect("metadata").name),
+            _ => {}
+        }
+    };
+    assert!(error.contains("is bound to b, not to a"), "{error}");
+    assert_eq!(secrets, ["a"]);
+    assert_eq!(secure.admin().get::<Pod>("default", "b").await.expect("the pod"), before);
+}
+
+#[tokio::test]
+async fn a_tunnel_belongs_to_its_node() {
+    let secure = two_nodes().await;
+    let (mut session, admin) = (session(&secure, None).await, secure.admin());
+    let request = tokio::spawn(async move { admin.accept_node("a").await });
+    let id = loop {
+        if let server_message::Message::OpenStream(open) = next(&mut session).await {
+            break open.stream_id;
+        }
+    };
+    let frames = [tunnel_frame::Frame::Open(id), tunnel_frame::Frame::End(TunnelEnd::default())];
+    let frames = frames.map(|frame| TunnelFrame { frame: Some(frame) });
+    let refusal = agent(&secure, "b").tunnel(tokio_stream::iter(frames.clone())).await.expect_err("another node");
+    assert_eq!(refusal.code(), Code::PermissionDenied, "{refusal}");
+    let _open = agent(&secure, "a").tunnel(tokio_stream::iter(frames)).await.expect("the request still waits");
+    request.await.expect("the task").expect("node a has answered");
+}
+
+#[tokio::test]
+async fn a_used_token_makes_no_second_node_and_no_deleted_one() {
+    let secure = two_nodes().await;
+    let token = secure.join_token("node", 1).await;
+    secure.join(&token, "a", "machine").await.expect("the first use");
+    secure.admin().delete_object(Kind::Node, "", "a", &DeleteOptions::default()).await.expect("deleted");
+    for name in ["a", "b"] {
+        let refusal = secure.join(&token, name, "machine").await.err().expect("a refusal");
+        assert!(refusal.message().contains("was used already"), "{refusal}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_refuses_a_server_with_another_name() {
+    let secure = Secure::start().await;
+    let credentials =
+        Some(Credentials { server_name: Some("other.invalid".into()), ..Credentials::none(secure.trust()) });
+    let client = Client::new(&Options { credentials, ..Options::servers(&secure.url()) }).expect("a client");
+    refused(client.who_am_i().await, "--tls-san=NAME");
+}
+
+#[tokio::test]
+async fn a_daemon_outlives_its_first_certificate() {
+    let secure = Secure::start().await;
+    let files = tempfile::tempdir().expect("a directory");
+    let subject = Subject { name: "system:node:a".into(), group: NODES.into(), hosts: Vec::new(), lifetime: MONTH };
+    let first = secure.authority.issue(&subject, SystemTime::now() - MONTH + Duration::from_secs(6)).expect("issued");
+    let path = files.path().join("node.conf");
+    let file = Kubeconfig::new(&[secure.url()], secure.authority.certificate(), "daemon", &first);
+    std::fs::write(&path, file.to_yaml()).expect("written");
+    let open = async || {
+        let login = DaemonLogin::open(&path, None, "a").await.expect("a good file").expect("a login");
+        let options = Options { credentials: Some(login.credentials.clone()), ..Options::servers(&secure.url()) };
+        let client = Client::new(&options).expect("a client");
+        client.who_am_i().await.expect("a connection with the file's certificate");
+        (login, client)
+    };
+    let ((login, renewing), (_, idle)) = (open().await, open().await);
+    tokio::spawn(async move { login.keep_renewed().await });
+    eventually("the first certificate ends, on an open connection too", || async {
+        match idle.who_am_i().await {
+            Err(error) if error.to_string().contains("has expired") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
+    eventually("the same client goes on", || async { renewing.who_am_i().await.map_err(|error| error.to_string()) })
+        .await;
+    open().await;
+}
+
+#[tokio::test]
+async fn impersonation_gives_no_certificate() {
+    let secure = Secure::start().await;
+    let mut request = tonic::Request::new(RenewRequest { signing_request: signing_request().expect("a key").1 });
+    request.metadata_mut().insert(IMPERSONATE_USER, SCHEDULER.parse().expect("a header"));
+    let refusal = IdentitiesClient::new(secure.user("admin", MASTERS)).renew(request).await.expect_err("refused");
+    assert!(refusal.message().contains("without showing it"), "{refusal}");
+}

@@ -1,0 +1,81 @@
+//! Tests of rights, of the audit log and of tokens, with the server of identity.rs.
+
+mod audit;
+mod daemons;
+mod oidc;
+mod reviews;
+mod roles;
+mod table;
+
+use minipod_client::{Client, ClientError, Options};
+use minipod_identity::{
+    authority::{MONTH, Subject},
+    credentials::{Credentials, Secret},
+    rbac::{ClusterRoleBinding, RoleBinding, RoleRef, Subject as Who},
+    tls::OwnCertificate,
+    user::MASTERS,
+};
+use minipod_proto::{
+    manifest,
+    v1::{CreateTokenRequest, Document, Object},
+};
+
+use crate::Secure;
+
+impl Secure {
+    fn options(&self, name: &str, group: &str) -> Options {
+        let subject = Subject { name: name.into(), group: group.into(), hosts: Vec::new(), lifetime: MONTH };
+        let own = self.authority.issue(&subject, std::time::SystemTime::now()).expect("a certificate");
+        let own = Some(OwnCertificate::new(&own).expect("a good certificate"));
+        Options {
+            credentials: Some(Credentials { own, ..Credentials::none(self.trust()) }),
+            ..Options::servers(&self.url())
+        }
+    }
+
+    fn client(&self, name: &str, group: &str) -> Client {
+        Client::new(&self.options(name, group)).expect("a client")
+    }
+
+    fn admin(&self) -> Client {
+        self.client("admin", MASTERS)
+    }
+
+    fn bearer(&self, token: &str) -> Client {
+        Client::new(&Options { token: Some(Secret(token.into())), ..self.options("unused", "") }).expect("a client")
+    }
+
+    async fn add(&self, object: Object) -> Object {
+        self.admin().create_object(object, false).await.expect("an administrator creates it")
+    }
+
+    /// Creates a service account in `default`, and returns a token of it.
+    async fn account(&self, name: &str) -> String {
+        self.add(object("ServiceAccount", &format!("name: {name}"), "")).await;
+        let request = CreateTokenRequest { namespace: "default".into(), name: name.into(), ..Default::default() };
+        self.admin().create_token(&request).await.expect("a token").token
+    }
+}
+
+/// An object with these fields of the metadata and these other fields, in YAML's flow style.
+fn object(kind: &str, metadata: &str, fields: &str) -> Object {
+    let version = minipod_proto::Kind::from_name(kind).expect("a kind").api_version();
+    let text = format!("{{apiVersion: {version}, kind: {kind}, metadata: {{{metadata}}}, {fields}}}");
+    manifest::parse(&text).unwrap_or_else(|problems| panic!("{text}: {problems}")).remove(0)
+}
+
+/// A binding with the name of its user. Without a namespace it is for the whole cluster.
+fn binding(namespace: &str, user: &str, role: &str) -> Object {
+    let subjects = vec![Who::user(user)];
+    let document = match namespace {
+        "" => Document::of(&ClusterRoleBinding::new(user, role, subjects)),
+        _ => Document::of(&RoleBinding::new(namespace, user, RoleRef::cluster_role(role), subjects)),
+    };
+    document.expect("JSON").into()
+}
+
+#[track_caller]
+fn refused<T: std::fmt::Debug>(result: Result<T, ClientError>, why: &str) {
+    let error = result.expect_err(why).to_string();
+    assert!(error.contains(why), "want {why:?}: {error}");
+}

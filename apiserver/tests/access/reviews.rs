@@ -1,0 +1,63 @@
+//! Kubernetes' reviews as JSON over HTTPS.
+
+use http_body_util::BodyExt;
+use minipod_identity::credentials::Credentials;
+use serde_json::{Value as Json, json};
+use tonic::{body::Body, codegen::http};
+use tower::ServiceExt;
+
+use super::binding;
+use crate::Secure;
+
+pub const TOKEN: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
+const ACCESS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+const OWN_ACCESS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+
+/// The code of the answer, and its field `status`. An empty token is no login.
+pub async fn post(secure: &Secure, token: &str, path: &str, spec: Json) -> (u16, Json) {
+    let request = http::Request::post(path).header("content-type", "application/json");
+    let request = if token.is_empty() { request } else { request.header("authorization", format!("Bearer {token}")) };
+    let request = request.body(Body::new(json!({"spec": spec}).to_string())).expect("a request");
+    let answer = secure.channel(&Credentials::none(secure.trust())).oneshot(request).await.expect("an answer");
+    let (code, body) = (answer.status().as_u16(), answer.into_body().collect().await.expect("a body").to_bytes());
+    (code, serde_json::from_slice::<Json>(&body).expect("JSON")["status"].take())
+}
+
+/// The token of a service that may ask for others.
+pub async fn delegator(secure: &Secure) -> String {
+    secure.add(binding("", "system:serviceaccount:default:service", "system:auth-delegator")).await;
+    secure.account("service").await
+}
+
+#[tokio::test]
+async fn services_ask_about_tokens_and_rights() {
+    let secure = Secure::start().await;
+    let (service, eve, name) =
+        (delegator(&secure).await, secure.account("eve").await, "system:serviceaccount:default:eve");
+    secure.add(binding("default", name, "view")).await;
+    let pods = |verb| json!({"verb": verb, "resource": "pods", "namespace": "default"});
+    let path =
+        |path| json!({"groups": ["system:authenticated"], "nonResourceAttributes": {"verb": "get", "path": path}});
+    for (token, at, spec, field, value) in [
+        (&service, TOKEN, json!({"token": eve}), "/user/username", json!(name)),
+        (&service, TOKEN, json!({"token": eve, "audiences": ["vault"]}), "/authenticated", json!(false)),
+        (&service, TOKEN, json!({"token": "x"}), "/authenticated", json!(false)),
+        (&service, ACCESS, json!({"user": name, "resourceAttributes": pods("get")}), "/allowed", json!(true)),
+        (&service, ACCESS, json!({"user": name, "resourceAttributes": pods("delete")}), "/allowed", json!(false)),
+        (&service, ACCESS, path("/version"), "/allowed", json!(true)),
+        (&service, ACCESS, path("/metrics"), "/allowed", json!(false)),
+        (&eve, OWN_ACCESS, json!({"resourceAttributes": pods("get")}), "/allowed", json!(true)),
+        (&service, OWN_ACCESS, json!({"user": name, "resourceAttributes": pods("get")}), "/allowed", json!(false)),
+    ] {
+        let (code, status) = post(&secure, token, at, spec.clone()).await;
+        assert_eq!((code, status.pointer(field)), (201, Some(&value)), "{spec}: {status}");
+    }
+    for (at, codes) in [(TOKEN, [401, 403, 400]), (ACCESS, [401, 403, 400]), (OWN_ACCESS, [401, 400, 400])] {
+        for (token, code) in ["", &eve, &service].into_iter().zip(codes) {
+            assert_eq!(post(&secure, token, at, json!({})).await.0, code, "{at}");
+        }
+    }
+    for at in ["/healthz", "/metrics", "/openid/v1/jwks", "/minipod.v1.Identities/Join", "/minipod.v1.Relays/Relay"] {
+        assert_eq!(post(&secure, "", at, json!({})).await.0, 401, "{at}");
+    }
+}

@@ -1,0 +1,140 @@
+//! Stored roles, the rule that nobody grants more than they have, and impersonation.
+
+use std::{convert::Infallible, sync::Arc, time::SystemTime};
+
+use minipod_apiserver::{
+    auth::{Access, Login, Peer, guard::GuardLayer},
+    cache::{Cache, Limits},
+    pki::PkiSlot,
+};
+use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
+use minipod_identity::{
+    Certificate, User,
+    user::{MASTERS, SCHEDULER},
+};
+use minipod_proto::{
+    Kind, manifest,
+    v1::{CreateJoinTokenRequest, Document, Time},
+};
+use tonic::{Code, Status, body::Body, codegen::http};
+use tower::{Layer, ServiceExt};
+
+use super::{binding, object, refused};
+use crate::{Secure, support::eventually};
+
+const EVERYTHING: &str = r#""rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]"#;
+
+#[tokio::test]
+async fn a_binding_counts_from_its_creation_to_its_deletion() {
+    let secure = Secure::start().await;
+    let (admin, eve, query) = (secure.admin(), secure.client("eve", ""), Query::namespace("default"));
+    for _ in 0..10 {
+        admin.create_object(binding("default", "eve", "view"), false).await.expect("a binding");
+        eve.list_objects(Kind::Pod, &query).await.expect("it counts at once");
+        refused(eve.list_objects(Kind::Pod, &Query::all()).await, "at the cluster scope");
+        admin.delete_object(Kind::RoleBinding, "default", "eve", &DeleteOptions::default()).await.expect("deleted");
+        refused(eve.list_objects(Kind::Pod, &query).await, "cannot list pods");
+    }
+    // Default bindings end too.
+    admin.delete_object(Kind::ClusterRoleBinding, "", SCHEDULER, &DeleteOptions::default()).await.expect("deleted");
+    refused(secure.client(SCHEDULER, "").list_objects(Kind::Pod, &query).await, "cannot list pods");
+}
+
+#[tokio::test]
+async fn default_roles_collect_the_rules_of_others() {
+    let secure = Secure::start().await;
+    let (eve, one) = (secure.client("eve", ""), Query::all().with_fields("metadata.name=collected"));
+    secure.add(binding("", "eve", "admin")).await;
+    refused(eve.list_objects(Kind::Node, &one).await, "cannot list nodes");
+    let metadata = "name: more, labels: {rbac.authorization.k8s.io/aggregate-to-view: 'true'}";
+    let rules = "rules: [{verbs: [list], apiGroups: [''], resources: [nodes], resourceNames: [collected]}]";
+    secure.add(object("ClusterRole", metadata, rules)).await;
+    eve.list_objects(Kind::Node, &one).await.expect("admin has what view has");
+    refused(eve.list_objects(Kind::Node, &Query::all()).await, "cannot list nodes");
+    eventually("the stored role shows the rule", || async {
+        let role = manifest::to_yaml(&secure.admin().get_object(Kind::ClusterRole, "", "admin").await.expect("a role"));
+        if role.contains("collected") { Ok(()) } else { Err(role) }
+    })
+    .await;
+    secure.admin().delete_object(Kind::ClusterRole, "", "more", &DeleteOptions::default()).await.expect("deleted");
+    refused(eve.list_objects(Kind::Node, &one).await, "cannot list nodes");
+}
+
+#[tokio::test]
+async fn nobody_grants_more_than_they_have() {
+    let secure = Secure::start().await;
+    secure.add(object("Namespace", "name: own", "")).await;
+    secure.add(binding("own", "eve", "cluster-admin")).await;
+    secure.add(binding("default", "eve", "admin")).await;
+    secure.add(binding("default", "boss", "cluster-admin")).await;
+    let eve = secure.client("eve", "");
+    eve.create_object(binding("default", "bob", "edit"), false).await.expect("she has these rights");
+    let small = object("Role", "name: r", "rules: [{verbs: [get], apiGroups: [''], resources: [pods]}]");
+    eve.create_object(small, false).await.expect("an empty namespace is default");
+
+    let large = object("Role", "name: r", EVERYTHING);
+    refused(eve.create_object(binding("default", "x", "cluster-admin"), false).await, "cannot grant");
+    refused(eve.create_object(large.clone(), false).await, "cannot grant");
+    refused(eve.create_many(vec![large.clone(), large.clone()], false).await.remove(0), "cannot grant");
+    refused(eve.update_object(large.clone(), false).await, "cannot grant");
+    refused(eve.patch_object(Kind::Role, "default", "r", &format!("{{{EVERYTHING}}}")).await, "cannot grant");
+    let herself = r#"{"subjects": [{"kind": "User", "name": "eve"}]}"#;
+    refused(eve.patch_object(Kind::RoleBinding, "default", "boss", herself).await, "cannot grant");
+
+    // The check must read the object that the store would get.
+    let mut document = Document::try_from(object("Role", "name: s", EVERYTHING)).expect("a document");
+    let content = format!(r#"{{"metadata": {{"namespace": "own"}}, {EVERYTHING}}}"#);
+    refused(eve.create_object(Document { content, ..document.clone() }.into(), false).await, "content: found");
+    document.meta_mut().creation_timestamp = Some(Time { seconds: 1 << 50, nanos: 0 });
+    eve.create_object(document.into(), false).await.expect_err("a time that cannot be read skips no check");
+}
+
+#[tokio::test]
+async fn a_join_token_needs_the_rights_of_its_daemon() {
+    let secure = Secure::start().await;
+    let rules = "rules: [{verbs: [create], apiGroups: [minipod.dev], resources: [jointokens]}]";
+    secure.add(object("ClusterRole", "name: joiner", rules)).await;
+    secure.add(binding("", "eve", "joiner")).await;
+    let eve = secure.client("eve", "");
+    let request = |daemon: &str| CreateJoinTokenRequest { daemon: daemon.into(), ..Default::default() };
+    eve.create_join_token(&request("node")).await.expect("a node");
+    refused(eve.create_join_token(&request("scheduler")).await, "cannot impersonate");
+    refused(eve.create_join_token(&request("apiserver")).await, "cluster-admin allows it");
+}
+
+#[tokio::test]
+async fn impersonation_needs_a_right_for_each_name() {
+    let secure = Secure::start().await;
+    secure.add(binding("default", "eve", "edit")).await;
+    let who = async |user: &str, groups: &[&str]| {
+        let impersonation =
+            Some(Impersonation { user: user.into(), groups: groups.iter().map(ToString::to_string).collect() });
+        Client::new(&Options { impersonation, ..secure.options("eve", "") })?.who_am_i().await
+    };
+    let account = "system:serviceaccount:default:a";
+    assert_eq!(who(account, &[]).await.expect("edit may").groups, User::service_account("default", "a").groups);
+    refused(who(account, &[MASTERS]).await, "cannot impersonate groups");
+    refused(who("system:serviceaccount:other:a", &[]).await, "cannot impersonate serviceaccounts");
+    refused(who("admin", &[]).await, "cannot impersonate users");
+}
+
+#[tokio::test]
+async fn a_server_that_has_not_read_its_store_decides_nothing() {
+    let access = Access::new(Cache::new(Limits::default(), &Default::default()), PkiSlot::default(), None);
+    let service = tower::service_fn(|_| async { Ok::<_, Infallible>(Status::ok("").into_http::<Body>()) });
+    let guard = GuardLayer::new(access, None, None).layer(service);
+    let code = async |user, call: &str| {
+        let now = SystemTime::now();
+        let login = Login::Certificate(Arc::new(Certificate { user, not_before: now, not_after: now, issued: now }));
+        let request = http::Request::post(format!("/minipod.v1.{call}")).header("content-type", "application/grpc");
+        let request = request.extension(Peer { address: None, login }).body(Body::empty()).expect("a request");
+        let Ok(answer) = guard.clone().oneshot(request).await;
+        Status::from_header_map(answer.headers()).expect("a status").code()
+    };
+    let codes = tokio::join!(
+        code(User::node("a"), "Identities/Renew"),
+        code(User::new(SCHEDULER, []), "Explaining/Answer"),
+        code(User::new("admin", [MASTERS.to_owned()]), "Stores/Status"),
+    );
+    assert_eq!(codes, (Code::Unavailable, Code::Unavailable, Code::Ok));
+}

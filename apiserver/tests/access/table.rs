@@ -1,0 +1,189 @@
+//! Makes every call as every caller, in the caller's own namespace and in another one. table.txt says who may.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use minipod_identity::{
+    credentials::Credentials,
+    rbac::defaults,
+    user::{MASTERS, NODES, SCHEDULER},
+};
+use minipod_proto::{FILE_DESCRIPTOR_SET, Kind, v1::*};
+use prost::Message;
+use tonic::{Code, Status, body::Body, codegen::http, transport::Channel};
+use tower::ServiceExt;
+
+use super::{binding, object};
+use crate::Secure;
+
+/// A message with these fields.
+macro_rules! with {
+    ($($name:ident)::+ { $($fields:tt)* }) => { $($name)::+ { $($fields)*, ..Default::default() } };
+}
+
+/// The first message of a call. `place` is its namespace, and the name of its object or node.
+fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
+    let [namespace, name, node] = [place; 3].map(str::to_owned);
+    let metadata = with!(ObjectMeta { namespace: namespace.clone(), name: name.clone() });
+    let mut object = Object::empty(Kind::from_name(kind).unwrap_or(Kind::Pod));
+    object.meta_mut().expect("metadata").clone_from(&metadata);
+    let (kind, metadata) = (kind.to_owned(), Some(metadata));
+    match call.strip_prefix("Objects/").unwrap_or(call) {
+        "Create" => CreateRequest { object: Some(object), dry_run: true }.encode_to_vec(),
+        "CreateMany" => CreateManyRequest { objects: vec![object], dry_run: true }.encode_to_vec(),
+        "Update" | "UpdateStatus" | "UpdateEphemeralContainers" => {
+            UpdateRequest { object: Some(object), dry_run: true }.encode_to_vec()
+        }
+        "Get" => GetRequest { kind, namespace, name }.encode_to_vec(),
+        "List" => with!(ListRequest { kind, namespace }).encode_to_vec(),
+        "Watch" => with!(WatchRequest { kind, namespace }).encode_to_vec(),
+        "Patch" => with!(PatchRequest { kind, namespace, name }).encode_to_vec(),
+        "Delete" => with!(DeleteRequest { kind, namespace, name }).encode_to_vec(),
+        "Resize" => with!(ResizeRequest { namespace }).encode_to_vec(),
+        "Evict" => with!(EvictRequest { namespace }).encode_to_vec(),
+        "PodAccess/Logs" => with!(LogsRequest { namespace }).encode_to_vec(),
+        "PodAccess/Exec" => {
+            ExecFrame { frame: Some(exec_frame::Frame::Start(with!(ExecStart { namespace }))) }.encode_to_vec()
+        }
+        "PodAccess/Attach" => {
+            ExecFrame { frame: Some(exec_frame::Frame::Attach(with!(AttachStart { namespace }))) }.encode_to_vec()
+        }
+        "PodAccess/PortForward" => {
+            PortFrame { frame: Some(port_frame::Frame::Start(with!(PortStart { namespace }))) }.encode_to_vec()
+        }
+        "PodAccess/Copy" => {
+            CopyFrame { frame: Some(copy_frame::Frame::Start(with!(CopyStart { namespace }))) }.encode_to_vec()
+        }
+        "Scheduling/BindBatch" => {
+            with!(BindBatchRequest { items: vec![with!(bind_batch_request::Item { namespace })] }).encode_to_vec()
+        }
+        "Scheduling/ReportUnschedulable" => {
+            let items = vec![with!(report_unschedulable_request::Item { namespace })];
+            with!(ReportUnschedulableRequest { items }).encode_to_vec()
+        }
+        "Scheduling/Preempt" => {
+            let victims = vec![with!(preempt_request::Victim { namespace: namespace.clone() })];
+            let nominees = vec![with!(preempt_request::Nominee { namespace })];
+            with!(PreemptRequest { victims, nominees }).encode_to_vec()
+        }
+        "Explaining/Explain" => with!(ExplainRequest { namespace }).encode_to_vec(),
+        "Explaining/Fit" => with!(FitRequest { pods: vec![with!(Pod { metadata })] }).encode_to_vec(),
+        "Identities/CreateToken" => with!(CreateTokenRequest { namespace }).encode_to_vec(),
+        "Identities/PodToken" => with!(PodTokenRequest { node }).encode_to_vec(),
+        "Nodes/Register" => with!(RegisterRequest { node: Some(with!(Node { metadata })) }).encode_to_vec(),
+        "Nodes/Session" => {
+            AgentMessage { message: Some(agent_message::Message::Hello(with!(AgentHello { node }))) }.encode_to_vec()
+        }
+        "Relays/Relay" => {
+            RelayFrame { frame: Some(relay_frame::Frame::Start(with!(RelayStart { node }))) }.encode_to_vec()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// The server's refusal. Any other error shows that the call got through to its service.
+async fn refusal(channel: Channel, call: &str, message: &[u8]) -> Option<Status> {
+    let framed = [&[0][..], &u32::try_from(message.len()).expect("short").to_be_bytes(), message].concat();
+    let body = Body::new(http_body_util::Full::new(bytes::Bytes::from(framed)));
+    let request = http::Request::post(format!("/minipod.v1.{call}")).header("content-type", "application/grpc");
+    let answer = channel.oneshot(request.body(body).expect("a request")).await.expect("an answer");
+    let status = Status::from_header_map(answer.headers())?;
+    // This is the answer of the service Relays to a caller who does not know the server's id and key.
+    let is_no_server = status.message().starts_with("another API server answers here");
+    (is_no_server || matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)).then_some(status)
+}
+
+/// Whether the words of a row allow a call.
+fn allows(words: &[&str], caller: &str, place: &str) -> bool {
+    const RANKS: [&str; 4] = ["view", "edit", "admin", "owner"];
+    let rank = |role: &str| RANKS.iter().position(|known| known.eq_ignore_ascii_case(role));
+    let is_at_home = place == "own" || !(RANKS.contains(&caller) || caller == "node");
+    if matches!(caller, "root" | "masters") {
+        return !words.iter().any(|word| word.strip_prefix('-') == Some(caller));
+    }
+    words.iter().any(|word| match (*word, word.strip_suffix('+')) {
+        ("anybody", _) => true,
+        ("login", _) => caller != "anonymous",
+        ("NODE", _) => caller == "node",
+        (_, Some(lowest)) => is_at_home && rank(caller) >= rank(lowest),
+        (word, None) => is_at_home && word == caller,
+    })
+}
+
+/// The callers by their names in the table.
+async fn callers(secure: &Secure) -> Vec<(String, Channel)> {
+    let mut callers = vec![
+        ("anonymous".to_owned(), secure.channel(&Credentials::none(secure.trust()))),
+        ("stranger".to_owned(), secure.user("stranger", "")),
+        ("masters".to_owned(), secure.user("master", MASTERS)),
+        ("node".to_owned(), secure.user("system:node:own", NODES)),
+        ("scheduler".to_owned(), secure.user(SCHEDULER, "")),
+    ];
+    for role in defaults().roles.into_iter().map(|role| role.metadata.name) {
+        let holders = match role.as_str() {
+            SCHEDULER => Vec::new(),
+            "cluster-admin" => vec![("own", "owner".to_owned()), ("", "root".to_owned())],
+            "view" | "edit" | "admin" => vec![("own", role.clone()), ("", role.to_uppercase())],
+            _ => vec![("", role.clone())],
+        };
+        for (namespace, name) in holders {
+            let user = format!("has-{name}");
+            secure.add(binding(namespace, &user, &role)).await;
+            callers.push((name, secure.user(&user, "")));
+        }
+    }
+    callers
+}
+
+/// The call, the kind and the words of each row.
+fn rows() -> impl Iterator<Item = (&'static str, &'static str, Vec<&'static str>)> {
+    include_str!("table.txt").lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
+        let mut words = line.split_whitespace();
+        let first = words.next()?;
+        let (call, kind) = first.split_once(':').unwrap_or((first, ""));
+        Some((call, kind, words.collect()))
+    })
+}
+
+#[test]
+fn every_call_has_a_row() {
+    let files = prost_types::FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).expect("the API's definition").file;
+    let services = files.iter().flat_map(|file| &file.service);
+    let calls =
+        services.flat_map(|service| service.method.iter().map(|call| format!("{}/{}", service.name(), call.name())));
+    let (calls, rows): (BTreeSet<_>, BTreeSet<_>) = (calls.collect(), rows().map(|row| row.0.to_owned()).collect());
+    assert!(calls == rows, "table.txt and api.proto differ in: {:?}", &calls ^ &rows);
+}
+
+#[tokio::test]
+async fn every_call_by_every_role() {
+    let secure = Secure::start().await;
+    secure.add(object("Namespace", "name: own", "")).await;
+    secure.add(object("Namespace", "name: other", "")).await;
+    let callers = callers(&secure).await;
+    let mut wrong = Vec::new();
+    for (call, kind, words) in rows() {
+        for place in ["own", "other"] {
+            let message = message(call, kind, place);
+            let refusals = join_all(callers.iter().map(|(_, channel)| refusal(channel.clone(), call, &message))).await;
+            for ((caller, _), refusal) in callers.iter().zip(refusals) {
+                if refusal.is_none() != allows(&words, caller, place) {
+                    wrong.push(format!(
+                        "{call} {kind} by {caller} in {place}: {}",
+                        refusal.as_ref().map_or("allowed", Status::message)
+                    ));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[tokio::test]
+async fn an_empty_message_gets_a_stranger_nowhere() {
+    let secure = Secure::start().await;
+    let stranger = secure.user("stranger", "");
+    for (call, _, words) in rows().filter(|(call, ..)| *call != "Relays/Relay") {
+        assert_eq!(refusal(stranger.clone(), call, &[]).await.is_none(), allows(&words, "stranger", ""), "{call}");
+    }
+}
