@@ -1,9 +1,10 @@
 //! Objects of any kind as JSON, and their names in messages.
 
 use minipod_proto::Kind;
-use minipod_proto::v1::Object;
+use minipod_proto::v1::{Document, Object};
 use serde_json::{Value, json};
 
+use crate::error::CliError;
 use crate::view::text;
 
 /// An object as JSON in Kubernetes' form, with apiVersion and kind.
@@ -11,6 +12,16 @@ pub fn json(object: &Object) -> Value {
     let mut object = object.clone();
     object.set_type();
     serde_json::to_value(&object).unwrap_or_default()
+}
+
+/// The object of a type that has its JSON form, for the kinds that are stored as JSON.
+pub fn document(value: &impl serde::Serialize) -> Result<Object, CliError> {
+    Document::of(value).map(Object::from).map_err(unreadable)
+}
+
+/// The error for an object whose fields are not those that minictl knows.
+pub fn unreadable(error: serde_json::Error) -> CliError {
+    CliError::usage(format!("the object cannot be read: {error}"), "compare the versions: minictl version")
 }
 
 /// Several objects as one `List`.

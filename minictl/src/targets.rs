@@ -69,7 +69,9 @@ pub fn parse(words: &[String]) -> Result<Vec<Target>, CliError> {
 fn kind_of(word: &str) -> Result<Kind, CliError> {
     // kubectl's "all" means pods and the objects that manage them. minipod has only pods.
     let all = word.eq_ignore_ascii_case("all").then_some(Kind::Pod);
-    Kind::parse(word).or(all).ok_or_else(|| {
+    let with_group =
+        word.split_once('.').and_then(|(name, group)| Kind::parse(name).filter(|kind| kind.group() == group));
+    Kind::parse(word).or(with_group).or(all).ok_or_else(|| {
         let kinds: Vec<&str> = Kind::ALL.iter().map(|kind| kind.plural()).collect();
         let why = Kind::missing(word).map_or_else(String::new, |why| format!(": {why}"));
         CliError::usage(format!("there is no kind {word:?}{why}"), format!("the kinds are: {}", kinds.join(", ")))

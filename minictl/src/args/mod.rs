@@ -4,11 +4,13 @@ mod dry_run;
 mod duration;
 mod environment;
 mod format;
+mod resource;
 
 pub use dry_run::{DryRun, dry_run};
 pub use duration::{duration, duration_or_unlimited, duration_or_week, seconds};
 pub use environment::environment;
 pub use format::{ExplanationFormat, Format, SimpleFormat};
+pub use resource::ResourceName;
 
 /// Parses the options of one command, for the tests of this command.
 #[cfg(test)]

@@ -68,7 +68,7 @@ struct Cli {
 enum Command {
     /// Create or update objects from files.
     Apply(ApplyArgs),
-    /// Create the objects of manifests, or a namespace, ConfigMap or Secret without one.
+    /// Create the objects of manifests, or without one a namespace, ConfigMap, Secret, role, binding or login.
     Create(CreateArgs),
     /// Show objects.
     Get(GetArgs),
@@ -90,7 +90,7 @@ enum Command {
     Events(EventsArgs),
     /// Show an object in detail, with its events.
     Describe(TargetArgs),
-    /// ResponseKind why a pod is pending, or not ready.
+    /// Say why a pod is pending, or not ready.
     Why(WhyArgs),
     /// Show on which nodes pods would run, without creating them.
     Fit(FitArgs),
@@ -125,7 +125,7 @@ enum Command {
     /// Take nodes out of scheduling and evict their pods as the disruption budgets allow it; wait until they are gone.
     /// The pods are not created again elsewhere.
     Drain(DrainArgs),
-    /// ResponseKind who you are for the cluster, and what you may do.
+    /// Say who you are for the cluster, and what you may do.
     #[command(subcommand)]
     Auth(AuthCommand),
     /// Make, list and delete the tokens with which machines join the cluster.

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use minipod_client::Query;
+use minipod_client::{ClientError, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Pod, object};
 
@@ -11,7 +11,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::targets::{self, TargetArgs};
-use crate::view::describe;
+use crate::view::{describe, text};
 
 /// Prints a page for each object.
 pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), CliError> {
@@ -35,7 +35,13 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
     let now = SystemTime::now().into();
     for (index, object) in objects.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n\n" };
-        let events = events::about(connection, object).await?;
+        let events = match events::about(connection, object).await {
+            Err(CliError::Client(denied @ ClientError::Denied { .. })) => {
+                print_stderr!("warning: the events are left out: {}", text::line(&denied.to_string()));
+                Vec::new()
+            }
+            events => events?,
+        };
         let text = match &object.kind {
             Some(object::Kind::Pod(pod)) => describe::pod(pod, &events, now),
             Some(object::Kind::Node(node)) => {

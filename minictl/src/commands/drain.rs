@@ -44,7 +44,7 @@ pub struct DrainArgs {
     /// Accepted for users of kubectl. `drain` always evicts pods that nothing creates again.
     #[arg(long, hide = true)]
     pub force: bool,
-    /// ResponseKind which pods would be evicted, and change nothing.
+    /// Say which pods would be evicted, and change nothing.
     #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,

@@ -31,7 +31,7 @@ pub struct LabelArgs {
     /// Print the labels or annotations.
     #[arg(long)]
     pub list: bool,
-    /// ResponseKind what would change, and change nothing.
+    /// Say what would change, and change nothing.
     #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,

@@ -1,8 +1,9 @@
 //! The configuration file. It has named contexts, each with a server and a namespace, and one of them is in use.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use minipod_client::config_path;
 use minipod_proto::manifest;
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +64,7 @@ fn kind() -> String {
 impl ConfigFile {
     /// Reads the file. `flag` is the value of `--config`. A missing file counts as an empty one.
     pub fn load(flag: Option<&Path>) -> Result<ConfigFile, CliError> {
-        let Some(path) = path(flag) else { return Ok(ConfigFile::default()) };
+        let Some(path) = config_path(flag) else { return Ok(ConfigFile::default()) };
         match std::fs::metadata(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(ConfigFile::default()),
             Err(error) => return Err(CliError::file("read", &path)(error)),
@@ -123,7 +124,7 @@ impl ConfigFile {
     /// Writes a new file and renames it, so that the configuration file is never half written. `flag` is the value of
     /// `--config`.
     pub fn save(&self, flag: Option<&Path>) -> Result<(), CliError> {
-        let path = path(flag).ok_or_else(|| {
+        let path = config_path(flag).ok_or_else(|| {
             CliError::usage("there is no home directory for the configuration file", "name one with --config FILE")
         })?;
         if let Some(dir) = path.parent() {
@@ -157,17 +158,6 @@ impl ConfigFile {
             CliError::usage(format!("there is no context {name:?}"), hint)
         })
     }
-}
-
-/// The path of the file: that of `--config`, else a file in the user's directory for configuration. `None` if there is
-/// no home directory.
-fn path(flag: Option<&Path>) -> Option<PathBuf> {
-    if let Some(path) = flag {
-        return Some(path.to_owned());
-    }
-    let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let dir = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?;
-    Some(dir.join("minipod/config.yaml"))
 }
 
 #[cfg(test)]

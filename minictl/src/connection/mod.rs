@@ -1,7 +1,5 @@
 //! Connects commands to the API servers. [`open`] makes the connection of a command from its flags, the environment and
 //! the contexts of the configuration file ([`config_file`]).
-//!
-//! Every client of a command comes from [`client`], so this function decides about the transport.
 
 pub mod config_file;
 
@@ -9,9 +7,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use minipod_client::{
-    Client, ClientError, Credentials, DEFAULT_SERVER, KUBECONFIG_VARIABLE, Kubeconfig, Options, SERVER_VARIABLE,
+    Client, ClientError, Credentials, Impersonation, KUBECONFIG_VARIABLE, Kubeconfig, Options, SERVER_VARIABLE,
+    local_server,
 };
+use minipod_identity::credentials::Secret;
 
+use crate::console::print_stderr;
 use crate::error::CliError;
 use config_file::ConfigFile;
 
@@ -47,6 +48,15 @@ pub struct ConnectionArgs {
         help_heading = "Connection"
     )]
     pub config: Option<PathBuf>,
+    /// Log in with this bearer token, instead of the login in the kubeconfig.
+    #[arg(long = "token", global = true, value_name = "TOKEN", help_heading = "Connection")]
+    pub bearer_token: Option<String>,
+    /// Act as this user. A service account is system:serviceaccount:NAMESPACE:NAME.
+    #[arg(long = "as", global = true, value_name = "USER", help_heading = "Connection")]
+    pub as_user: Option<String>,
+    /// A group of the user of --as; may be given several times.
+    #[arg(long = "as-group", global = true, value_name = "GROUP", help_heading = "Connection")]
+    pub as_groups: Vec<String>,
 }
 
 /// The API servers and the namespace that a command uses.
@@ -58,7 +68,7 @@ pub struct Connection {
     pub namespace: String,
     /// Whether the namespace comes from `--namespace`.
     pub has_namespace_flag: bool,
-    credentials: Option<Credentials>,
+    options: Options,
 }
 
 /// Makes the connection for a command. The first call to the API servers opens it.
@@ -73,14 +83,14 @@ pub fn open(args: &ConnectionArgs) -> Result<Connection, CliError> {
     let servers = match (found.servers, &login) {
         (Some(servers), _) => servers,
         (None, Some(login)) => login.server.clone(),
-        (None, None) => DEFAULT_SERVER.to_owned(),
+        (None, None) => local_server(),
     };
-    let credentials = login.map(|login| login.credentials);
+    let options = options(args, &servers, login.map(|login| login.credentials))?;
     Ok(Connection {
-        client: client_with(&servers, credentials.clone())?,
+        client: Client::new(&options)?,
         namespace: namespace.unwrap_or_else(|| "default".to_owned()),
         has_namespace_flag: namespace_flag(args).is_some(),
-        credentials,
+        options,
     })
 }
 
@@ -89,11 +99,27 @@ pub fn open(args: &ConnectionArgs) -> Result<Connection, CliError> {
 /// # Errors
 /// When a URL is wrong.
 pub fn client(servers: &str) -> Result<Client, ClientError> {
-    client_with(servers, None)
+    Client::new(&Options::servers(servers))
 }
 
-fn client_with(servers: &str, credentials: Option<Credentials>) -> Result<Client, ClientError> {
-    Client::new(&Options { credentials, ..Options::servers(servers) })
+/// The settings of a client with the login of the command line.
+fn options(args: &ConnectionArgs, servers: &str, credentials: Option<Credentials>) -> Result<Options, CliError> {
+    if args.as_user.is_none() && !args.as_groups.is_empty() {
+        return Err(CliError::usage("--as-group needs a user", "add --as USER"));
+    }
+    // At the plain port the command would run as root, and not with the token's rights.
+    if args.bearer_token.is_some() && servers.split(',').any(|server| !server.trim().starts_with("https://")) {
+        let message = format!("--token needs the secure port, not {servers}");
+        return Err(CliError::usage(message, "name it with --kubeconfig FILE or --server https://HOST:6443"));
+    }
+    Ok(Options {
+        credentials,
+        config: args.config.clone(),
+        token: args.bearer_token.clone().map(Secret),
+        impersonation: args.as_user.clone().map(|user| Impersonation { user, groups: args.as_groups.clone() }),
+        on_warning: |warning| print_stderr!("warning: {warning}"),
+        ..Options::servers(servers)
+    })
 }
 
 impl Connection {
@@ -110,7 +136,7 @@ impl Connection {
     pub fn client_of_server(&self, address: &str) -> Result<Client, ClientError> {
         let servers = self.client.servers();
         let scheme = servers.split("://").next().unwrap_or("http");
-        client_with(&format!("{scheme}://{address}"), self.credentials.clone())
+        Client::new(&Options { servers: vec![format!("{scheme}://{address}")], ..self.options.clone() })
     }
 }
 
@@ -158,7 +184,7 @@ struct KubeconfigContext {
 /// Finds the settings of a command. `variable` is the value of `MINIPOD_SERVER`.
 ///
 /// The servers are those that come first in this order: `--server`, `--kubeconfig` or the context that `--context` names,
-/// `MINIPOD_SERVER`, the current context, the default. The namespace is that of `--namespace`, else of the context.
+/// `MINIPOD_SERVER`, the current context, the local server. The namespace is that of `--namespace`, else of the context.
 fn settings(args: &ConnectionArgs, variable: Option<String>, config: &ConfigFile) -> Result<Settings, CliError> {
     let is_set = |servers: &String| !servers.trim().is_empty();
     let flag = args.server.clone().filter(is_set);

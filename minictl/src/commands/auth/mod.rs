@@ -1,11 +1,13 @@
 //! `auth`: says who you are for the cluster, and what you may do.
 
+mod reconcile;
+
 use clap::{Args, Subcommand};
-use minipod_proto::Kind;
 use minipod_proto::v1::CanIRequest;
 
+use crate::args::ResourceName;
 use crate::connection::Connection;
-use crate::console::print;
+use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::view::text;
 
@@ -13,8 +15,10 @@ use crate::view::text;
 pub enum AuthCommand {
     /// Print the user that you are for the cluster, and the user's groups.
     Whoami,
-    /// ResponseKind whether you may do something: minictl auth can-i create pods. The exit code is 1 for no.
+    /// Say whether you may do something: minictl auth can-i create pods. The exit code is 1 for no.
     CanI(CanIArgs),
+    /// Create the roles and bindings of manifests, or add what they lack.
+    Reconcile(reconcile::ReconcileArgs),
 }
 
 #[derive(Debug, Args)]
@@ -29,12 +33,6 @@ pub struct CanIArgs {
     /// In all namespaces.
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// RequestKind for another user.
-    #[arg(long = "as", value_name = "USER", default_value = "")]
-    user: String,
-    /// A group of that user. May be given several times.
-    #[arg(long = "as-group", value_name = "GROUP", requires = "user")]
-    groups: Vec<String>,
     /// Print nothing.
     #[arg(short, long)]
     quiet: bool,
@@ -49,6 +47,7 @@ pub async fn run(connection: &Connection, command: &AuthCommand) -> Result<(), C
             print(&format!("user:   {}\ngroups: {}\n", text::line(&who.user), groups.join(", ")))
         }
         AuthCommand::CanI(options) => can_i(connection, options).await,
+        AuthCommand::Reconcile(options) => reconcile::run(connection, options).await,
     }
 }
 
@@ -56,8 +55,11 @@ async fn can_i(connection: &Connection, options: &CanIArgs) -> Result<(), CliErr
     let request = request(options, connection.scope(options.all_namespaces));
     let answer = connection.client.can_i(&request).await?;
     if !options.quiet {
-        let reason = if answer.reason.is_empty() { String::new() } else { format!(": {}", text::line(&answer.reason)) };
-        print(&format!("{}{reason}\n", if answer.allowed { "yes" } else { "no" }))?;
+        print(if answer.allowed { "yes\n" } else { "no\n" })?;
+        // Scripts compare the output with `no`.
+        if !answer.reason.is_empty() {
+            print_stderr!("{}", text::line(&answer.reason));
+        }
     }
     if answer.allowed { Ok(()) } else { Err(CliError::Exit(1)) }
 }
@@ -65,12 +67,7 @@ async fn can_i(connection: &Connection, options: &CanIArgs) -> Result<(), CliErr
 /// Finds the API group and the plural name of the resource.
 fn request(options: &CanIArgs, namespace: &str) -> CanIRequest {
     let (resource, name) = options.resource.split_once('/').unwrap_or((&options.resource, ""));
-    let (plural, group) = match (Kind::parse(resource), resource.split_once('.')) {
-        (Some(kind), _) => (kind.plural().to_owned(), kind.group().to_owned()),
-        (None, Some((plural, group))) => (plural.to_ascii_lowercase(), group.to_owned()),
-        (None, None) => (resource.to_ascii_lowercase(), String::new()),
-    };
-    let is_namespaced = Kind::parse(resource).is_none_or(Kind::namespaced);
+    let ResourceName { plural, group, is_namespaced } = ResourceName::parse(resource);
     CanIRequest {
         verb: options.verb.to_ascii_lowercase(),
         group,
@@ -78,8 +75,7 @@ fn request(options: &CanIArgs, namespace: &str) -> CanIRequest {
         subresource: options.subresource.clone(),
         namespace: if is_namespaced { namespace.to_owned() } else { String::new() },
         name: name.to_owned(),
-        user: options.user.clone(),
-        groups: options.groups.clone(),
+        ..CanIRequest::default()
     }
 }
 
@@ -103,8 +99,6 @@ mod tests {
                 resource: given.into(),
                 subresource: String::new(),
                 all_namespaces: false,
-                user: String::new(),
-                groups: Vec::new(),
                 quiet: false,
             };
             let request = request(&options, "n");

@@ -1,8 +1,10 @@
 //! `create`: creates the objects of manifests, or one that the command line describes.
 
+mod login;
 mod object;
+mod roles;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use minipod_proto::manifest;
 use minipod_proto::v1::Object;
 
@@ -11,7 +13,9 @@ use crate::connection::Connection;
 use crate::console::{self, print};
 use crate::error::CliError;
 use crate::{manifests, objects};
+use login::NewLogin;
 use object::NewObject;
+use roles::NewAccess;
 
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
@@ -41,7 +45,18 @@ pub struct CreateArgs {
     #[arg(short, long, global = true, value_enum)]
     pub output: Option<SimpleFormat>,
     #[command(subcommand)]
-    pub new: Option<NewObject>,
+    pub new: Option<New>,
+}
+
+/// What `create` makes without a manifest.
+#[derive(Debug, Subcommand)]
+pub enum New {
+    #[command(flatten)]
+    Object(NewObject),
+    #[command(flatten)]
+    Access(NewAccess),
+    #[command(flatten)]
+    Login(NewLogin),
 }
 
 /// Creates every object. Continues after an error, and fails at the end.
@@ -50,7 +65,12 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
         Some(_) if !options.files.is_empty() => {
             return Err(CliError::usage("an object is made of a manifest or without one", "leave out -f"));
         }
-        Some(new) => vec![object::make(new, &connection.namespace)?],
+        Some(New::Login(_)) if options.dry_run.is_on() => {
+            return Err(CliError::usage("a login has no dry run, because nothing is stored", "leave out --dry-run"));
+        }
+        Some(New::Login(new)) => return login::run(connection, new, options.output).await,
+        Some(New::Access(new)) => vec![roles::make(new, &connection.namespace)?],
+        Some(New::Object(new)) => vec![object::make(new, &connection.namespace)?],
         None => manifests::read(connection, &options.files, options.recursive)?,
     };
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();

@@ -7,8 +7,8 @@ mod watch;
 
 pub use args::GetArgs;
 
-use minipod_proto::manifest;
 use minipod_proto::v1::Object;
+use minipod_proto::{Kind, manifest};
 
 use crate::args::{Format, SimpleFormat};
 use crate::connection::Connection;
@@ -49,6 +49,13 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+    if let Some(address) = connection.client.open_port()
+        && targets.iter().any(|target| target.kind == Kind::Node)
+    {
+        print_stderr!(
+            "warning: whoever reaches the API server at {address} is root on every node; close this port with --listen=off"
+        );
     }
     if let Some(path) = &options.sort_by {
         sort::sort(&mut found, path);

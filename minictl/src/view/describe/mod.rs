@@ -1,6 +1,7 @@
 //! `minictl describe`: formats an object in detail for the user.
 
 mod parts;
+mod roles;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -394,6 +395,12 @@ pub fn other(object: &Object, events: &[Event], now: Time) -> String {
         page.within("Data", |page| {
             secret.data.iter().for_each(|(key, value)| page.field(key, &format!("{} bytes", value.len())));
         });
+        page.events(events, now);
+        return page.out;
+    }
+    if let Some(object::Kind::Document(document)) = &object.kind
+        && roles::add(&mut page, document).is_some()
+    {
         page.events(events, now);
         return page.out;
     }

@@ -1,0 +1,33 @@
+//! Resources as roles name them.
+
+use minipod_proto::Kind;
+
+/// The resources of the API group `minipod.dev`.
+const OWN: [&str; 4] = ["images", "jointokens", "schedulings", "stores"];
+
+/// A resource with its API group.
+#[derive(Debug)]
+pub struct ResourceName {
+    /// The plural name.
+    pub plural: String,
+    /// The API group; empty for Kubernetes' core.
+    pub group: String,
+    /// Whether a role in a namespace can count for the resource.
+    pub is_namespaced: bool,
+}
+
+impl ResourceName {
+    /// Reads any name of a kind, or `PLURAL.GROUP`.
+    pub fn parse(text: &str) -> ResourceName {
+        let text = text.to_ascii_lowercase();
+        let (name, group) = text.split_once('.').map_or((text.as_str(), None), |(name, group)| (name, Some(group)));
+        let (plural, group, is_namespaced) = match Kind::parse(name) {
+            Some(kind) if group.is_none_or(|group| group == kind.group()) => {
+                (kind.plural(), kind.group(), kind.namespaced())
+            }
+            None if OWN.contains(&name) => (name, group.unwrap_or("minipod.dev"), name == "schedulings"),
+            _ => (name, group.unwrap_or_default(), true),
+        };
+        ResourceName { plural: plural.to_owned(), group: group.to_owned(), is_namespaced }
+    }
+}

@@ -1,0 +1,136 @@
+//! `auth reconcile`: gives roles and bindings what their manifests have. Unlike `apply`, it keeps the rules and subjects
+//! that others have added, and it can give a binding another role.
+
+use clap::{ArgAction, Args};
+use minipod_client::{Client, DeleteOptions};
+use minipod_identity::rbac::reconcile::{extended_binding, extended_role, is_fixed};
+use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding};
+use minipod_proto::Kind;
+use minipod_proto::v1::Object;
+use serde::de::DeserializeOwned;
+
+use crate::args::dry_run;
+use crate::connection::Connection;
+use crate::console::{self, print, print_stderr};
+use crate::error::CliError;
+use crate::{manifests, objects};
+
+/// Roles come first, because most users may bind only a role that exists.
+const KINDS: [Kind; 4] = [Kind::ClusterRole, Kind::Role, Kind::ClusterRoleBinding, Kind::RoleBinding];
+
+#[derive(Debug, Args)]
+pub struct ReconcileArgs {
+    /// A manifest, a directory of manifests or - for standard input; may be given several times.
+    #[arg(short, long = "filename", required = true, value_name = "FILE")]
+    files: Vec<String>,
+    /// Directories in directories too.
+    #[arg(short = 'R', long)]
+    recursive: bool,
+    /// Remove the rules of a role that its manifest does not have.
+    #[arg(long)]
+    remove_extra_permissions: bool,
+    /// Remove the subjects of a binding that its manifest does not have.
+    #[arg(long)]
+    remove_extra_subjects: bool,
+    /// Let the server check everything, and store nothing.
+    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+        default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
+    dry_run: bool,
+}
+
+/// What an existing object needs.
+enum Step {
+    Keep,
+    Update(Box<Object>),
+    /// The role of a binding cannot change, so the binding is deleted and created again.
+    Replace,
+}
+
+/// Reconciles every role and binding. Continues after an error, and fails at the end.
+pub async fn run(connection: &Connection, options: &ReconcileArgs) -> Result<(), CliError> {
+    let all = manifests::read(connection, &options.files, options.recursive)?;
+    for other in all.iter().filter(|object| object.kind_of().is_none_or(|kind| !KINDS.contains(&kind))) {
+        print_stderr!("warning: {} is no role and no binding, and is left out", objects::name(other));
+    }
+    let (mut errors, remark) = (Vec::new(), if options.dry_run { " (dry run)" } else { "" });
+    for kind in KINDS {
+        for object in all.iter().filter(|object| object.kind_of() == Some(kind)) {
+            match reconcile(&connection.client, kind, manifests::for_creation(object.clone()), options).await {
+                Ok(word) => print(&format!("{} {word}{remark}\n", objects::name(object)))?,
+                Err(error) => errors.push(error),
+            }
+        }
+    }
+    console::report_all(errors, all.len())
+}
+
+/// Returns what has happened to the object.
+async fn reconcile(
+    client: &Client,
+    kind: Kind,
+    wanted: Object,
+    options: &ReconcileArgs,
+) -> Result<&'static str, CliError> {
+    let live = match client.get_object(kind, &wanted.meta().namespace, &wanted.meta().name).await {
+        Err(error) if error.is_not_found() => {
+            return Ok(client.create_object(wanted, options.dry_run).await.map(|_| "created")?);
+        }
+        found => found?,
+    };
+    // The kinds for a namespace have no field that those for the cluster lack.
+    let step = match kind {
+        _ if is_fixed(live.meta()) => return Ok("unchanged, because its annotation autoupdate is false"),
+        Kind::Role | Kind::ClusterRole => for_role(&read(&live)?, read(&wanted)?, options.remove_extra_permissions)?,
+        _ => for_binding(&read(&live)?, read(&wanted)?, options.remove_extra_subjects)?,
+    };
+    match step {
+        Step::Keep => Ok("unchanged"),
+        Step::Update(object) => Ok(client.update_object(*object, options.dry_run).await.map(|_| "reconciled")?),
+        Step::Replace => {
+            // The old binding must stay if the server refuses the new one.
+            client.create_object(wanted.clone(), true).await?;
+            if !options.dry_run {
+                client
+                    .delete_object(kind, &live.meta().namespace, &live.meta().name, &DeleteOptions::default())
+                    .await?;
+                client.create_object(wanted, false).await?;
+            }
+            Ok("replaced")
+        }
+    }
+}
+
+fn for_role(live: &ClusterRole, wanted: ClusterRole, removes_extra: bool) -> Result<Step, CliError> {
+    let mut role = live.clone();
+    if removes_extra {
+        role.aggregation_rule.clone_from(&wanted.aggregation_rule);
+        if wanted.aggregation_rule.is_none() {
+            role.rules.clone_from(&wanted.rules);
+        }
+    }
+    let extended = extended_role(&role, &wanted).map_err(|_| {
+        let message =
+            format!("clusterrole/{}: only the role or only its manifest has an aggregationRule", live.metadata.name);
+        CliError::usage(message, "to follow the manifest, add --remove-extra-permissions")
+    })?;
+    change(live, &extended.unwrap_or(role))
+}
+
+fn for_binding(
+    live: &ClusterRoleBinding,
+    mut wanted: ClusterRoleBinding,
+    removes_extra: bool,
+) -> Result<Step, CliError> {
+    wanted.set_defaults();
+    let mut binding = live.clone();
+    binding.subjects.retain(|subject| !removes_extra || wanted.subjects.contains(subject));
+    extended_binding(&binding, &wanted).map_or(Ok(Step::Replace), |extended| change(live, &extended.unwrap_or(binding)))
+}
+
+fn change<T: PartialEq + serde::Serialize>(live: &T, new: &T) -> Result<Step, CliError> {
+    Ok(if live == new { Step::Keep } else { Step::Update(Box::new(objects::document(new)?)) })
+}
+
+fn read<T: DeserializeOwned>(object: &Object) -> Result<T, CliError> {
+    serde_json::from_value(objects::json(object)).map_err(objects::unreadable)
+}

@@ -1,0 +1,107 @@
+//! `create token` and `create kubeconfig`: logins of service accounts. The cluster stores neither.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use minipod_client::{Kubeconfig, Servers};
+use minipod_proto::manifest;
+use minipod_proto::v1::{ConfigMap, CreateTokenRequest};
+use serde_json::json;
+
+use crate::args::{SimpleFormat, duration, seconds};
+use crate::connection::Connection;
+use crate::console::{print, print_stderr};
+use crate::error::CliError;
+
+/// The logins that `create` prints.
+#[derive(Debug, Subcommand)]
+pub enum NewLogin {
+    /// A token with which a service account logs in. For the tokens of new machines see: minictl token create.
+    Token(TokenArgs),
+    /// A kubeconfig with the server, its CA and a token of a service account, for a colleague or a program.
+    Kubeconfig(KubeconfigArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct TokenArgs {
+    /// The service account.
+    name: String,
+    /// A service that the token is for; may be given several times [default: the API server].
+    #[arg(long)]
+    audience: Vec<String>,
+    /// How long the token is valid, at least 10m.
+    #[arg(long, value_parser = duration, default_value = "1h")]
+    duration: Duration,
+    /// The kind of an object with which the token ends.
+    #[arg(long, value_name = "KIND", value_parser = ["Pod", "Secret", "Node"], requires = "bound_object_name")]
+    bound_object_kind: Option<String>,
+    /// The name of this object.
+    #[arg(long, value_name = "NAME", requires = "bound_object_kind")]
+    bound_object_name: Option<String>,
+    /// The uid that this object must have.
+    #[arg(long, value_name = "UID", requires = "bound_object_kind")]
+    bound_object_uid: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct KubeconfigArgs {
+    /// The service account.
+    name: String,
+    /// How long the login is valid, at least 10m.
+    #[arg(long, value_parser = duration, default_value = "720h")]
+    duration: Duration,
+    /// The https:// address of the API server in the file [default: the one that this command uses].
+    #[arg(long, value_name = "URL")]
+    address: Option<String>,
+}
+
+/// Prints the login.
+pub async fn run(connection: &Connection, wanted: &NewLogin, format: Option<SimpleFormat>) -> Result<(), CliError> {
+    print(&match wanted {
+        NewLogin::Token(options) => token(connection, options, format).await?,
+        NewLogin::Kubeconfig(options) => kubeconfig(connection, options).await?,
+    })
+}
+
+fn request(connection: &Connection, name: &str, life: Duration) -> CreateTokenRequest {
+    let (namespace, name) = (connection.namespace.clone(), name.to_owned());
+    CreateTokenRequest { namespace, name, expiration_seconds: seconds(life), ..CreateTokenRequest::default() }
+}
+
+async fn token(connection: &Connection, options: &TokenArgs, format: Option<SimpleFormat>) -> Result<String, CliError> {
+    let request = CreateTokenRequest {
+        audiences: options.audience.clone(),
+        bound_kind: options.bound_object_kind.clone().unwrap_or_default(),
+        bound_name: options.bound_object_name.clone().unwrap_or_default(),
+        bound_uid: options.bound_object_uid.clone().unwrap_or_default(),
+        ..request(connection, &options.name, options.duration)
+    };
+    let made = connection.client.create_token(&request).await?;
+    let object = json!({
+        "apiVersion": "authentication.k8s.io/v1",
+        "kind": "TokenRequest",
+        "metadata": {"name": request.name, "namespace": request.namespace},
+        "spec": {"audiences": request.audiences, "expirationSeconds": request.expiration_seconds},
+        "status": {"token": made.token, "expirationTimestamp": made.expires},
+    });
+    Ok(match format {
+        Some(SimpleFormat::Json) => format!("{object:#}\n"),
+        Some(SimpleFormat::Yaml) => manifest::value_to_yaml(object),
+        _ => format!("{}\n", made.token),
+    })
+}
+
+async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result<String, CliError> {
+    let Connection { client, namespace, .. } = connection;
+    let servers: Servers = options.address.clone().unwrap_or_else(|| client.servers()).parse()?;
+    if let Some(plain) = servers.as_slice().iter().find(|server| !server.starts_with("https://")) {
+        let message = format!("a kubeconfig needs the secure port, not {plain}");
+        return Err(CliError::usage(message, "name it: --address=https://HOST:6443"));
+    }
+    let made = client.create_token(&request(connection, &options.name, options.duration)).await?;
+    let authority =
+        client.get::<ConfigMap>(namespace, "kube-root-ca.crt").await?.data.remove("ca.crt").unwrap_or_default();
+    let (name, end) = (&options.name, made.expires.unwrap_or_default());
+    print_stderr!("the login ends at {end}, or with: minictl delete serviceaccount {name} -n {namespace}");
+    Ok(Kubeconfig::with_token(servers.as_slice(), &authority, name, made.token, namespace).to_yaml())
+}

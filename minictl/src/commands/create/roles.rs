@@ -1,0 +1,184 @@
+//! The roles, bindings and service accounts that `create` makes without a manifest. The flags are those of kubectl.
+
+use std::collections::BTreeMap;
+
+use clap::{ArgGroup, Args, Subcommand};
+use minipod_identity::rbac::{
+    AggregationRule, ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject,
+};
+use minipod_proto::Kind;
+use minipod_proto::v1::{LabelSelector, Object};
+use serde_json::json;
+
+use crate::args::ResourceName;
+use crate::console::print_stderr;
+use crate::error::CliError;
+use crate::objects::document;
+
+/// The verbs that requests for resources have.
+const VERBS: &str = "get list watch create update patch delete deletecollection bind escalate impersonate fit *";
+/// The resources of the core group that requests have and that are no kind.
+const WITHOUT_KIND: [&str; 3] = ["users", "groups", "*"];
+
+/// The objects that say who may do what.
+#[derive(Debug, Subcommand)]
+#[command(rename_all = "lower")]
+pub enum NewAccess {
+    /// Rights in one namespace: minictl create role reader --verb=get,list --resource=pods,pods/log.
+    Role(RoleArgs),
+    /// Rights for any namespace, or for the whole cluster.
+    ClusterRole(ClusterRoleArgs),
+    /// Gives somebody a role in one namespace.
+    RoleBinding(BindingArgs),
+    /// Gives somebody a cluster role everywhere.
+    ClusterRoleBinding {
+        #[command(flatten)]
+        subjects: SubjectArgs,
+        /// The cluster role.
+        #[arg(long, value_name = "NAME")]
+        clusterrole: String,
+    },
+    /// A user for pods, programs and colleagues.
+    #[command(visible_alias = "sa")]
+    ServiceAccount {
+        /// Its name.
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct RoleArgs {
+    /// Its name.
+    name: String,
+    /// The verbs, separated by commas: get, list, watch, create, update, patch, delete, or * for all.
+    #[arg(long, value_delimiter = ',')]
+    verb: Vec<String>,
+    /// The resources, separated by commas.
+    #[arg(long, value_delimiter = ',', value_name = "RESOURCE[.GROUP][/SUBRESOURCE]")]
+    resource: Vec<String>,
+    /// Only the object with this name; may be given several times.
+    #[arg(long, value_name = "NAME", requires = "resource")]
+    resource_name: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct ClusterRoleArgs {
+    #[command(flatten)]
+    role: RoleArgs,
+    /// Paths that are no objects, separated by commas.
+    #[arg(long, value_delimiter = ',', value_name = "PATH")]
+    non_resource_url: Vec<String>,
+    /// Collect the rules of the cluster roles with these labels, separated by commas.
+    #[arg(long, value_delimiter = ',', value_name = "KEY=VALUE", value_parser = label)]
+    #[arg(conflicts_with_all = ["verb", "resource", "non_resource_url"])]
+    aggregation_rule: Vec<(String, String)>,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("granted").required(true)))]
+pub struct BindingArgs {
+    #[command(flatten)]
+    subjects: SubjectArgs,
+    /// A role of the namespace.
+    #[arg(long, value_name = "NAME", group = "granted")]
+    role: Option<String>,
+    /// A cluster role, such as view, edit or admin.
+    #[arg(long, value_name = "NAME", group = "granted")]
+    clusterrole: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct SubjectArgs {
+    /// Its name.
+    name: String,
+    /// A user who gets the role; may be given several times.
+    #[arg(long, value_name = "NAME")]
+    user: Vec<String>,
+    /// A group that gets the role; may be given several times.
+    #[arg(long, value_name = "NAME")]
+    group: Vec<String>,
+    /// A service account that gets the role; may be given several times.
+    #[arg(long, value_name = "NAMESPACE:NAME", value_parser = account)]
+    serviceaccount: Vec<Subject>,
+}
+
+/// The object that the command line describes.
+pub fn make(wanted: &NewAccess, namespace: &str) -> Result<Object, CliError> {
+    match wanted {
+        NewAccess::Role(role) => document(&Role::new(namespace, &role.name, role.rules(&[])?)),
+        NewAccess::ClusterRole(role) => document(&role.role()?),
+        NewAccess::RoleBinding(BindingArgs { subjects, role, clusterrole }) => {
+            let granted = role.as_deref().map(RoleRef::role).or(clusterrole.as_deref().map(RoleRef::cluster_role));
+            document(&RoleBinding::new(namespace, &subjects.name, granted.unwrap_or_default(), subjects.all()))
+        }
+        NewAccess::ClusterRoleBinding { subjects, clusterrole } => {
+            document(&ClusterRoleBinding::new(&subjects.name, clusterrole, subjects.all()))
+        }
+        NewAccess::ServiceAccount { name } => {
+            document(&json!({"kind": "ServiceAccount", "metadata": {"name": name, "namespace": namespace}}))
+        }
+    }
+}
+
+impl RoleArgs {
+    /// One rule for each API group, and one for the paths.
+    fn rules(&self, paths: &[String]) -> Result<Vec<PolicyRule>, CliError> {
+        if self.verb.is_empty() || (self.resource.is_empty() && paths.is_empty()) {
+            return Err(CliError::usage(
+                "a role needs verbs and resources",
+                "add them: --verb=get,list --resource=pods",
+            ));
+        }
+        for verb in self.verb.iter().filter(|verb| paths.is_empty() && !VERBS.split(' ').any(|known| known == *verb)) {
+            print_stderr!("warning: --verb: no request has the verb {verb:?}; there are: {VERBS}");
+        }
+        let mut by_group = BTreeMap::<String, Vec<String>>::new();
+        for given in &self.resource {
+            let (name, part) = given.split_at(given.find('/').unwrap_or(given.len()));
+            let ResourceName { plural, group, .. } = ResourceName::parse(name);
+            if group.is_empty() && Kind::parse(&plural).is_none() && !WITHOUT_KIND.contains(&plural.as_str()) {
+                print_stderr!("warning: --resource: minipod has no {name:?}; name others as PLURAL.GROUP");
+            }
+            by_group.entry(group).or_default().push(plural + part);
+        }
+        let rule = || PolicyRule { verbs: self.verb.clone(), ..PolicyRule::default() };
+        let rules = by_group.into_iter().map(|(group, resources)| PolicyRule {
+            api_groups: vec![group],
+            resources,
+            resource_names: self.resource_name.clone(),
+            ..rule()
+        });
+        Ok(rules
+            .chain((!paths.is_empty()).then(|| PolicyRule { non_resource_urls: paths.to_vec(), ..rule() }))
+            .collect())
+    }
+}
+
+impl ClusterRoleArgs {
+    fn role(&self) -> Result<ClusterRole, CliError> {
+        if self.aggregation_rule.is_empty() {
+            return Ok(ClusterRole::new(&self.role.name, self.role.rules(&self.non_resource_url)?));
+        }
+        let selector =
+            LabelSelector { match_labels: self.aggregation_rule.iter().cloned().collect(), ..LabelSelector::default() };
+        let aggregation_rule = Some(AggregationRule { cluster_role_selectors: vec![selector] });
+        Ok(ClusterRole { aggregation_rule, ..ClusterRole::new(&self.role.name, Vec::new()) })
+    }
+}
+
+impl SubjectArgs {
+    fn all(&self) -> Vec<Subject> {
+        let users = self.user.iter().map(|name| Subject::user(name));
+        users.chain(self.group.iter().map(|name| Subject::group(name))).chain(self.serviceaccount.clone()).collect()
+    }
+}
+
+fn account(text: &str) -> Result<Subject, &'static str> {
+    let names = text.split_once(':').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty());
+    let (namespace, name) = names.ok_or("want NAMESPACE:NAME, such as default:builder")?;
+    Ok(Subject::service_account(namespace, name))
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("want KEY=VALUE")
+}
