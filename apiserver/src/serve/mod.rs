@@ -37,7 +37,13 @@ pub use etcd_flags::EtcdFlags;
 pub use join::JoinFlags;
 
 use crate::{
-    auth::{Access, door::Connection, guard::GuardLayer},
+    auth::{
+        Access,
+        audit::AuditLog,
+        door::{Connection, PlainRule},
+        guard::GuardLayer,
+        oidc::Provider,
+    },
     cache::{Cache, feed},
     cluster_keys::Keeper,
     events::{Queue, Recorder},
@@ -90,6 +96,7 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
     config.pki.names.push(config.service_address.to_string());
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
     let ports = Ports::bind(&config).await?;
+    let (audit, provider) = (AuditLog::open(&config.audit)?, Provider::new(&config.oidc)?);
     let metrics = Arc::new(Metrics::default());
     let cache = Cache::new(config.limits, &metrics);
 
@@ -103,7 +110,7 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
     let store = store::open(&config, dialer.clone(), (&tunnels, &slot), &metrics).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
-    let access = Access::new(Arc::clone(&cache), slot.clone());
+    let access = Access::new(Arc::clone(&cache), slot.clone(), provider);
     let storage = store.storage.with_keys(slot.keys.clone());
     let keeper = Arc::new(Keeper {
         storage: storage.clone(),
@@ -136,7 +143,8 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
     let (plain, secure) = (ports.plain_address, ports.secure_address);
     parts.start_pki(&config, &shutdown);
     let connections = ports.open(parts.pki.clone(), &shutdown);
-    let guard = GuardLayer::new(Arc::clone(&parts.access));
+    let open_port = plain.filter(|_| matches!(config.listen, Some((_, PlainRule::Everybody))));
+    let guard = GuardLayer::new(Arc::clone(&parts.access), audit, open_port);
     let ended = tokio::spawn(serve(connections, (services, guard), store.embedded, shutdown));
     // `Ports::bind` refuses a configuration without any port.
     let address = plain.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));

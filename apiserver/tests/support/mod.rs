@@ -155,6 +155,8 @@ pub fn config(etcd: &Etcd) -> Config {
         service_address: [10, 43, 0, 1].into(),
         node_grace: Duration::from_secs(600),
         keep_history: None,
+        audit: Default::default(),
+        oidc: Default::default(),
         pod_security: minipod_apiserver::pod_security::Level::Privileged,
         limits: Limits::default(),
     }
