@@ -167,6 +167,8 @@ fn down() -> Result<(), String> {
 fn test(store: Store) -> Result<(), String> {
     let cluster = Cluster { store, ports: free_ports()? };
     let outcome = cluster.up().and_then(|()| cluster.check());
+    // This check takes half a minute, so it runs with one store.
+    let outcome = outcome.and_then(|()| if store == Store::Embedded { cluster.lose_node() } else { Ok(()) });
     if outcome.is_err() {
         // The containers' last log lines help to find the cause.
         let _ = run::command(cluster.compose().args(["logs", "--tail", "40"]));
@@ -244,6 +246,18 @@ impl Cluster {
         }
         run::output(Command::new("docker").args(["start", &container]))?;
         Self::reach(victim, &self.ports[0])
+    }
+
+    /// Kills the node of a pod that may move. The pod must become ready on another node.
+    fn lose_node(&self) -> Result<(), String> {
+        run::step("kill a node: its pod moves");
+        self.minictl(&["apply", "-f", &run::root().join("deploy/examples/move.yaml").to_string_lossy()])?;
+        let ready = || self.minictl(&["wait", "pod/mover", "--for=condition=Ready", "--timeout=1m"]).map(drop);
+        let node = || self.minictl(&["get", "pod", "mover", "-o", "jsonpath={.spec.nodeName}"]);
+        let first = ready().and_then(|()| node())?;
+        run::output(Command::new("docker").args(["kill", &container(first.trim())]))?;
+        wait("the pod to move", || if node()? == first { Err(format!("it is on {first}")) } else { Ok(()) })?;
+        ready()
     }
 
     /// Waits until a program can run in the pod through the named API server.
