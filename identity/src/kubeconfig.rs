@@ -32,7 +32,7 @@ pub enum KubeconfigError {
     },
 }
 
-/// What a client needs to use a cluster.
+/// A cluster's address and a user's credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
     /// The URL of the API server.

@@ -1,4 +1,4 @@
-//! Who calls the API, and what the caller may do.
+//! Users of the API, their logins and their rights.
 //!
 //! - [`user`]: the caller of a request, and the names that Kubernetes reserves for parts of a cluster.
 //! - [`rbac`]: roles and their bindings, and the decision whether a user may do something.

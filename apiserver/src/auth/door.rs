@@ -35,7 +35,7 @@ const ACCEPTED: usize = 64;
 /// The first byte of every TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Who gets in at the plain port.
+/// The clients that the plain port accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlainRule {
     /// Processes of this machine that run as root and are not in a pod. This is the rule for the default address.

@@ -1,4 +1,4 @@
-//! Who calls the API, and what they may do.
+//! Finds the user of each request, and checks the rights of that user.
 //!
 //! Every connection comes through a [`door`], which finds the login of the connection. Every request then passes the
 //! [`guard`], which finds the user and asks the roles ([`minipod_identity::rbac`]) for the rights that [`table`] lists.

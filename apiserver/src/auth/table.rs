@@ -45,7 +45,7 @@ impl Right {
     }
 }
 
-/// What a call needs.
+/// The login or the rights that a call needs.
 #[derive(Clone, Copy)]
 pub enum Needs {
     /// Nothing. The service checks the caller.
@@ -69,7 +69,7 @@ pub enum Needs {
 /// minipod's own API group, for resources that Kubernetes does not have.
 const OWN: &str = "minipod.dev";
 
-/// What the call at this path needs; `None` if there is no such call.
+/// The needs of the call at this path; `None` if there is no such call.
 #[must_use]
 pub fn needs(path: &str) -> Option<Needs> {
     use Needs::{AnyNode, ApiServer, Login, Node, Rights};

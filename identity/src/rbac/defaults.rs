@@ -70,7 +70,7 @@ const MINIPOD: &str = "minipod.dev";
 const NETWORKING: &str = "networking.k8s.io";
 const STORAGE: &str = "storage.k8s.io";
 
-/// What `view` has.
+/// The rules of `view`.
 const VIEW: &[Rule] = &[
     On(READ, CORE, "bindings configmaps endpoints events limitranges namespaces namespaces/status"),
     On(READ, CORE, "persistentvolumeclaims persistentvolumeclaims/status pods pods/log pods/status"),
@@ -90,7 +90,7 @@ const VIEW: &[Rule] = &[
     On("get", MINIPOD, "schedulings"),
 ];
 
-/// What `edit` has in addition to `view`. Secrets and ways into containers are here, because they lead to the rights of
+/// Rules of `edit` in addition to `view`. Secrets and ways into containers are here, because they lead to the rights of
 /// the service accounts in the namespace.
 const EDIT: &[Rule] = &[
     On(READ_WRITE, CORE, "pods/attach pods/exec pods/portforward pods/proxy secrets services/proxy"),
@@ -110,13 +110,13 @@ const EDIT: &[Rule] = &[
     On("fit", MINIPOD, "schedulings"),
 ];
 
-/// What `admin` has in addition to `edit`.
+/// Rules of `admin` in addition to `edit`.
 const ADMIN: &[Rule] = &[
     On("create", AUTHORIZATION, "localsubjectaccessreviews"),
     On(READ_WRITE, "rbac.authorization.k8s.io", "rolebindings roles"),
 ];
 
-/// What nodes have. No binding refers to this role: the authorizer of nodes allows these requests only for the node's
+/// Rules of nodes. No binding refers to this role: the authorizer of nodes allows these requests only for the node's
 /// own objects.
 const NODE: &[Rule] = &[
     On("create", AUTHENTICATION, "tokenreviews"),

@@ -1,4 +1,4 @@
-//! What one rule allows, and which rules of a list others do not cover.
+//! Matches one rule against a request, and finds the rules of one list that another list does not cover.
 
 use std::{collections::BTreeMap, fmt, mem};
 
