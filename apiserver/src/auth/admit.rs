@@ -35,9 +35,7 @@ impl Admission {
         let peer = peer.ok_or_else(|| Status::unauthenticated("the connection has no login"))?;
         let needed = needs(head.uri.path());
         let user = match (needed, &peer.login) {
-            (Some(Needs::Nothing | Needs::ApiServer), Login::None | Login::Certificate(_))
-                if is_grpc(&head.headers) =>
-            {
+            (Some(Needs::Nothing), Login::None | Login::Certificate(_)) if is_grpc(&head.headers) => {
                 User::anonymous().into()
             }
             _ => self.find_user(access, &peer.login, head).await?,
@@ -54,7 +52,8 @@ impl Admission {
             Some(Needs::AnyNode) if caller.user.node_name().is_none() => {
                 return denied("serve a request to a node: it is no node");
             }
-            Some(Needs::Nothing | Needs::Login | Needs::Certificate | Needs::AnyNode | Needs::ApiServer) => {}
+            Some(Needs::ApiServer) if !caller.is_master() => return denied("make calls between API servers"),
+            Some(Needs::ApiServer | Needs::Nothing | Needs::Login | Needs::Certificate | Needs::AnyNode) => {}
             Some(Needs::Node(read)) => caller.check_node(&self.read(body, read).await?)?,
             Some(Needs::Review(review)) => self.check_rights(access, &caller, vec![review.right()])?,
             Some(Needs::Rights(read)) => {

@@ -62,7 +62,8 @@ pub enum Needs {
     Node(fn(&[u8]) -> Result<String, DecodeError>),
     /// The certificate of any node. The service checks that the call belongs to the node.
     AnyNode,
-    /// The key of another API server, which the service checks.
+    /// The group `system:masters`, which the certificates of API servers have. The service also checks a key from the
+    /// store. That key alone is not enough, because every snapshot has it.
     ApiServer,
 }
 
@@ -232,7 +233,7 @@ pub fn needs(path: &str) -> Option<Needs> {
     ["/grpc.health.v1.Health/", "/grpc.reflection."].iter().any(|prefix| path.starts_with(prefix)).then_some(Login)
 }
 
-/// Whoever has a join token can become its daemon. An API server gets the key of the CA, and with it every right.
+/// The holder of a join token can become its daemon. An API server gets the key of the CA, and with it every right.
 fn join_token(bytes: &[u8]) -> Result<Vec<Right>, DecodeError> {
     let of_daemon = match Daemon::parse(&CreateJoinTokenRequest::decode(bytes)?.daemon) {
         Some(Daemon::ApiServer) => Some(Right::new("*", "*", "*")),

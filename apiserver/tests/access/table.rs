@@ -88,9 +88,7 @@ async fn refusal(channel: Channel, call: &str, message: &[u8]) -> Option<Status>
     let request = http::Request::post(format!("/minipod.v1.{call}")).header("content-type", "application/grpc");
     let answer = channel.oneshot(request.body(body).expect("a request")).await.expect("an answer");
     let status = Status::from_header_map(answer.headers())?;
-    // This is the answer of the service Relays to a caller who does not know the server's id and key.
-    let is_no_server = status.message().starts_with("another API server answers here");
-    (is_no_server || matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)).then_some(status)
+    matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated).then_some(status)
 }
 
 /// Whether the words of a row allow a call.
@@ -102,7 +100,6 @@ fn allows(words: &[&str], caller: &str, place: &str) -> bool {
         return !words.iter().any(|word| word.strip_prefix('-') == Some(caller));
     }
     words.iter().any(|word| match (*word, word.strip_suffix('+')) {
-        ("anybody", _) => true,
         ("login", _) => caller != "anonymous",
         ("NODE", _) => caller == "node",
         (_, Some(lowest)) => is_at_home && rank(caller) >= rank(lowest),
@@ -183,7 +180,7 @@ async fn every_call_by_every_role() {
 async fn an_empty_message_gets_a_stranger_nowhere() {
     let secure = Secure::start().await;
     let stranger = secure.user("stranger", "");
-    for (call, _, words) in rows().filter(|(call, ..)| *call != "Relays/Relay") {
+    for (call, _, words) in rows() {
         assert_eq!(refusal(stranger.clone(), call, &[]).await.is_none(), allows(&words, "stranger", ""), "{call}");
     }
 }
