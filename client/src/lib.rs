@@ -29,6 +29,7 @@ mod error;
 pub mod fake;
 mod identities;
 mod login;
+mod options;
 pub mod queue;
 pub mod reflector;
 mod servers;
@@ -43,12 +44,12 @@ pub use access::{
     PortWriter,
 };
 pub use calls::{Created, DeleteOptions, EvictOptions, List, Objects, Query};
-pub use client::{Client, DEFAULT_SERVER, Options, SERVER_VARIABLE};
+pub use client::Client;
 pub use error::{ClientError, Operation};
 pub use login::{KUBECONFIG_VARIABLE, LOCAL_ADMIN, config_path, local_server};
 pub use minipod_identity::credentials::Credentials;
 pub use minipod_identity::kubeconfig::{Kubeconfig, KubeconfigError, Login};
+pub use options::{DEFAULT_SERVER, Impersonation, Options, SERVER_VARIABLE};
 pub use servers::Servers;
 pub use store::StoreSnapshot;
-pub use transport::Impersonation;
 pub use watch::{Change, ChangeKind, ObjectChange, Watch};

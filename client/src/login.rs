@@ -11,7 +11,7 @@ use std::time::Duration;
 use minipod_identity::kubeconfig::{Kubeconfig, Login};
 use minipod_proto::manifest;
 
-use crate::client::DEFAULT_SERVER;
+use crate::options::DEFAULT_SERVER;
 
 /// The environment variable with the path of a kubeconfig file.
 pub const KUBECONFIG_VARIABLE: &str = "MINIPOD_KUBECONFIG";

@@ -13,22 +13,16 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{client::Options, error::ClientError};
+use crate::{
+    error::ClientError,
+    options::{Impersonation, Options},
+};
 
 /// The header with a bearer token.
 const AUTHORIZATION: &str = "authorization";
 
 /// A connection that adds the client's bearer token and its impersonation to each request.
 pub(crate) type Transport = InterceptedService<Channel, Headers>;
-
-/// The user that a client acts as. The client's own user needs the verb `impersonate`.
-#[derive(Debug, Clone)]
-pub struct Impersonation {
-    /// The name of the user.
-    pub user: String,
-    /// The groups of the user.
-    pub groups: Vec<String>,
-}
 
 /// The headers of each request.
 #[derive(Debug, Clone, Default)]

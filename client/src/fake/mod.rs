@@ -25,7 +25,8 @@ use tokio::sync::watch;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Code, Status};
 
-use crate::client::{Client, Options};
+use crate::client::Client;
+use crate::options::Options;
 
 /// A running fake API server. Dropping it breaks every connection.
 #[derive(Debug)]

@@ -1,0 +1,87 @@
+//! The settings of a client.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use minipod_identity::credentials::{Credentials, Secret};
+
+use crate::servers::Servers;
+
+/// The API server's default address.
+pub const DEFAULT_SERVER: &str = "http://127.0.0.1:7650";
+/// The environment variable with the API servers' addresses, separated by commas.
+pub const SERVER_VARIABLE: &str = "MINIPOD_SERVER";
+
+/// Settings of a client.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// Addresses of API servers, in the form of [`Servers`]. The client uses the first that answers.
+    pub servers: Vec<String>,
+    /// Time limit for opening a connection.
+    pub connect_timeout: Duration,
+    /// Time limit for an answer.
+    pub request_timeout: Duration,
+    /// Interval between HTTP/2 pings on a connection. It is also the time limit for their answers, after which the
+    /// client closes the connection.
+    pub keep_alive: Duration,
+    /// The credentials for `https://` servers. `None`: the client looks for them in the file that `MINIPOD_KUBECONFIG`
+    /// names, in those of minictl's contexts, and in that of an API server on this machine.
+    pub credentials: Option<Credentials>,
+    /// minictl's configuration file, if it is not the usual one.
+    pub config: Option<PathBuf>,
+    /// A bearer token that replaces the login of the credentials. The client sends it only with TLS.
+    pub token: Option<Secret>,
+    /// The user to act as.
+    pub impersonation: Option<Impersonation>,
+    /// Gets each warning that a server adds to an answer.
+    pub on_warning: fn(&str),
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            servers: vec![DEFAULT_SERVER.to_owned()],
+            connect_timeout: Duration::from_secs(3),
+            request_timeout: Duration::from_secs(15),
+            // The client notices within twice this time that a server has stopped.
+            keep_alive: Duration::from_secs(4),
+            credentials: None,
+            config: None,
+            token: None,
+            impersonation: None,
+            on_warning: |warning| tracing::warn!(warning, "the API server warns"),
+        }
+    }
+}
+
+impl From<Servers> for Options {
+    fn from(servers: Servers) -> Options {
+        Options { servers: servers.as_slice().to_vec(), ..Options::default() }
+    }
+}
+
+impl Options {
+    /// The servers of a text like that of `MINIPOD_SERVER`: addresses separated by commas. The client checks them.
+    #[must_use]
+    pub fn servers(text: &str) -> Options {
+        Options { servers: text.split(',').map(str::to_owned).collect(), ..Options::default() }
+    }
+
+    /// The servers that `MINIPOD_SERVER` names, or [`DEFAULT_SERVER`] if the variable is not set.
+    #[must_use]
+    pub fn from_env() -> Options {
+        match std::env::var(SERVER_VARIABLE) {
+            Ok(text) if !text.trim().is_empty() => Options::servers(&text),
+            _ => Options::default(),
+        }
+    }
+}
+
+/// The user that a client acts as. The client's own user needs the verb `impersonate`.
+#[derive(Debug, Clone)]
+pub struct Impersonation {
+    /// The name of the user.
+    pub user: String,
+    /// The groups of the user.
+    pub groups: Vec<String>,
+}
