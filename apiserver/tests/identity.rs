@@ -24,8 +24,8 @@ use minipod_proto::{
     Resource,
     v1::{
         CanIRequest, CreateJoinTokenRequest, JoinRequest, RegisterRequest, SharedFilesRequest, WhoAmIRequest,
-        identities_client::IdentitiesClient, nodes_client::NodesClient, objects_client::ObjectsClient,
-        relays_client::RelaysClient,
+        identities_client::IdentitiesClient, key_peers_client::KeyPeersClient, nodes_client::NodesClient,
+        objects_client::ObjectsClient,
     },
 };
 use support::{Cluster, create, delete, eventually, get, list, node, pod};
@@ -254,7 +254,7 @@ async fn only_api_servers_get_the_key_of_the_ca() {
     let secure = Secure::start().await;
     for channel in [secure.user("system:node:a", NODES), secure.user("admin", MASTERS)] {
         let request = SharedFilesRequest { replica: "x".into(), key: "y".into() };
-        let refused = RelaysClient::new(channel).shared_files(request).await.expect_err("no key");
+        let refused = KeyPeersClient::new(channel).shared_files(request).await.expect_err("no key");
         assert!(!refused.message().contains("PRIVATE KEY"));
         assert!(matches!(refused.code(), Code::NotFound | Code::PermissionDenied), "{refused}");
     }

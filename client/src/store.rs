@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use minipod_proto::v1::store_admin_client::StoreAdminClient;
 use minipod_proto::v1::stores_client::StoresClient;
 use minipod_proto::v1::{
     StoreAddMemberRequest, StoreMember, StoreRemoveMemberRequest, StoreSnapshotPiece, StoreSnapshotRequest,
@@ -58,7 +59,7 @@ impl Client {
     pub async fn store_snapshot(&self) -> Result<StoreSnapshot, ClientError> {
         let operation = Operation::new("save a snapshot of", "the store");
         let call = |channel| {
-            let mut api = StoresClient::new(channel);
+            let mut api = StoreAdminClient::new(channel);
             async move { api.snapshot(StoreSnapshotRequest {}).await }
         };
         let stream = self.call_for(SNAPSHOT_PATIENCE, operation.clone(), Retry::Always, call).await?;
@@ -73,7 +74,8 @@ impl Client {
     pub async fn add_store_member(&self, member: &str) -> Result<Vec<StoreMember>, ClientError> {
         let operation = Operation::new("add", format!("member {member} to the store"));
         let call = |channel| {
-            let (mut api, request) = (StoresClient::new(channel), StoreAddMemberRequest { member: member.to_owned() });
+            let (mut api, request) =
+                (StoreAdminClient::new(channel), StoreAddMemberRequest { member: member.to_owned() });
             async move { api.add_member(request).await }
         };
         Ok(self.call_for(MEMBERS_PATIENCE, operation, Retry::NeverSent, call).await?.members)
@@ -87,7 +89,7 @@ impl Client {
         let operation = Operation::new("remove", format!("member {member} of the store"));
         let call = |channel| {
             let request = StoreRemoveMemberRequest { member: member.to_owned() };
-            let mut api = StoresClient::new(channel);
+            let mut api = StoreAdminClient::new(channel);
             async move { api.remove_member(request).await }
         };
         Ok(self.call_for(MEMBERS_PATIENCE, operation, Retry::NeverSent, call).await?.members)

@@ -187,8 +187,8 @@ pub fn needs(path: &str) -> Option<Needs> {
             "Images/Prune" | "Images/Remove" => Rights(|_| Ok(vec![own("delete", "images")])),
             "Stores/Status" => Rights(|_| Ok(vec![own("get", "stores")])),
             // A snapshot has everything, Secrets too.
-            "Stores/Snapshot" => Rights(|_| Ok(vec![own("create", "stores")])),
-            "Stores/AddMember" | "Stores/RemoveMember" => Rights(|_| Ok(vec![own("update", "stores")])),
+            "StoreAdmin/Snapshot" => Rights(|_| Ok(vec![own("create", "stores")])),
+            "StoreAdmin/AddMember" | "StoreAdmin/RemoveMember" => Rights(|_| Ok(vec![own("update", "stores")])),
 
             "Identities/WhoAmI" | "Identities/CanI" => Login,
             "Identities/Renew" => Needs::Certificate,
@@ -218,8 +218,8 @@ pub fn needs(path: &str) -> Option<Needs> {
             "ClusterKeys/Rotate" => Rights(|_| Ok(vec![own("update", "clusterkeys")])),
             // The verb is not `get`, so that a role that reads everything does not get the key of the CA. The key in
             // the request of an API server is not enough, because every snapshot of the store has it.
-            "ClusterKeys/Export" | "Relays/SharedFiles" => Rights(|_| Ok(vec![own("export", "clusterkeys")])),
-            "Relays/Relay" | "Relays/KeyState" | "StorePeers/Status" => ApiServer,
+            "ClusterKeys/Export" | "KeyPeers/SharedFiles" => Rights(|_| Ok(vec![own("export", "clusterkeys")])),
+            "Relays/Relay" | "KeyPeers/KeyState" | "StorePeers/Status" => ApiServer,
             _ => return None,
         });
     }

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use minipod_proto::Kind;
 use minipod_proto::v1::{
     KeyStateResponse, SharedFilesRequest, SharedFilesResponse as SharedFiles, WhoAmIRequest,
-    identities_client::IdentitiesClient, relays_client::RelaysClient,
+    identities_client::IdentitiesClient, key_peers_client::KeyPeersClient,
 };
 use prost::Message as _;
 use tonic::{Code, Response, Status, transport::Channel};
@@ -77,14 +77,14 @@ impl Keeper {
     pub(super) async fn files_of_peers(&self) -> Vec<SharedFiles> {
         let asked = self.peers().into_iter().map(|peer| async move {
             let (server, request) = (&peer.seen.relay, peer.request());
-            let files = self.call(server, |channel| async { RelaysClient::new(channel).shared_files(request).await });
+            let files = self.call(server, |channel| async { KeyPeersClient::new(channel).shared_files(request).await });
             files.await.inspect_err(|status| tracing::debug!(server, %status, "this API server has sent no keys")).ok()
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
 
     pub(super) async fn state_of(&self, peer: &Peer) -> Result<KeyStateResponse, Status> {
-        self.call(&peer.seen.relay, |channel| async { RelaysClient::new(channel).key_state(peer.request()).await })
+        self.call(&peer.seen.relay, |channel| async { KeyPeersClient::new(channel).key_state(peer.request()).await })
             .await
     }
 

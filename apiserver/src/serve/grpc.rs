@@ -7,9 +7,9 @@ use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
         cluster_keys_server::ClusterKeysServer, explaining_server::ExplainingServer,
-        identities_server::IdentitiesServer, images_server::ImagesServer, node_access_server::NodeAccessServer,
-        pod_access_server::PodAccessServer, relays_server::RelaysServer, scheduling_server::SchedulingServer,
-        stores_server::StoresServer,
+        identities_server::IdentitiesServer, images_server::ImagesServer, key_peers_server::KeyPeersServer,
+        node_access_server::NodeAccessServer, pod_access_server::PodAccessServer, relays_server::RelaysServer,
+        scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer, stores_server::StoresServer,
     },
 };
 use tokio::sync::{mpsc, watch};
@@ -102,13 +102,14 @@ pub fn services(
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(NodeAccessServer::new(NodeAccessApi::new(tunnels())));
-    services.add_service(StoresServer::new(stores));
+    services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
     services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&parts.keeper))));
     let (access, pki, own) = (Arc::clone(&parts.access), parts.pki.clone(), parts.sessions.identity().clone());
     services.add_service(IdentitiesServer::new(IdentitiesApi::new(registry(), access, pki, own)));
     // A server with a replicated embedded store receives relayed requests at the store's peer address instead.
     if !matches!(config.store, StoreAt::Replica(_)) {
-        services.add_service(RelaysServer::new(RelayApi::new(tunnels(), parts.pki.clone())));
+        let relays = RelayApi::new(tunnels(), parts.pki.clone());
+        services.add_service(RelaysServer::new(relays.clone())).add_service(KeyPeersServer::new(relays));
     }
     Ok(services.routes())
 }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use minipod_daemon::metrics::Registry as Metrics;
-use minipod_proto::v1::{relays_server::RelaysServer, store_peers_server::StorePeersServer};
+use minipod_proto::v1::{
+    key_peers_server::KeyPeersServer, relays_server::RelaysServer, store_peers_server::StorePeersServer,
+};
 use minipod_store::{
     members::Members as PeerMembers,
     metrics::Timed,
@@ -119,7 +121,9 @@ async fn open_replica(
     let listener = TcpListener::bind(replica.listen).await;
     let listener = listener.map_err(|source| StartError::Listen { address: replica.listen, source })?;
     let mut store = open_embedded(options, config, metrics).await?;
-    let services = Routes::new(RelaysServer::new(RelayApi::new(Arc::clone(tunnels), pki.clone())))
+    let relays = RelayApi::new(Arc::clone(tunnels), pki.clone());
+    let services = Routes::new(RelaysServer::new(relays.clone()))
+        .add_service(KeyPeersServer::new(relays))
         .add_service(StorePeersServer::new(PeersApi(own_member(&store).await?)));
     store.serve_peers_beside(listener, services);
     Ok(store)

@@ -1,10 +1,10 @@
-//! The service Stores: the status of the store, snapshots of its data, and changes of its members.
+//! The services Stores and StoreAdmin: the status of the store, snapshots of its data, and changes of its members.
 
 use std::{pin::Pin, sync::Arc};
 
 use minipod_proto::v1::{
     StoreAddMemberRequest, StoreMembers, StoreRemoveMemberRequest, StoreSnapshotPiece, StoreSnapshotRequest,
-    StoreStatus, StoreStatusRequest, stores_server::Stores,
+    StoreStatus, StoreStatusRequest, store_admin_server::StoreAdmin, stores_server::Stores,
 };
 use minipod_store::replica::run::with_causes;
 use tokio_stream::Stream;
@@ -16,7 +16,8 @@ use crate::{
     registry::Registry,
 };
 
-/// The service Stores.
+/// The services Stores and StoreAdmin.
+#[derive(Clone)]
 pub struct StoresApi {
     registry: Arc<Registry>,
     members: Members,
@@ -41,7 +42,10 @@ impl Stores for StoresApi {
         }
         Ok(Response::new(told))
     }
+}
 
+#[tonic::async_trait]
+impl StoreAdmin for StoresApi {
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<StoreSnapshotPiece, Status>> + Send>>;
 
     async fn snapshot(&self, _: Request<StoreSnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {

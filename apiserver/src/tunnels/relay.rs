@@ -14,7 +14,7 @@ use minipod_identity::{
 };
 use minipod_proto::v1::{
     KeyStateResponse, OpenStream, RelayFrame, RelayStart, SharedFilesRequest, SharedFilesResponse, TunnelFrame,
-    relay_frame::Frame as Relayed, relays_client::RelaysClient, relays_server,
+    key_peers_server, relay_frame::Frame as Relayed, relays_client::RelaysClient, relays_server,
 };
 use minipod_store::{peer::tls::PeerTls, replica::run::with_causes};
 use std::sync::Arc;
@@ -121,7 +121,7 @@ fn set_up(endpoint: Endpoint) -> Endpoint {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
 
-/// The service Relays, on the server that holds the session.
+/// The services Relays and KeyPeers, which other API servers call.
 #[derive(Clone)]
 pub struct RelayApi {
     tunnels: Arc<Tunnels>,
@@ -173,7 +173,10 @@ impl relays_server::Relays for RelayApi {
         tokio::spawn(carry(tunnel, inbound, out));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
+}
 
+#[tonic::async_trait]
+impl key_peers_server::KeyPeers for RelayApi {
     async fn shared_files(
         &self,
         request: Request<SharedFilesRequest>,
