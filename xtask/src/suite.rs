@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Instant;
 
 /// The programs of the crate `tests` that do not depend on `MINIPOD_TEST_STORE`. All others run with both stores.
-const WITH_ONE_STORE: &[&str] = &["", "minipod-bench", "floors", "secure_etcd", "store", "upgrade"];
+const WITH_ONE_STORE: &[&str] = &["", "minipod-bench", "floors", "logins", "manual", "secure_etcd", "store", "upgrade"];
 
 /// `cargo xtask test [FILTER]`. With a filter, it builds only what the tests need and runs only the matching tests.
 ///

@@ -1,0 +1,90 @@
+//! Runs the commands of docs/using.md on a real cluster, as they stand on the page.
+
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use minipod_tests::cluster::{Cluster, bin_dir, image, text};
+use minipod_tests::port::free_port;
+
+const MANUAL: &str = include_str!("../../docs/using.md");
+
+/// Commands that need more than the cluster: a build, Docker, a registry. access.rs tests `image pull` with a registry.
+const NOT_RUN: [&str; 3] = ["cargo xtask", "docker save", "minictl image pull"];
+
+/// Creates the pod that all sections use, and waits until its log has a line.
+const HELLOWORLD: &str = "minictl apply -f deploy/examples/helloworld.yaml && \
+    minictl wait pod/helloworld --for=condition=Ready --timeout=1m && \
+    until minictl logs helloworld -c log | grep -q .; do sleep 0.1; done";
+
+/// A part of a command, and the script that creates the state which the page assumes there.
+const BEFORE: [(&str, &str); 5] = [
+    ("get pods -o wide", HELLOWORLD),
+    (
+        "-c main -p",
+        "minictl exec helloworld -c main -- kill 1; \
+         minictl wait pod/helloworld '--for=jsonpath={.status.containerStatuses[?(@.name==\"main\")].restartCount}=1' && \
+         minictl wait pod/helloworld --for=condition=Ready",
+    ),
+    ("attach -it desk", "minictl wait pod/desk --for=condition=Ready --timeout=1m"),
+    ("image ls", "tar -cf root.tar -C deploy examples && minictl image load root.tar --name nginx"),
+    // `drain` refuses pods with emptyDir volumes.
+    ("drain", "minictl delete pod/helloworld pod/copy --grace-period=1"),
+];
+
+/// The commands in the page's code blocks, without their comments.
+fn commands() -> impl Iterator<Item = &'static str> {
+    let blocks = MANUAL.split("```\n").skip(1).step_by(2).filter(|block| block.contains("minictl"));
+    let lines = blocks.flat_map(str::lines).filter_map(|line| line.split(" #").next()).map(str::trim);
+    lines.filter(|line| !NOT_RUN.iter().any(|start| line.starts_with(start)))
+}
+
+/// The script that does with a command what a person would do.
+fn as_a_person(command: &str) -> String {
+    if command.contains(" -it ") {
+        // The person types `exit` when the shell has answered a first command.
+        return format!(
+            "rm -f screen; {{ until grep -qs answer-42 screen; do echo 'echo answer-$((6*7))'; sleep 0.2; done; \
+             echo exit; while echo; do sleep 0.2; done; }} | script -qefc '{command}' screen && grep -q answer-42 screen"
+        );
+    }
+    if command.ends_with(" -w") || command.ends_with(" -f") || command.contains("port-forward") {
+        // These commands run until the person ends them. They must print something, and still run then.
+        let command = command.replace(" 8080:", &format!(" {}:", free_port()));
+        return format!(
+            "rm -f out; {command} >out & until [ -s out ]; do kill -0 $! || exit; sleep 0.1; done; kill $!"
+        );
+    }
+    command.to_owned()
+}
+
+#[tokio::test]
+async fn the_commands_of_the_manual_work() {
+    let cluster = Cluster::start(&[("node-a", "64Gi"), ("node-b", "64Gi")]).await;
+    let home = tempfile::tempdir().expect("a directory");
+    std::fs::create_dir(home.path().join("target")).expect("a directory");
+    for (name, original) in [
+        ("deploy", Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")),
+        ("target/images", image("toolbox").with_file_name("")),
+        ("admin.conf", cluster.local.admin_kubeconfig().expect("the cluster is up")),
+    ] {
+        symlink(original, home.path().join(name)).expect("a link");
+    }
+    let run = |script: &str| {
+        let mut shell = Command::new("timeout");
+        shell.args(["90", "bash", "-c", script]).current_dir(&home).stdin(Stdio::null()).env_clear();
+        shell.env("PATH", format!("{}:/usr/bin:/bin", bin_dir().display())).env("HOME", home.path());
+        shell.env("MINIPOD_SERVER", cluster.local.server()).env("EDITOR", "sed -i s/blue/green/");
+        let output = shell.output().expect("a shell");
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        (!output.status.success()).then(|| format!("$ {script}\n{printed}{}\n", output.status))
+    };
+    assert!(commands().count() > 40, "the page's commands are not found");
+    let mut failures = String::new();
+    for command in commands() {
+        failures.extend(BEFORE.iter().filter(|(part, _)| command.contains(part)).filter_map(|(_, script)| run(script)));
+        failures.extend(run(&as_a_person(command)));
+    }
+    assert!(failures.is_empty(), "{failures}");
+    cluster.local.stop().expect("taken down");
+}
