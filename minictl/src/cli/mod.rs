@@ -6,6 +6,7 @@
 mod switches;
 #[cfg(test)]
 mod tests;
+mod tips;
 
 use std::process::ExitCode;
 
@@ -160,7 +161,8 @@ enum Command {
 pub fn main() -> ExitCode {
     let cli: Cli = match switches::parse(std::env::args_os().collect()) {
         Ok(cli) => cli,
-        Err(error) => {
+        Err(mut error) => {
+            tips::add(&mut error);
             // clap knows whether this is help (standard output, 0) or a mistake (standard error, 2).
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });

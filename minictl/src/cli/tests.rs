@@ -86,3 +86,10 @@ fn a_dry_run_may_say_where() {
         assert_eq!(found, expected, "{words}");
     }
 }
+
+#[test]
+fn a_command_of_another_tool_gets_a_tip() {
+    let mut error = Cli::try_parse_from(["minictl", "ps"]).expect_err("no command of minictl");
+    super::tips::add(&mut error);
+    assert!(error.to_string().contains("tip: to list pods: minictl get pods"), "{error}");
+}

@@ -13,7 +13,7 @@ use crate::error::CliError;
 pub struct EndpointsArgs {
     /// Members of the store to ask instead of the API server: HOST:PORT,… (its --store-listen, a minipod-store, an
     /// etcd).
-    #[arg(long, value_name = "LIST", value_delimiter = ',', env = "MINIPOD_STORE_ENDPOINTS")]
+    #[arg(long, value_name = "LIST", value_delimiter = ',', env = "MINIPOD_STORE_ENDPOINTS", hide_env_values = true)]
     pub endpoints: Vec<String>,
     #[command(flatten)]
     pub tls: StoreTlsArgs,
@@ -24,7 +24,7 @@ pub struct EndpointsArgs {
 pub struct EndpointArgs {
     /// A member of the store to ask instead of the API server: HOST:PORT (its --store-listen, a minipod-store, an
     /// etcd).
-    #[arg(long, value_name = "ENDPOINT", env = "MINIPOD_STORE_ENDPOINTS")]
+    #[arg(long, value_name = "ENDPOINT", env = "MINIPOD_STORE_ENDPOINTS", hide_env_values = true)]
     pub endpoints: Option<String>,
     #[command(flatten)]
     pub tls: StoreTlsArgs,
@@ -34,13 +34,13 @@ pub struct EndpointArgs {
 #[derive(Debug, Args)]
 pub struct StoreTlsArgs {
     /// The PEM certificate to show to the store; the three files belong together.
-    #[arg(long, value_name = "FILE", env = "MINIPOD_STORE_CERT")]
+    #[arg(long, value_name = "FILE", env = "MINIPOD_STORE_CERT", hide_env_values = true)]
     store_cert: Option<PathBuf>,
     /// Its PEM key.
-    #[arg(long, value_name = "FILE", env = "MINIPOD_STORE_KEY")]
+    #[arg(long, value_name = "FILE", env = "MINIPOD_STORE_KEY", hide_env_values = true)]
     store_key: Option<PathBuf>,
     /// The PEM certificate of the authority that has signed the store's certificate.
-    #[arg(long, value_name = "FILE", env = "MINIPOD_STORE_CACERT")]
+    #[arg(long, value_name = "FILE", env = "MINIPOD_STORE_CACERT", hide_env_values = true)]
     store_cacert: Option<PathBuf>,
 }
 

@@ -1,0 +1,21 @@
+//! Tips for commands that users know from Docker or kubectl, and that minictl does not have.
+
+use clap::error::{ContextKind, ContextValue};
+
+/// An unknown command, and the tip for it.
+const TIPS: [(&str, &str); 5] = [
+    ("ps", "to list pods: minictl get pods"),
+    ("rm", "to remove a pod: minictl delete pod NAME"),
+    ("top", "minipod does not measure the use of CPU and memory; to see requests: minictl describe node NAME"),
+    ("explain", "the fields are those of Kubernetes; to check a manifest: minictl apply --dry-run -f FILE"),
+    ("api-resources", "docs/kubernetes-differences.md lists the kinds"),
+];
+
+/// If the error is about one of these commands, replaces clap's guess by the tip.
+pub(super) fn add(error: &mut clap::Error) {
+    let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidSubcommand) else { return };
+    if let Some((_, tip)) = TIPS.iter().find(|(command, _)| command == unknown) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![(*tip).into()]));
+    }
+}
