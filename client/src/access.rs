@@ -1,4 +1,8 @@
 //! Calls for a container's logs, processes and files, and for images on nodes.
+//!
+//! Exec, attach, copy and port forwarding are gRPC streams in both directions. A *frame* is one message of such a
+//! stream. Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see
+//! [`ClientError`].
 
 use std::future::ready;
 use std::io;
@@ -26,11 +30,11 @@ use crate::transport::Transport;
 
 /// Maximum number of frames that wait to be sent, for each process, port or copy. A frame has up to some ten KiB, so a
 /// few frames keep the connection busy. When the queue is full, the sender waits.
-const STDIN_FRAMES: usize = 8;
+const SEND_QUEUE_FRAMES: usize = 8;
 /// Time limit for an answer about images. A node reads all layers of an image before it sends the first byte, and a
 /// slow disk needs time to remove many. The server gives each node half an hour. If the server itself is gone, the
 /// connection breaks much earlier.
-const IMAGES_PATIENCE: Duration = Duration::from_secs(3_600);
+const IMAGES_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A log that is being read. Dropping it ends the stream.
 #[derive(Debug)]
@@ -95,7 +99,7 @@ impl ImagePull {
     /// finished. Cancel safe.
     ///
     /// # Errors
-    /// When the connection breaks. The messages have the errors of single nodes.
+    /// When the connection breaks. The failure of a single node is no error here: it arrives as a message.
     pub async fn next(&mut self) -> Result<Option<ImagePullNews>, ClientError> {
         let news = self.stream.message().await;
         news.map_err(|status| ClientError::from_status(self.operation.clone(), &status))
@@ -119,7 +123,8 @@ pub struct Exec {
     frames: Streaming<ExecFrame>,
     stdin: Option<mpsc::Sender<ExecFrame>>,
     terminal: Option<mpsc::Sender<ExecFrame>>,
-    _held: Option<mpsc::Sender<ExecFrame>>,
+    /// Keeps the request stream open for a client that attaches without input. See [`Client::attach`].
+    _idle_sender: Option<mpsc::Sender<ExecFrame>>,
     operation: Operation,
 }
 
@@ -311,7 +316,7 @@ impl Copy {
 impl Client {
     /// Begins a call in which both sides send frames. `first` is the client's first frame. If a server cannot be
     /// reached, the next one gets the same first frame.
-    async fn converse<F, A, Fut>(
+    async fn open_duplex<F, A, Fut>(
         &self,
         operation: &Operation,
         first: F,
@@ -322,7 +327,7 @@ impl Client {
         Fut: Future<Output = Result<Response<Streaming<A>>, Status>>,
     {
         let call = |channel| {
-            let (sender, receiver) = mpsc::channel(STDIN_FRAMES);
+            let (sender, receiver) = mpsc::channel(SEND_QUEUE_FRAMES);
             // The channel is new and empty, so it has room for the first frame.
             let _ = sender.try_send(first.clone());
             let begun = begin(PodAccessClient::new(channel), ReceiverStream::new(receiver));
@@ -340,7 +345,7 @@ impl Client {
         let operation = Operation::new(if start.upload { "copy to" } else { "copy from" }, what);
         let first = CopyFrame { frame: Some(copy_frame::Frame::Start(start)) };
         let (frames, sender) =
-            self.converse(&operation, first, |mut access, frames| async move { access.copy(frames).await }).await?;
+            self.open_duplex(&operation, first, |mut access, frames| async move { access.copy(frames).await }).await?;
         Ok(Copy { frames, sender: Some(sender), operation })
     }
 
@@ -354,7 +359,7 @@ impl Client {
         let operation = Operation::new("connect to a port of", what);
         let first = port_frame(port_frame::Frame::Start(start));
         let (frames, sender) = self
-            .converse(&operation, first, |mut access, frames| async move { access.port_forward(frames).await })
+            .open_duplex(&operation, first, |mut access, frames| async move { access.port_forward(frames).await })
             .await?;
         Ok((PortReader { frames, operation }, PortWriter { frames: sender }))
     }
@@ -382,9 +387,9 @@ impl Client {
         let (with_stdin, with_terminal) = (start.stdin, start.tty);
         let first = frame(exec_frame::Frame::Start(start));
         let (frames, stdin) =
-            self.converse(&operation, first, |mut access, frames| async move { access.exec(frames).await }).await?;
+            self.open_duplex(&operation, first, |mut access, frames| async move { access.exec(frames).await }).await?;
         let terminal = with_terminal.then(|| stdin.clone());
-        Ok(Exec { frames, stdin: with_stdin.then_some(stdin), terminal, _held: None, operation })
+        Ok(Exec { frames, stdin: with_stdin.then_some(stdin), terminal, _idle_sender: None, operation })
     }
 
     /// Attaches to the streams of a container's main process. The output begins now, or earlier with
@@ -397,13 +402,14 @@ impl Client {
         let operation = Operation::new("attach to", format!("Pod {}/{}", start.namespace, start.pod));
         let with_stdin = start.stdin;
         let first = frame(exec_frame::Frame::Attach(start));
-        let (frames, sender) =
-            self.converse(&operation, first, |mut access, frames| async move { access.attach(frames).await }).await?;
+        let (frames, sender) = self
+            .open_duplex(&operation, first, |mut access, frames| async move { access.attach(frames).await })
+            .await?;
         let terminal = tty.then(|| sender.clone());
         // When the client's frames end, the API server ends the process's input. So the sender is kept even if the
         // client sends no input.
-        let (stdin, held) = if with_stdin { (Some(sender), None) } else { (None, Some(sender)) };
-        Ok(Exec { frames, stdin, terminal, _held: held, operation })
+        let (stdin, idle_sender) = if with_stdin { (Some(sender), None) } else { (None, Some(sender)) };
+        Ok(Exec { frames, stdin, terminal, _idle_sender: idle_sender, operation })
     }
 
     /// Loads an image archive into nodes. `data` yields the file's bytes in pieces of at most a few hundred KiB. If it
@@ -460,7 +466,7 @@ impl Client {
             let request = ImageListRequest { nodes: nodes.clone() };
             async move { images_client(channel).list(request).await }
         };
-        self.call_for(IMAGES_PATIENCE, Operation::new("list", "images"), Retry::Always, call).await
+        self.call_for(IMAGES_TIMEOUT, Operation::new("list", "images"), Retry::Always, call).await
     }
 
     /// Removes images that no pod of their node uses. Images with a name are removed only if `all` is true. If `nodes`
@@ -473,7 +479,7 @@ impl Client {
             let request = ImagePruneRequest { nodes: nodes.clone(), all };
             async move { images_client(channel).prune(request).await }
         };
-        self.call_for(IMAGES_PATIENCE, Operation::new("prune", "images"), Retry::Always, call).await
+        self.call_for(IMAGES_TIMEOUT, Operation::new("prune", "images"), Retry::Always, call).await
     }
 
     /// Removes names of images. An image without any name is removed too. If `nodes` is empty, this happens on every
@@ -493,7 +499,7 @@ impl Client {
             async move { images_client(channel).remove(request).await }
         };
         // A second call would fail, because it would not find the image.
-        self.call_for(IMAGES_PATIENCE, operation, Retry::NeverSent, call).await
+        self.call_for(IMAGES_TIMEOUT, operation, Retry::NeverSent, call).await
     }
 
     /// Reads an image as one tar file. It comes from the first of `nodes` that has the image. If `nodes` is empty, all
@@ -518,7 +524,7 @@ impl Client {
             let request = ImageSaveRequest { nodes: nodes.clone(), image: image.clone(), images: images.clone() };
             async move { images_client(channel).save(request).await }
         };
-        let stream = self.call_for(IMAGES_PATIENCE, operation.clone(), Retry::Always, call).await?;
+        let stream = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         Ok(ImageArchive { stream, operation })
     }
 

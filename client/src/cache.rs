@@ -1,5 +1,6 @@
-//! A local copy of the objects of one kind. One task keeps it up to date with a list-watch ([`crate::reflector`]), and
-//! sends the changes to a subscriber.
+//! A local copy of the objects of one kind. One task, the *reflector*, keeps the copy up to date with a *list-watch*:
+//! it lists all objects once and then watches for changes. The state machine in [`crate::reflector`] decides which call
+//! comes next. The reflector also sends each change to an optional subscriber.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
@@ -95,7 +96,7 @@ struct Status {
     trouble: Option<String>,
 }
 
-/// Ends the reflector's task with the last handle.
+/// Aborts the reflector's task when the last [`Cache`] or [`Deltas`] is dropped.
 #[derive(Debug)]
 struct Task(AbortHandle);
 
@@ -196,9 +197,9 @@ impl<K> Cache<K> {
         self.status.borrow().trouble.clone()
     }
 
-    fn read<R>(&self, look: impl FnOnce(&Table<K>) -> R) -> R {
+    fn read<R>(&self, reader: impl FnOnce(&Table<K>) -> R) -> R {
         // The writer replaces whole values, so the table is valid even if the writer has panicked.
-        look(&self.table.read().unwrap_or_else(PoisonError::into_inner))
+        reader(&self.table.read().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -281,7 +282,8 @@ impl<K: Resource> Table<K> {
         gone.extend(std::mem::replace(&mut self.objects, objects));
         self.revision = revision;
         gone.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        // Deletions first, because new objects may need the room of the deleted ones.
+        // Deletions come first. A subscriber that adds up the resources of pods must release those of deleted pods
+        // before it counts new pods.
         let gone = gone.into_iter().map(|(_, object)| Delta::Deleted(object));
         gone.chain(changes).chain([Delta::Synced { revision }]).collect()
     }
@@ -317,12 +319,12 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
         let mut state = State::start();
         loop {
             let input = self.perform(&state).await;
-            self.note(&input);
+            self.reset_after_success(&input);
             let (next, output) = state.step(input);
             state = next;
             if let Some(output) = output {
                 let changes = self.table.write().unwrap_or_else(PoisonError::into_inner).apply(output);
-                self.tell(changes).await;
+                self.notify_subscriber(changes).await;
                 if matches!(state, State::Opening { .. }) {
                     self.status.send_if_modified(|status| !std::mem::replace(&mut status.synced, true));
                 }
@@ -385,7 +387,7 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
     }
 
     /// Resets the back-offs and the last error when calls succeed again.
-    fn note(&mut self, input: &Input<K>) {
+    fn reset_after_success(&mut self, input: &Input<K>) {
         match input {
             Input::Page { .. } | Input::Opened => self.backoff.reset(),
             Input::Event(_) => {
@@ -399,7 +401,7 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
     }
 
     /// Sends the changes to the subscriber, and waits while its queue is full.
-    async fn tell(&mut self, changes: Vec<Delta<K>>) {
+    async fn notify_subscriber(&mut self, changes: Vec<Delta<K>>) {
         let Some(subscriber) = &self.subscriber else { return };
         for change in changes {
             if subscriber.send(change).await.is_err() {

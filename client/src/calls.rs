@@ -1,5 +1,7 @@
 //! Functions for the calls about objects, scheduling and explanations. Each call exists in one or two forms: for a type
 //! such as `Pod`, and for a [`Kind`] that is known only at run time.
+//!
+//! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
 use minipod_proto::v1::explaining_client::ExplainingClient;
 use minipod_proto::v1::node_access_client::NodeAccessClient;
@@ -153,7 +155,7 @@ impl Client {
     /// # Errors
     /// `AlreadyExists`, `Invalid`, and the errors that every call has.
     pub async fn create<K: Resource>(&self, object: K) -> Result<K, ClientError> {
-        let operation = Operation::new("create", named(K::KIND, object.meta()));
+        let operation = Operation::new("create", subject_of_meta(K::KIND, object.meta()));
         typed(self.create_object(object.into(), false).await?, || operation)
     }
 
@@ -163,7 +165,7 @@ impl Client {
     /// # Errors
     /// `NotFound`, `Conflict`, `Refused`, `Invalid`, and the errors that every call has.
     pub async fn update<K: Resource>(&self, object: K) -> Result<K, ClientError> {
-        let operation = Operation::new("update", named(K::KIND, object.meta()));
+        let operation = Operation::new("update", subject_of_meta(K::KIND, object.meta()));
         typed(self.update_object(object.into(), false).await?, || operation)
     }
 
@@ -172,7 +174,7 @@ impl Client {
     /// # Errors
     /// As [`Client::update`].
     pub async fn update_status<K: Resource>(&self, object: K) -> Result<K, ClientError> {
-        let operation = Operation::new("update the status of", named(K::KIND, object.meta()));
+        let operation = Operation::new("update the status of", subject_of_meta(K::KIND, object.meta()));
         let request = UpdateRequest { object: Some(object.into()), dry_run: false };
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.update_status(request).await };
         let object = self.objects(operation.clone(), Retry::NeverSent, request, call).await?;
@@ -185,7 +187,7 @@ impl Client {
     /// # Errors
     /// As [`Client::update`].
     pub async fn update_ephemeral_containers(&self, pod: Pod) -> Result<Pod, ClientError> {
-        let operation = Operation::new("add a debug container to", named(Kind::Pod, pod.meta()));
+        let operation = Operation::new("add a debug container to", subject_of_meta(Kind::Pod, pod.meta()));
         let request = UpdateRequest { object: Some(pod.into()), dry_run: false };
         let call =
             |mut api: ObjectsClient<Transport>, request| async move { api.update_ephemeral_containers(request).await };
@@ -317,7 +319,7 @@ impl Client {
     /// # Errors
     /// As [`Client::create`].
     pub async fn create_object(&self, object: Object, dry_run: bool) -> Result<Object, ClientError> {
-        let operation = Operation::new("create", described(&object));
+        let operation = Operation::new("create", subject_of_object(&object));
         let request = CreateRequest { object: Some(object), dry_run };
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.create(request).await };
         self.objects(operation, Retry::NeverSent, request, call).await
@@ -332,36 +334,36 @@ impl Client {
         let mut results = Vec::with_capacity(objects.len());
         let mut objects = objects.into_iter().peekable();
         while objects.peek().is_some() {
-            let (mut some, mut bytes) = (Vec::new(), 0);
+            let (mut batch, mut bytes) = (Vec::new(), 0);
             while let Some(next) = objects.next_if(|next| {
                 bytes += next.encoded_len();
-                some.is_empty() || (some.len() < CREATE_OBJECTS && bytes <= CREATE_BYTES)
+                batch.is_empty() || (batch.len() < CREATE_OBJECTS && bytes <= CREATE_BYTES)
             }) {
-                some.push(next);
+                batch.push(next);
             }
-            results.extend(self.create_some(some, dry_run).await);
+            results.extend(self.create_batch(batch, dry_run).await);
         }
         results
     }
 
     /// Creates objects with one call.
-    async fn create_some(&self, objects: Vec<Object>, dry_run: bool) -> Vec<Result<Created, ClientError>> {
+    async fn create_batch(&self, objects: Vec<Object>, dry_run: bool) -> Vec<Result<Created, ClientError>> {
         let operations: Vec<Operation> =
-            objects.iter().map(|object| Operation::new("create", described(object))).collect();
+            objects.iter().map(|object| Operation::new("create", subject_of_object(object))).collect();
         let request = CreateManyRequest { objects, dry_run };
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.create_many(request).await };
         let all = Operation::new("create", format!("{} objects", operations.len()));
         match self.objects(all, Retry::NeverSent, request.clone(), call).await {
             Ok(answer) => {
                 let mut results = answer.results.into_iter();
-                let became = |operation| match results.next() {
-                    Some(result) => became(operation, result),
+                let creation_outcome = |operation| match results.next() {
+                    Some(result) => creation_outcome(operation, result),
                     None => {
                         let message = "the server has not said what became of it".to_owned();
                         Err(ClientError::Server { operation, code: Code::Internal, message })
                     }
                 };
-                operations.into_iter().map(became).collect()
+                operations.into_iter().map(creation_outcome).collect()
             }
             // An older server may not have this call. Then each object is created by its own call.
             Err(ClientError::Unsupported { .. }) => {
@@ -383,7 +385,7 @@ impl Client {
     /// # Errors
     /// As [`Client::update`].
     pub async fn update_object(&self, object: Object, dry_run: bool) -> Result<Object, ClientError> {
-        let operation = Operation::new("update", described(&object));
+        let operation = Operation::new("update", subject_of_object(&object));
         let request = UpdateRequest { object: Some(object), dry_run };
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.update(request).await };
         self.objects(operation, Retry::NeverSent, request, call).await
@@ -462,8 +464,8 @@ impl Client {
     /// # Errors
     /// The errors that every call has. If a single pod cannot be bound, only its result says so.
     pub async fn bind_batch(&self, request: BindBatchRequest) -> Result<BindBatchResponse, ClientError> {
-        let asked = request.items.len();
-        let operation = Operation::new("bind", format!("{asked} pods"));
+        let item_count = request.items.len();
+        let operation = Operation::new("bind", format!("{item_count} pods"));
         let answer = self
             .call(operation.clone(), Retry::NeverSent, |channel| {
                 let mut api = SchedulingClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
@@ -471,8 +473,8 @@ impl Client {
                 async move { api.bind_batch(request).await }
             })
             .await?;
-        if answer.results.len() != asked {
-            let message = format!("{} results for {asked} items", answer.results.len());
+        if answer.results.len() != item_count {
+            let message = format!("{} results for {item_count} items", answer.results.len());
             return Err(ClientError::Answer { operation, message });
         }
         Ok(answer)
@@ -567,12 +569,12 @@ pub(crate) fn subject(kind: Kind, namespace: &str, name: &str) -> String {
     if namespace.is_empty() { format!("{kind} {name}") } else { format!("{kind} {namespace}/{name}") }
 }
 
-fn named(kind: Kind, meta: &minipod_proto::v1::ObjectMeta) -> String {
+fn subject_of_meta(kind: Kind, meta: &minipod_proto::v1::ObjectMeta) -> String {
     let name = if meta.name.is_empty() { format!("{}…", meta.generate_name) } else { meta.name.clone() };
     subject(kind, &meta.namespace, &name)
 }
 
-fn became(operation: Operation, result: CreateResult) -> Result<Created, ClientError> {
+fn creation_outcome(operation: Operation, result: CreateResult) -> Result<Created, ClientError> {
     let CreateResult { code, message, namespace, name, uid, resource_version } = result;
     match Code::from(code) {
         Code::Ok => Ok(Created { namespace, name, uid, resource_version }),
@@ -580,8 +582,8 @@ fn became(operation: Operation, result: CreateResult) -> Result<Created, ClientE
     }
 }
 
-fn described(object: &Object) -> String {
-    object.kind_of().map_or_else(|| "object of unknown kind".to_owned(), |kind| named(kind, object.meta()))
+fn subject_of_object(object: &Object) -> String {
+    object.kind_of().map_or_else(|| "object of unknown kind".to_owned(), |kind| subject_of_meta(kind, object.meta()))
 }
 
 pub(crate) fn listing(kind: Kind, query: &Query) -> Operation {

@@ -21,10 +21,10 @@ use crate::transport::{Transport, transport};
 /// Maximum size of a message that the client accepts, in bytes. In practice even a page of very large objects is much
 /// smaller.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
-/// The client sends a request to a server without a probe if the server has answered within this time.
-const LATELY: Duration = Duration::from_secs(4);
+/// A server that has answered within this time counts as working, so the client does not test it before a request.
+const RECENT_ANSWER: Duration = Duration::from_secs(4);
 /// Time limit for the answer to a probe: a small request that shows whether the server works.
-const PROBE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// First and maximum pause before the client tries all servers again.
 const ROUND_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 
@@ -50,7 +50,7 @@ struct Server {
     /// Replaces `channel` when a server with an `http://` address has asked for TLS.
     secure: OnceLock<Transport>,
     /// Time of the server's last answer; `None` before the first one.
-    answered: Mutex<Option<Instant>>,
+    last_answer: Mutex<Option<Instant>>,
 }
 
 impl Server {
@@ -68,13 +68,13 @@ impl Server {
         Ok(())
     }
 
-    fn has_answered(&self) {
-        *self.answered.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    fn record_answer(&self) {
+        *self.last_answer.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
     fn answered_lately(&self) -> bool {
-        let answered = *self.answered.lock().unwrap_or_else(PoisonError::into_inner);
-        answered.is_some_and(|at| at.elapsed() < LATELY)
+        let last_answer = *self.last_answer.lock().unwrap_or_else(PoisonError::into_inner);
+        last_answer.is_some_and(|time| time.elapsed() < RECENT_ANSWER)
     }
 }
 
@@ -113,18 +113,19 @@ impl Client {
     pub fn each(&self) -> impl Iterator<Item = Client> + '_ {
         self.shared.servers.iter().map(|server| {
             let (address, channel, secure) = (server.address.clone(), server.channel.clone(), server.secure.clone());
-            Client::of(vec![Server { address, channel, secure, answered: Mutex::default() }], &self.shared.options)
+            Client::of(vec![Server { address, channel, secure, last_answer: Mutex::default() }], &self.shared.options)
         })
     }
 
-    /// The address of a plain port at which everybody gets in, if a server has told of one in its answer to a list.
+    /// The address of a server's port that needs neither TLS nor a login. A server with such a port names it in its
+    /// answers to lists. `None` until such an answer arrives.
     #[must_use]
     pub fn open_port(&self) -> Option<&str> {
         self.shared.open_port.get().map(String::as_str)
     }
 
-    /// Takes the warnings from the metadata of an answer.
-    fn note_warnings(&self, metadata: &MetadataMap) {
+    /// Passes the warnings in an answer's metadata to `Options::on_warning`, and records [`Client::open_port`].
+    fn handle_warnings(&self, metadata: &MetadataMap) {
         let texts = |name: &'static str| metadata.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
         texts(WARNING).for_each(self.shared.options.on_warning);
         if let Some(address) = texts(OPEN_PORT).next() {
@@ -162,7 +163,7 @@ impl Client {
     /// As [`Client::call`], with another time limit.
     pub(crate) async fn call_for<A, Fut>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         operation: Operation,
         retry: Retry,
         call: impl Fn(Transport) -> Fut,
@@ -177,29 +178,30 @@ impl Client {
         loop {
             let index = shared.current.load(Ordering::Relaxed) % shared.servers.len();
             let was_plain = shared.servers[index].is_plain();
-            let answer = tokio::time::timeout(patience, call(shared.servers[index].channel())).await;
+            let answer = tokio::time::timeout(timeout, call(shared.servers[index].channel())).await;
             let status = match answer {
                 Ok(Ok(answer)) => {
-                    shared.servers[index].has_answered();
-                    self.note_warnings(answer.metadata());
+                    shared.servers[index].record_answer();
+                    self.handle_warnings(answer.metadata());
                     return Ok(answer.into_inner());
                 }
-                // The server has refused the request, so even a write can be repeated.
+                // The server demands TLS and has not carried out the request. So the client may repeat even a write,
+                // with TLS.
                 Ok(Err(status)) if was_plain && status.metadata().contains_key(USE_TLS) => {
                     shared.servers[index].change_to_tls(&shared.options)?;
                     continue;
                 }
                 Ok(Err(status)) => status,
                 Err(_) => {
-                    self.leave(index);
-                    return Err(ClientError::Timeout { operation, seconds: patience.as_secs() });
+                    self.fail_over(index);
+                    return Err(ClientError::Timeout { operation, seconds: timeout.as_secs() });
                 }
             };
-            if !is_away(&status) {
-                shared.servers[index].has_answered();
+            if !is_unavailable(&status) {
+                shared.servers[index].record_answer();
                 return Err(self.failure(operation, status));
             }
-            self.leave(index);
+            self.fail_over(index);
             match tries.failed(!never_sent(&status), begun.elapsed()) {
                 Next::Elsewhere => {}
                 Next::Pause => tokio::time::sleep(pauses.next_wait()).await,
@@ -224,23 +226,25 @@ impl Client {
                 name: "default".to_owned(),
             };
             let mut api = objects_client(servers[index].channel());
-            match tokio::time::timeout(PROBE, api.get(request)).await {
-                Ok(Err(status)) if is_away(&status) => self.leave(index),
-                Err(_) => self.leave(index),
+            match tokio::time::timeout(PROBE_TIMEOUT, api.get(request)).await {
+                Ok(Err(status)) if is_unavailable(&status) => self.fail_over(index),
+                Err(_) => self.fail_over(index),
                 // Any answer shows that the server works, even an error.
-                Ok(_) => return servers[index].has_answered(),
+                Ok(_) => return servers[index].record_answer(),
             }
         }
     }
 
-    /// As [`Client::choose`], before a request that the client cannot repeat. Also finds out whether the server wants TLS.
+    /// As [`Client::choose`], before a streamed request, which the client cannot repeat. Such a request must not be
+    /// refused for lack of TLS, so this also changes to TLS beforehand if the server demands it.
     pub(crate) async fn choose_for_stream(&self) {
         self.choose().await;
         let servers = &self.shared.servers;
         let server = &servers[self.shared.current.load(Ordering::Relaxed) % servers.len()];
         if server.is_plain() && (servers.len() > 1 || !server.answered_lately()) {
-            // The request itself reports what is wrong with the server.
-            let _ = tokio::time::timeout(PROBE, self.who_am_i()).await;
+            // Any call changes to TLS on demand. An error is ignored here, because the caller's own request will report
+            // it.
+            let _ = tokio::time::timeout(PROBE_TIMEOUT, self.who_am_i()).await;
         }
     }
 
@@ -268,7 +272,7 @@ impl Client {
     }
 
     /// Changes from the server at `index`, which does not answer, to the next one.
-    fn leave(&self, index: usize) {
+    fn fail_over(&self, index: usize) {
         let next = (index + 1) % self.shared.servers.len();
         // If several calls fail at the same time, only the first one changes the server.
         let _ = self.shared.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
@@ -276,7 +280,7 @@ impl Client {
 }
 
 /// Whether the server or its store cannot be reached.
-fn is_away(status: &Status) -> bool {
+fn is_unavailable(status: &Status) -> bool {
     never_sent(status) || connection_broke(status) || status.code() == Code::Unavailable
 }
 
@@ -289,6 +293,6 @@ fn server(address: &str, options: &Options) -> Result<Server, ClientError> {
         address: address.to_owned(),
         channel: transport(address, options)?,
         secure: OnceLock::new(),
-        answered: Mutex::default(),
+        last_answer: Mutex::default(),
     })
 }

@@ -1,4 +1,6 @@
 //! Calls about the keys that all API servers of a cluster share.
+//!
+//! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
 use std::time::Duration;
 
@@ -9,18 +11,19 @@ use crate::client::Client;
 use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
 
-/// Time limit for a rotation. It writes every Secret, and each member of the store writes its whole content.
-const ROTATION_PATIENCE: Duration = Duration::from_secs(1_800);
+/// Time limit for replacing the key that encrypts Secrets. It is long, because the API server rewrites every Secret,
+/// and each member of the store rewrites its whole content.
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 impl Client {
     /// Encrypts all Secrets with a new key.
     ///
     /// # Errors
-    /// `Refused`, with advice, when an API server could not read the Secrets afterwards; and the errors that every call
-    /// has.
+    /// `Refused`, with advice, when one of the API servers would be unable to read the Secrets after the change; and
+    /// the errors that every call has.
     pub async fn rotate_key(&self, request: RotateKeyRequest) -> Result<RotateKeyResponse, ClientError> {
         let call = |channel| async move { ClusterKeysClient::new(channel).rotate(request).await };
-        self.call_for(ROTATION_PATIENCE, Operation::new("rotate", "the key for Secrets"), Retry::NeverSent, call).await
+        self.call_for(ROTATION_TIMEOUT, Operation::new("rotate", "the key for Secrets"), Retry::NeverSent, call).await
     }
 
     /// Reads the cluster's CA and keys, for a backup.

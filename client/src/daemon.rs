@@ -1,5 +1,6 @@
-//! The login of a daemon: a kubeconfig file with its certificate. A daemon gets the file with a join token, and renews
-//! the certificate by itself.
+//! The login of a daemon, such as a node agent or a scheduler: a kubeconfig file with the daemon's certificate. A new
+//! daemon *joins* the cluster: it shows a join token to an API server and gets its first certificate. Later the daemon
+//! renews the certificate by itself.
 
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -21,11 +22,11 @@ use tonic::{Code, Status};
 use crate::servers::Servers;
 
 /// Time limit for a connection, and for an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// First and longest pause between two attempts to join.
-const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
-/// Pause after a renewal that failed. There are at least ten days left then.
-const RENEW_AGAIN: Duration = Duration::from_secs(600);
+const JOIN_BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+/// Pause after a failed renewal. There is no hurry: renewal begins ten days or more before the certificate expires.
+const RENEW_RETRY_PAUSE: Duration = Duration::from_secs(600);
 
 /// The login of a daemon.
 #[derive(Debug, Clone)]
@@ -68,8 +69,8 @@ impl DaemonLogin {
     /// neither a file nor a token. `name`: the daemon's name in the cluster.
     ///
     /// # Errors
-    /// When the file is invalid, or the API server refuses the daemon. As long as no API server can be reached, it tries
-    /// again.
+    /// When the file is invalid, or the API server refuses the daemon. Unreachable API servers are no error: the
+    /// function retries until one answers.
     pub async fn open(path: &Path, token: Option<&JoinToken>, name: &str) -> Result<Option<DaemonLogin>, JoinError> {
         if let Some(token) = token.filter(|token| !path.exists() || !was_used(path, token)) {
             match DaemonLogin::join(path, token, name).await {
@@ -102,7 +103,8 @@ impl DaemonLogin {
         mark_used(path, token)
     }
 
-    /// Renews the certificate in time, for ever. Connections that begin later use the new one.
+    /// Renews the certificate each time before it expires. New connections use the renewed certificate. Returns only if
+    /// it cannot read a certificate from the file.
     pub async fn keep_renewed(&self) {
         self.keep_renewed_at(Vec::new).await;
     }
@@ -123,7 +125,7 @@ impl DaemonLogin {
                 Ok(()) => tracing::info!("the daemon's certificate is renewed"),
                 Err(error) => {
                     tracing::warn!(%error, "the daemon's certificate is not renewed yet");
-                    tokio::time::sleep(RENEW_AGAIN).await;
+                    tokio::time::sleep(RENEW_RETRY_PAUSE).await;
                 }
             }
         }
@@ -135,9 +137,9 @@ impl DaemonLogin {
 
     async fn renew(&self, more_servers: &[String]) -> Result<(), JoinError> {
         let (key, signing_request) = signing_request()?;
-        let mut last = Status::unavailable("the file names no API server");
+        let mut last_error = Status::unavailable("the file names no API server");
         for server in self.servers.iter().chain(more_servers) {
-            let mut api = IdentitiesClient::new(self.credentials.channel(server, set_up)?);
+            let mut api = IdentitiesClient::new(self.credentials.channel(server, with_timeouts)?);
             match api.renew(RenewRequest { signing_request: signing_request.clone() }).await {
                 Ok(answer) => {
                     let JoinResponse { certificate, authority, .. } = answer.into_inner();
@@ -145,15 +147,15 @@ impl DaemonLogin {
                     write(&self.path, &Kubeconfig::new(&self.servers, &authority, "daemon", &own).to_yaml())?;
                     return Ok(self.credentials.own.as_ref().map_or(Ok(()), |live| live.replace(&own))?);
                 }
-                Err(status) => last = status,
+                Err(status) => last_error = status,
             }
         }
-        Err(JoinError::Refused(last.message().to_owned()))
+        Err(JoinError::Refused(last_error.message().to_owned()))
     }
 }
 
-/// The token with the `https://` addresses of `servers` instead of its own, if there are any. A machine behind a proxy or
-/// NAT reaches the API servers at other addresses than those in the token.
+/// Replaces the token's addresses by the `https://` addresses in `servers`, if there are any. A machine behind a proxy
+/// or NAT needs this, because it cannot reach the addresses in the token.
 #[must_use]
 pub fn at_servers(token: &JoinToken, servers: Option<&Servers>) -> JoinToken {
     let named = servers.into_iter().flat_map(Servers::as_slice).filter_map(|url| url.strip_prefix("https://"));
@@ -161,8 +163,8 @@ pub fn at_servers(token: &JoinToken, servers: Option<&Servers>) -> JoinToken {
     if servers.is_empty() { token.clone() } else { JoinToken { servers, ..token.clone() } }
 }
 
-/// Gets the keys that API servers share, with a token for an API server. `dir` keeps the id with which this machine may
-/// repeat its request.
+/// Fetches the keys that all API servers share, for a new API server. The token must be one for API servers. A secret
+/// id of this machine is stored in `dir`. With that id, the machine may use the same token again.
 ///
 /// # Errors
 /// As [`DaemonLogin::open`].
@@ -176,17 +178,18 @@ fn urls(token: &JoinToken) -> Vec<String> {
     token.servers.iter().map(|server| format!("https://{server}")).collect()
 }
 
-/// Asks the API servers of the token for a certificate, until one answers. Returns the certificate's key and the answer.
+/// Asks the API servers of the token for a certificate, until one answers. Returns the certificate's key and the
+/// answer.
 async fn request_certificate(path: &Path, token: &JoinToken, name: &str) -> Result<(String, JoinResponse), JoinError> {
     let machine = machine_id(path)?;
     let (key, signing_request) = signing_request()?;
     let credentials = Credentials::none(Trust::Fingerprint(token.authority));
     let servers = urls(token);
     let request = JoinRequest { token: token.bootstrap.to_string(), signing_request, name: name.to_owned(), machine };
-    let mut pauses = Backoff::new(RETRY.0, RETRY.1);
+    let mut pauses = Backoff::new(JOIN_BACKOFF.0, JOIN_BACKOFF.1);
     loop {
         for server in &servers {
-            let channel: Channel = credentials.channel(server, set_up)?;
+            let channel: Channel = credentials.channel(server, with_timeouts)?;
             match IdentitiesClient::new(channel).join(request.clone()).await {
                 Ok(answer) => return Ok((key, answer.into_inner())),
                 Err(status) if is_transient(&status) => {
@@ -200,17 +203,18 @@ async fn request_certificate(path: &Path, token: &JoinToken, name: &str) -> Resu
     }
 }
 
-/// Whether the same request may succeed later. A server with another CA never becomes the right one.
+/// Whether the same request may succeed later. A server whose CA is not the token's belongs to another cluster, so a
+/// retry cannot help.
 fn is_transient(status: &Status) -> bool {
     let is_other_cluster = crate::error::reason(status).contains("UnknownIssuer");
     !is_other_cluster && matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unknown)
 }
 
-fn set_up(endpoint: Endpoint) -> Endpoint {
-    endpoint.connect_timeout(PATIENCE).timeout(PATIENCE)
+fn with_timeouts(endpoint: Endpoint) -> Endpoint {
+    endpoint.connect_timeout(TIMEOUT).timeout(TIMEOUT)
 }
 
-/// The file beside a login that has the id of the last join token. The id is the public part of a token.
+/// The file that records the id of the last used join token. The id is the public part of a token.
 fn token_file(login: &Path) -> PathBuf {
     login.with_extension("joined")
 }
@@ -241,7 +245,7 @@ fn machine_id(path: &Path) -> Result<String, JoinError> {
     Ok(random.secret)
 }
 
-/// Writes the file by a rename. Only its owner can read it.
+/// Replaces the file atomically, by a rename. Only its owner can read it.
 fn write(path: &Path, text: &str) -> Result<(), JoinError> {
     let draft = path.with_extension("new");
     let write = || {

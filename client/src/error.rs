@@ -1,4 +1,4 @@
-//! Errors of calls. There is a variant for each reaction of a caller.
+//! Errors of calls to an API server. Errors that a caller must handle differently have different variants.
 
 use std::error::Error;
 use std::fmt;
@@ -75,7 +75,7 @@ pub enum ClientError {
         /// Every problem, with path, value and the expected form.
         problems: Vec<String>,
     },
-    /// The store has compacted the revision. List again.
+    /// The requested revision is too old: the store has dropped that part of its history (compaction). List again.
     #[error("{operation}: {message}")]
     Expired {
         /// The call.

@@ -1,4 +1,6 @@
 //! Calls about logins: who the caller is, what they may do, and the tokens with which machines join.
+//!
+//! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
 use minipod_proto::v1::identities_client::IdentitiesClient;
 use minipod_proto::v1::{
@@ -11,7 +13,7 @@ use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
 
 impl Client {
-    /// The user that the API server takes this client for.
+    /// Asks the API server as which user it has authenticated this client.
     ///
     /// # Errors
     /// `Denied` without a valid login, and the errors that every call has.

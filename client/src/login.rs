@@ -1,4 +1,4 @@
-//! Finds the login for an `https://` server that the program has named without one.
+//! Finds the login (certificate or token) for an `https://` server when the caller has given only the address.
 //!
 //! It looks in the file that `MINIPOD_KUBECONFIG` names, in the kubeconfig files of minictl's contexts, and then in the
 //! file that an API server on this machine has written for its administrator. It never reads `~/.kube/config`, which
@@ -18,22 +18,22 @@ pub const KUBECONFIG_VARIABLE: &str = "MINIPOD_KUBECONFIG";
 /// The administrator's kubeconfig of an API server with the default data directory.
 pub const LOCAL_ADMIN: &str = "/var/lib/minipod/store/pki/admin.conf";
 /// Time limit for a connection within this machine.
-const LOCAL_PATIENCE: Duration = Duration::from_secs(1);
+const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The login for a server, from the first file that has one. `config`: minictl's file, if it is not the usual one.
+/// The login for a server, from the first file that has one. `config` overrides the path of minictl's configuration.
 pub(crate) fn find(server: &str, config: Option<&Path>) -> Option<Login> {
-    let in_file = |path: &Path| logins(path).into_iter().find(|login| is_same(&login.server, server));
+    let in_file = |path: &Path| logins(path).into_iter().find(|login| is_same_server(&login.server, server));
     let of_context = |(servers, path): (String, PathBuf)| {
-        if servers.split(',').any(|own| is_same(own, server)) {
+        if servers.split(',').any(|own| is_same_server(own, server)) {
             logins(&path).into_iter().next()
         } else {
             in_file(&path)
         }
     };
-    // The local server is at loopback too, whichever of its addresses the file has.
+    // The login of the local API server also applies to `localhost` with the same port, whichever host its file names.
     let is_local = |login: &Login| {
         let port = login.server.rsplit(':').next().unwrap_or_default();
-        is_same(&login.server, server) || is_same(&format!("localhost:{port}"), server)
+        is_same_server(&login.server, server) || is_same_server(&format!("localhost:{port}"), server)
     };
     variable(KUBECONFIG_VARIABLE)
         .and_then(|path| in_file(&path))
@@ -41,13 +41,13 @@ pub(crate) fn find(server: &str, config: Option<&Path>) -> Option<Login> {
         .or_else(|| logins(Path::new(LOCAL_ADMIN)).into_iter().find(is_local))
 }
 
-/// The address of the API server on this machine. This is the plain port, unless only the secure port is open and the
-/// user may read [`LOCAL_ADMIN`].
+/// The address of the API server on this machine, normally [`DEFAULT_SERVER`], which has no TLS. If nothing listens
+/// there, the address in [`LOCAL_ADMIN`] is used, provided that it accepts connections.
 #[must_use]
 pub fn local_server() -> String {
     let is_open = |url: &str| {
         let mut addresses = authority(url).to_socket_addrs().into_iter().flatten();
-        addresses.any(|address| TcpStream::connect_timeout(&address, LOCAL_PATIENCE).is_ok())
+        addresses.any(|address| TcpStream::connect_timeout(&address, LOCAL_CONNECT_TIMEOUT).is_ok())
     };
     match logins(Path::new(LOCAL_ADMIN)).into_iter().next() {
         Some(login) if !is_open(DEFAULT_SERVER) && is_open(&login.server) => login.server,
@@ -88,7 +88,7 @@ fn logins(path: &Path) -> Vec<Login> {
 }
 
 /// Whether two URLs name the same server.
-fn is_same(one: &str, other: &str) -> bool {
+fn is_same_server(one: &str, other: &str) -> bool {
     authority(one) == authority(other)
 }
 
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_login_is_for_one_server() {
-        assert!(is_same("https://A:6443/", "https://a:6443"));
-        assert!(!is_same("https://a:6443", "https://a:6444"));
+        assert!(is_same_server("https://A:6443/", "https://a:6443"));
+        assert!(!is_same_server("https://a:6443", "https://a:6444"));
     }
 }

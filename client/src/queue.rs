@@ -85,12 +85,12 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         loop {
             let changed = self.shared.changed.notified();
             let due = match self.shared.lock().take(Instant::now()) {
-                Taken::Key(key) => {
+                NextDue::Key(key) => {
                     // One notification wakes one worker, and there may be more than one due key.
                     self.shared.changed.notify_one();
                     return Job { key, shared: Arc::clone(&self.shared), outcome: Outcome::Done };
                 }
-                Taken::Until(due) => due,
+                NextDue::NotBefore(due) => due,
             };
             match due {
                 // Both arms are cancel safe. They only end the wait.
@@ -115,7 +115,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
 
 impl<K> Shared<K> {
     fn lock(&self) -> MutexGuard<'_, Core<K>> {
-        // No method of the core can panic halfway through a change.
+        // A poisoned lock is safe to use, because no method of `Core` can panic halfway through a change.
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -163,39 +163,41 @@ struct Core<K> {
 
 #[derive(Debug)]
 struct Entry {
-    place: Place,
+    state: KeyState,
     /// Set after a failure.
     backoff: Option<Backoff>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum KeyState {
     Waiting(Slot),
     /// A worker has the key. If the key was added again meanwhile: the time when it is due.
-    InHands(Option<Instant>),
+    InProgress(Option<Instant>),
 }
 
-enum Taken<K> {
+enum NextDue<K> {
     Key(K),
     /// No key is due before this time; `None` if no key waits.
-    Until(Option<Instant>),
+    NotBefore(Option<Instant>),
 }
 
 impl<K: Clone + Eq + Hash> Core<K> {
     fn add(&mut self, key: K, due: Instant) {
         match self.entries.get_mut(&key) {
             None => {
-                let place = Place::Waiting(self.enqueue(key.clone(), due));
-                self.entries.insert(key, Entry { place, backoff: None });
+                let state = KeyState::Waiting(self.enqueue(key.clone(), due));
+                self.entries.insert(key, Entry { state, backoff: None });
             }
-            Some(Entry { place: Place::InHands(again), .. }) => *again = Some(again.map_or(due, |at| at.min(due))),
-            Some(Entry { place: Place::Waiting(slot), .. }) if slot.0 <= due => {}
-            Some(Entry { place: Place::Waiting(slot), .. }) => {
+            Some(Entry { state: KeyState::InProgress(again), .. }) => {
+                *again = Some(again.map_or(due, |at| at.min(due)))
+            }
+            Some(Entry { state: KeyState::Waiting(slot), .. }) if slot.0 <= due => {}
+            Some(Entry { state: KeyState::Waiting(slot), .. }) => {
                 let slot = *slot;
                 self.due.remove(&slot);
                 let slot = self.enqueue(key.clone(), due);
                 if let Some(entry) = self.entries.get_mut(&key) {
-                    entry.place = Place::Waiting(slot);
+                    entry.state = KeyState::Waiting(slot);
                 }
             }
         }
@@ -207,25 +209,25 @@ impl<K: Clone + Eq + Hash> Core<K> {
         (due, self.sequence)
     }
 
-    fn take(&mut self, now: Instant) -> Taken<K> {
-        let Some(first) = self.due.first_entry() else { return Taken::Until(None) };
+    fn take(&mut self, now: Instant) -> NextDue<K> {
+        let Some(first) = self.due.first_entry() else { return NextDue::NotBefore(None) };
         if first.key().0 > now {
-            return Taken::Until(Some(first.key().0));
+            return NextDue::NotBefore(Some(first.key().0));
         }
         let key = first.remove();
         if let Some(entry) = self.entries.get_mut(&key) {
-            entry.place = Place::InHands(None);
+            entry.state = KeyState::InProgress(None);
         }
-        Taken::Key(key)
+        NextDue::Key(key)
     }
 
     fn finish(&mut self, key: &K, outcome: Outcome, now: Instant) {
         let Some(mut entry) = self.entries.remove(key) else { return };
-        let came_again = match entry.place {
-            Place::InHands(again) => again,
-            Place::Waiting(_) => None,
+        let requeue_time = match entry.state {
+            KeyState::InProgress(again) => again,
+            KeyState::Waiting(_) => None,
         };
-        let wanted = match outcome {
+        let retry_time = match outcome {
             Outcome::Done => {
                 entry.backoff = None;
                 None
@@ -236,26 +238,26 @@ impl<K: Clone + Eq + Hash> Core<K> {
             }
             Outcome::Failed => Some(now + entry.backoff.get_or_insert_with(|| self.backoff.clone()).next_wait()),
         };
-        let due = match (wanted, came_again) {
+        let due = match (retry_time, requeue_time) {
             // Adding a failing key again does not shorten its back-off.
-            (Some(wanted), _) if outcome == Outcome::Failed => Some(wanted),
-            (Some(wanted), Some(again)) => Some(wanted.min(again)),
+            (Some(retry_time), _) if outcome == Outcome::Failed => Some(retry_time),
+            (Some(retry_time), Some(again)) => Some(retry_time.min(again)),
             (one, other) => one.or(other),
         };
         if let Some(due) = due {
-            entry.place = Place::Waiting(self.enqueue(key.clone(), due));
+            entry.state = KeyState::Waiting(self.enqueue(key.clone(), due));
             self.entries.insert(key.clone(), entry);
         }
     }
 
     fn remove(&mut self, key: &K) {
         match self.entries.get_mut(key) {
-            Some(Entry { place: Place::Waiting(slot), .. }) => {
+            Some(Entry { state: KeyState::Waiting(slot), .. }) => {
                 let slot = *slot;
                 self.due.remove(&slot);
                 self.entries.remove(key);
             }
-            Some(Entry { place: Place::InHands(again), backoff }) => (*again, *backoff) = (None, None),
+            Some(Entry { state: KeyState::InProgress(again), backoff }) => (*again, *backoff) = (None, None),
             None => {}
         }
     }
@@ -270,10 +272,10 @@ mod tests {
         Core { due: BTreeMap::new(), entries: HashMap::new(), sequence: 0, backoff }
     }
 
-    fn key(taken: Taken<&'static str>) -> Option<&'static str> {
+    fn key(taken: NextDue<&'static str>) -> Option<&'static str> {
         match taken {
-            Taken::Key(key) => Some(key),
-            Taken::Until(_) => None,
+            NextDue::Key(key) => Some(key),
+            NextDue::NotBefore(_) => None,
         }
     }
 

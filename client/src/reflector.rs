@@ -32,7 +32,7 @@ pub enum State<T> {
         /// The copy has all changes up to this revision.
         revision: i64,
     },
-    /// A call has failed or the watch has ended. The driver waits for its back-off and then continues.
+    /// A call has failed or the watch has ended. The caller pauses (back-off) and then reports [`Input::Waited`].
     Waiting {
         /// The copy has all changes up to this revision; `None`: the list-watch has to start again with a list.
         revision: Option<i64>,

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use crate::error::ClientError;
 
-/// Time after which a call stops trying all servers again. It is long enough for the store to elect a new leader, which
-/// takes a second or two.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// While no server can be reached, a call keeps trying them in turn for this long. The time is enough for the store to
+/// elect a new leader, which takes a second or two.
+const RETRY_WINDOW: Duration = Duration::from_secs(3);
 
-/// Addresses of API servers, `http://HOST:PORT` or `https://HOST:PORT` each, in the order of the client's tries. There is at least one, and
-/// none twice.
+/// Addresses of API servers, in the order in which the client tries them. Each is `http://HOST:PORT` or
+/// `https://HOST:PORT`. The list is not empty and has no duplicates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Servers(Vec<String>);
 
@@ -24,7 +24,7 @@ impl Servers {
         let mut servers: Vec<String> = Vec::new();
         for given in addresses {
             let wrong = |message: &str| ClientError::Address { address: given.to_owned(), message: message.to_owned() };
-            let address = checked(given.trim()).map_err(wrong)?;
+            let address = normalize_address(given.trim()).map_err(wrong)?;
             if servers.contains(&address) {
                 return Err(wrong("it is named twice"));
             }
@@ -63,7 +63,7 @@ const DEFAULT_PORT: u16 = 7650;
 /// Default port of an API server with TLS.
 const DEFAULT_SECURE_PORT: u16 = 6443;
 
-fn checked(address: &str) -> Result<String, &'static str> {
+fn normalize_address(address: &str) -> Result<String, &'static str> {
     if address.is_empty() {
         return Err("an address is empty");
     }
@@ -140,7 +140,7 @@ impl Tries {
             return if self.retry == Retry::Always && self.failed == 1 { Next::Elsewhere } else { Next::GiveUp };
         }
         match self.failed % self.servers {
-            0 if elapsed >= PATIENCE => Next::GiveUp,
+            0 if elapsed >= RETRY_WINDOW => Next::GiveUp,
             0 => Next::Pause,
             _ => Next::Elsewhere,
         }
@@ -196,7 +196,7 @@ mod tests {
     fn the_table_of_tries() {
         use Next::{Elsewhere, GiveUp, Pause};
         use Retry::{Always, NeverSent};
-        let (early, late) = (Duration::ZERO, PATIENCE);
+        let (early, late) = (Duration::ZERO, RETRY_WINDOW);
         // Number of servers, kind of call, and the failed tries. For each try: whether the request was sent, the
         // elapsed time, and the next step.
         type Steps<'a> = &'a [(bool, Duration, Next)];

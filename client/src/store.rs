@@ -1,4 +1,6 @@
-//! Calls about the store behind the API servers.
+//! Calls about the store: the database in which the API servers keep all objects. A *member* is one replica of the
+//! store. Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see
+//! [`ClientError`].
 
 use std::time::Duration;
 
@@ -14,10 +16,10 @@ use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
 
 /// Time limit for the start of a snapshot. A store of some gigabytes needs a while for the first piece.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(60);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for adding or removing a member. The API server first asks all members for their status, and then waits
 /// until the store confirms the change.
-const MEMBERS_PATIENCE: Duration = Duration::from_secs(30);
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A snapshot of the store that is being received. Dropping it ends the transfer.
 #[derive(Debug)]
@@ -61,7 +63,7 @@ impl Client {
             let mut api = StoresClient::new(channel);
             async move { api.snapshot(StoreSnapshotRequest {}).await }
         };
-        let stream = self.call_for(SNAPSHOT_PATIENCE, operation.clone(), Retry::Always, call).await?;
+        let stream = self.call_for(SNAPSHOT_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         Ok(StoreSnapshot { stream, operation })
     }
 
@@ -76,7 +78,7 @@ impl Client {
             let (mut api, request) = (StoresClient::new(channel), StoreAddMemberRequest { member: member.to_owned() });
             async move { api.add_member(request).await }
         };
-        Ok(self.call_for(MEMBERS_PATIENCE, operation, Retry::NeverSent, call).await?.members)
+        Ok(self.call_for(MEMBERS_TIMEOUT, operation, Retry::NeverSent, call).await?.members)
     }
 
     /// Removes a member from the store permanently, and returns the remaining members. `member` is its name or its id.
@@ -90,6 +92,6 @@ impl Client {
             let mut api = StoresClient::new(channel);
             async move { api.remove_member(request).await }
         };
-        Ok(self.call_for(MEMBERS_PATIENCE, operation, Retry::NeverSent, call).await?.members)
+        Ok(self.call_for(MEMBERS_TIMEOUT, operation, Retry::NeverSent, call).await?.members)
     }
 }

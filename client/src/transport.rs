@@ -21,7 +21,7 @@ use crate::{
 /// The header with a bearer token.
 const AUTHORIZATION: &str = "authorization";
 
-/// A connection that adds the client's bearer token and its impersonation to each request.
+/// A connection that adds headers to each request: the bearer token, and the user that the client acts as.
 pub(crate) type Transport = InterceptedService<Channel, Headers>;
 
 /// The headers of each request.
@@ -78,7 +78,8 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
     let credentials = options.credentials.clone().map(Ok).or_else(found).transpose().map_err(unusable)?;
     let mut credentials = credentials.unwrap_or_else(|| Credentials::none(Trust::System));
     if let Some(token) = &options.token {
-        // The server would prefer a certificate to the token.
+        // The token in the options must decide who the user is. The client drops its certificate, because the server
+        // would prefer the certificate to the token.
         (credentials.own, credentials.token) = (None, Some(token.clone()));
     }
     if let Some(token) = &credentials.token {

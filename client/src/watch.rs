@@ -1,4 +1,6 @@
 //! One stream of a watch, from one revision until it breaks. [`crate::cache`] resumes a broken watch.
+//!
+//! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
 use std::marker::PhantomData;
 

@@ -41,7 +41,7 @@ pub struct Fake {
 #[derive(Debug, Clone)]
 struct Shared {
     state: Arc<Mutex<State>>,
-    /// Sent after every change of the state.
+    /// Counts the changes of the state. Open watches wait on this channel for new events.
     changed: watch::Sender<u64>,
 }
 
@@ -59,9 +59,9 @@ struct State {
     revision: i64,
     objects: BTreeMap<(Kind, String), Object>,
     history: Vec<Event>,
-    /// Lists with pages that no client has read yet, by revision.
+    /// The full result of each list that has several pages, by revision. Later pages are cut from it.
     lists: BTreeMap<i64, Vec<Object>>,
-    /// A watch cannot resume from revisions up to this one.
+    /// The history up to this revision is forgotten, so a watch cannot resume from an older revision.
     compacted: i64,
     /// Grows when the test breaks all streams. A watch ends if it began in an older epoch.
     epoch: u64,

@@ -54,7 +54,7 @@ impl Selection {
 
     /// The event as a watcher with this selection gets it. An object that begins to match looks new, and one that no
     /// longer matches looks deleted.
-    fn see(&self, event: &Event) -> Option<WatchEvent> {
+    fn to_watch_event(&self, event: &Event) -> Option<WatchEvent> {
         let before = event.before.as_ref().is_some_and(|before| self.matches(before));
         let after = event.kind != watch_event::Type::Deleted && self.matches(&event.object);
         let kind = match (before, after) {
@@ -81,7 +81,7 @@ fn find(state: &State, kind: Kind, key: &str) -> Result<Object, Status> {
 }
 
 /// Completes an object that a client wants to write, and returns it with its kind and key.
-fn written(object: Option<Object>) -> Result<(Object, Kind, String), Status> {
+fn prepare_write(object: Option<Object>) -> Result<(Object, Kind, String), Status> {
     let mut object = object.ok_or_else(|| Status::invalid_argument("object: required"))?;
     object.set_type();
     minipod_proto::defaults::apply(&mut object);
@@ -98,7 +98,7 @@ fn written(object: Option<Object>) -> Result<(Object, Kind, String), Status> {
     Ok((object, kind, key))
 }
 
-fn take_status(to: &mut Object, from: &Object) {
+fn copy_status(to: &mut Object, from: &Object) {
     match (&mut to.kind, &from.kind) {
         (Some(object::Kind::Pod(to)), Some(object::Kind::Pod(from))) => to.status.clone_from(&from.status),
         (Some(object::Kind::Node(to)), Some(object::Kind::Node(from))) => to.status.clone_from(&from.status),
@@ -151,7 +151,7 @@ impl Objects for Shared {
     async fn create(&self, request: Request<CreateRequest>) -> Answer<Object> {
         let request = request.into_inner();
         let state = self.call("create")?;
-        let (object, kind, key) = written(request.object)?;
+        let (object, kind, key) = prepare_write(request.object)?;
         if state.objects.contains_key(&(kind, key.clone())) {
             return Err(Status::already_exists(format!("{} {key:?} already exists", kind.name())));
         }
@@ -163,10 +163,10 @@ impl Objects for Shared {
         drop(self.call("create_many")?);
         let mut results = Vec::new();
         for object in objects {
-            let made = self.create(Request::new(CreateRequest { object: Some(object), dry_run })).await;
-            results.push(match made {
-                Ok(made) => {
-                    let ObjectMeta { namespace, name, uid, resource_version, .. } = made.get_ref().meta().clone();
+            let created = self.create(Request::new(CreateRequest { object: Some(object), dry_run })).await;
+            results.push(match created {
+                Ok(created) => {
+                    let ObjectMeta { namespace, name, uid, resource_version, .. } = created.get_ref().meta().clone();
                     CreateResult { namespace, name, uid, resource_version, ..CreateResult::default() }
                 }
                 Err(status) => {
@@ -195,7 +195,9 @@ impl Objects for Shared {
             Some((revision, start)) => (revision.parse().unwrap_or(0), start.parse().unwrap_or(0)),
         };
         let all: Vec<Object> = match state.lists.get(&revision) {
-            Some(kept) if start > 0 => kept.iter().filter(|object| selection.matches(object)).cloned().collect(),
+            Some(snapshot) if start > 0 => {
+                snapshot.iter().filter(|object| selection.matches(object)).cloned().collect()
+            }
             None if start > 0 => return Err(Status::out_of_range("the list's revision is gone")),
             _ => state.objects.values().filter(|object| selection.matches(object)).cloned().collect(),
         };
@@ -212,10 +214,10 @@ impl Objects for Shared {
     async fn update(&self, request: Request<UpdateRequest>) -> Answer<Object> {
         let request = request.into_inner();
         let state = self.call("update")?;
-        let (mut object, kind, key) = written(request.object)?;
+        let (mut object, kind, key) = prepare_write(request.object)?;
         let old = find(&state, kind, &key)?;
         compare_revision(&object.meta().resource_version, &old)?;
-        take_status(&mut object, &old);
+        copy_status(&mut object, &old);
         if let Some(meta) = object.meta_mut() {
             meta.creation_timestamp = old.meta().creation_timestamp;
             meta.uid.clone_from(&old.meta().uid);
@@ -226,10 +228,10 @@ impl Objects for Shared {
     async fn update_status(&self, request: Request<UpdateRequest>) -> Answer<Object> {
         let request = request.into_inner();
         let state = self.call("update_status")?;
-        let (object, kind, key) = written(request.object)?;
+        let (object, kind, key) = prepare_write(request.object)?;
         let mut old = find(&state, kind, &key)?;
         compare_revision(&object.meta().resource_version, &old)?;
-        take_status(&mut old, &object);
+        copy_status(&mut old, &object);
         self.write(state, old)
     }
 
@@ -252,7 +254,7 @@ impl Objects for Shared {
     async fn update_ephemeral_containers(&self, request: Request<UpdateRequest>) -> Answer<Object> {
         let request = request.into_inner();
         let state = self.call("update_ephemeral_containers")?;
-        let (object, kind, key) = written(request.object)?;
+        let (object, kind, key) = prepare_write(request.object)?;
         let mut old = find(&state, kind, &key)?;
         compare_revision(&object.meta().resource_version, &old)?;
         if let (Some(object::Kind::Pod(old)), Some(object::Kind::Pod(new))) = (&mut old.kind, object.kind) {
@@ -270,7 +272,7 @@ impl Objects for Shared {
         let mut value = serde_json::to_value(&old).map_err(wrong)?;
         merge(&mut value, serde_json::from_slice(&request.merge_patch).map_err(wrong)?);
         let mut object = Object::from_json(kind, value).map_err(wrong)?;
-        take_status(&mut object, &old);
+        copy_status(&mut object, &old);
         if object == old {
             return Ok(Response::new(old));
         }
@@ -382,7 +384,7 @@ fn news(state: &State, selection: &Selection, epoch: u64, cursor: &mut i64) -> V
         return vec![Err(Status::out_of_range(format!("revision {cursor} is compacted away")))];
     }
     let new = state.history.iter().filter(|event| event.revision > *cursor);
-    let seen = new.filter_map(|event| selection.see(event).map(Ok)).collect();
+    let seen = new.filter_map(|event| selection.to_watch_event(event).map(Ok)).collect();
     *cursor = state.revision;
     seen
 }
