@@ -17,7 +17,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 pub const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// Validity of the certificates of nodes.
 pub const MONTH: Duration = Duration::from_secs(30 * 86_400);
-/// Validity of the CA's own certificate. A CA that expires takes the whole cluster with it, so it never does.
+/// Validity of the CA's own certificate: 100 years, because all certificates of the cluster would expire with it.
 const AUTHORITY_DAYS: u32 = 36_500;
 /// A certificate is valid from this long before its issue, because the clocks of machines differ.
 const CLOCK_SKEW: Duration = Duration::from_secs(2 * 86_400);
@@ -52,7 +52,8 @@ pub struct Authority {
 pub struct Subject {
     /// The name of the user that the certificate identifies.
     pub name: String,
-    /// The user's group; empty: none. rcgen writes a field of a name only once, so there cannot be several.
+    /// The user's group; empty: none. There is at most one, because the library rcgen writes only one organization into
+    /// a certificate.
     pub group: String,
     /// The host names and IP addresses of a server. Empty: the certificate is only for clients.
     pub hosts: Vec<String>,
@@ -171,7 +172,7 @@ fn parse_request(pem: &str) -> Result<CertificateSigningRequestParams, Authority
     let der =
         CertificateSigningRequestDer::from_pem_slice(pem.as_bytes()).map_err(|error| invalid(error.to_string()))?;
     let (_, request) = X509CertificationRequest::from_der(&der).map_err(|error| invalid(error.to_string()))?;
-    // rcgen panics if a part of the name has no attribute.
+    // The request's subject is a list of sets of attributes. rcgen panics on an empty set, so refuse that here.
     if request.certification_request_info.subject.iter().any(|part| part.iter().next().is_none()) {
         return Err(invalid("a part of its name is empty".to_owned()));
     }

@@ -16,7 +16,8 @@ pub struct Certificate {
     pub not_before: SystemTime,
     /// End of the validity.
     pub not_after: SystemTime,
-    /// The time at which the cluster's CA has issued the certificate. Wrong for certificates of other tools.
+    /// The time of issue, which the cluster's CA encodes in the serial number. It has no meaning in certificates that
+    /// other tools have made.
     pub issued: SystemTime,
 }
 
@@ -68,11 +69,12 @@ fn time(time: ASN1Time) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or(0))
 }
 
-/// The time in a serial number of the cluster's CA: the microseconds before the last 8 bytes.
+/// Reads the time of issue from a serial number. The cluster's CA writes microseconds since 1970, followed by 8 random
+/// bytes.
 fn issue_time(serial: &[u8]) -> SystemTime {
     let micros = serial.len().checked_sub(8).and_then(|end| serial.get(..end)).unwrap_or_default();
     let micros = micros.iter().fold(0_u64, |sum, byte| sum.wrapping_shl(8) | u64::from(*byte));
-    // Other tools use random numbers, which can be later than any time.
+    // Other tools use random serial numbers, so the sum may overflow.
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros)).unwrap_or(SystemTime::UNIX_EPOCH)
 }
 

@@ -1,4 +1,5 @@
-//! Connects gRPC clients with TLS. tonic's own TLS cannot replace a certificate without a new channel.
+//! Connects gRPC clients with TLS. The module has its own connector, because with tonic's TLS a renewed certificate
+//! would need a new channel.
 
 use std::{
     future::Future,
@@ -41,8 +42,8 @@ pub fn changing_channel(
     server_name: Option<String>,
     set_up: impl FnOnce(Endpoint) -> Endpoint,
 ) -> Result<Channel, tonic::transport::Error> {
-    // tonic refuses an https:// endpoint without its own TLS. So the endpoint has another scheme, and `origin` tells the
-    // server the right one.
+    // tonic refuses an https:// endpoint unless tonic itself does the TLS. So the endpoint gets http://, and `origin`
+    // puts https:// back into the requests.
     let plain = address.strip_prefix("https://").map_or_else(|| address.to_owned(), |rest| format!("http://{rest}"));
     let endpoint = Endpoint::from_shared(plain)?;
     let endpoint = match address.parse() {
@@ -76,17 +77,17 @@ impl Service<Uri> for Connector {
             let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await?;
             stream.set_nodelay(true)?;
             let connected = TlsConnector::from(config).connect(name, stream).await;
-            connected.map(TokioIo::new).map_err(explained)
+            connected.map(TokioIo::new).map_err(with_advice)
         })
     }
 }
 
-const PLAIN: &str = "the server does not speak TLS at this port: use http://, or the port of --secure-listen";
+const NO_TLS_MESSAGE: &str = "the server does not speak TLS at this port: use http://, or the port of --secure-listen";
 
-/// Adds to the error of a handshake what the user can do.
-fn explained(error: io::Error) -> io::Error {
+/// Adds advice for the user to the error of a TLS handshake.
+fn with_advice(error: io::Error) -> io::Error {
     let advice = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
-        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => return io::Error::other(PLAIN),
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => return io::Error::other(NO_TLS_MESSAGE),
         Some(Error::InvalidCertificate(reason)) => match reason {
             Reason::NotValidForName | Reason::NotValidForNameContext { .. } => {
                 "use one of the server's names, or start the API server with --tls-san=NAME"

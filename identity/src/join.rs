@@ -1,7 +1,7 @@
 //! Join tokens: one text with which a new machine finds the cluster, recognises it, and proves that it may join.
 //!
-//! The text is `SECRET:FINGERPRINT@HOST:PORT[,HOST:PORT…]`. `SECRET` is a bootstrap token as in Kubernetes,
-//! `ID.SECRET`. `FINGERPRINT` is the SHA-256 of the certificate of the cluster's CA.
+//! The text is `ID.SECRET:FINGERPRINT@HOST:PORT[,HOST:PORT…]`. The part `ID.SECRET` is a *bootstrap token*, as in
+//! Kubernetes. `FINGERPRINT` is the SHA-256 of the certificate of the cluster's CA.
 
 use std::{fmt, str::FromStr};
 
@@ -26,7 +26,8 @@ pub struct BootstrapToken {
 pub struct JoinToken {
     /// Proves that the machine may join.
     pub bootstrap: BootstrapToken,
-    /// The SHA-256 of the certificate of the cluster's CA. The machine compares it before it sends the secret.
+    /// The SHA-256 of the certificate of the cluster's CA. The machine sends the secret only to a server whose CA has
+    /// this fingerprint.
     pub authority: [u8; 32],
     /// Addresses of API servers, `HOST:PORT`, at least one.
     pub servers: Vec<String>,
@@ -52,9 +53,9 @@ impl BootstrapToken {
         while letters.len() < ID_LENGTH + SECRET_LENGTH {
             let mut bytes = [0; 32];
             random.fill(&mut bytes).ok()?;
-            // Bytes from 252 on would make the first letters more likely than the others.
-            let even = bytes.iter().filter(|byte| **byte < 252).map(|byte| usize::from(*byte) % LETTERS.len());
-            letters.extend(even.filter_map(|index| LETTERS.get(index)).map(|letter| char::from(*letter)));
+            // All 36 letters must be equally likely. So only 252 values of a byte are used, which is a multiple of 36.
+            let indices = bytes.iter().filter(|byte| **byte < 252).map(|byte| usize::from(*byte) % LETTERS.len());
+            letters.extend(indices.filter_map(|index| LETTERS.get(index)).map(|letter| char::from(*letter)));
         }
         let (id, rest) = letters.split_at(ID_LENGTH);
         Some(BootstrapToken { id: id.to_owned(), secret: rest.chars().take(SECRET_LENGTH).collect() })

@@ -307,7 +307,8 @@ struct Files<'a> {
 }
 
 impl Files<'_> {
-    /// The value of a pair of fields: one names a file, the other has the content in base64 and wins.
+    /// Reads a value that either of two fields can give. `file` has a path. `data` has the content in base64, and takes
+    /// precedence. Each argument is the field's name and the field's value.
     fn content(&self, file: (&str, &str), data: (&str, &str)) -> Result<Option<String>, KubeconfigError> {
         if !data.1.is_empty() {
             let decoded = base64::decode(data.1).and_then(|bytes| String::from_utf8(bytes).ok());

@@ -27,12 +27,13 @@ pub mod tls;
 pub mod token;
 pub mod user;
 
-/// The API server adds this metadata to its refusal when a node's certificate is revoked because the Node object was
-/// deleted. The agent then ends its pods.
+/// A key of gRPC metadata. The API server adds it when it refuses a node whose certificate is revoked because the Node
+/// object was deleted. The node's agent then ends its pods.
 pub const NODE_REMOVED: &str = "minipod-node-removed";
 /// The API server adds this metadata to its refusal when a client speaks no TLS at the secure port.
 pub const USE_TLS: &str = "minipod-use-tls";
-/// The API server adds this metadata to lists if it has a plain port that lets everybody in. The value is its address.
+/// The API server adds this metadata to its answers to lists if it has a port that needs neither TLS nor a login. The
+/// value is the address of that port.
 pub const OPEN_PORT: &str = "minipod-open-port";
 /// The metadata of an answer with a warning for the user. An answer can have several.
 pub const WARNING: &str = "minipod-warning";

@@ -1,7 +1,7 @@
 //! Certificates in files that an operator or a tool may replace at any time.
 //!
-//! Each new connection reads the files. They are small, so this costs less than the TLS handshake. Unlike a watch on the
-//! files, it also works when a link or a whole directory is replaced.
+//! Each new connection reads the files. They are small, so this costs less than the TLS handshake. Unlike a watch on
+//! the files, it also works when a link or a whole directory is replaced.
 
 use std::{
     fmt, fs, io,

@@ -1,4 +1,5 @@
-//! TLS of the API. Certificates can be replaced while they are in use, so nobody restarts for a renewal.
+//! Configures TLS for servers and clients of the API. A process can replace its certificate without a restart. An
+//! *authority* is a certificate authority (CA).
 
 use std::{
     fmt,
@@ -163,9 +164,9 @@ impl ClientCertificates {
     /// # Errors
     /// The reason why the client is refused.
     pub fn check(&self, shown: &[CertificateDer<'_>], now: SystemTime) -> Result<Certificate, Refusal> {
-        let (own, others) = shown.split_first().ok_or_else(|| Refusal::Other("there is none".to_owned()))?;
+        let (own, intermediates) = shown.split_first().ok_or_else(|| Refusal::Other("there is none".to_owned()))?;
         let now = UnixTime::since_unix_epoch(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
-        self.0.verify_client_cert(own, others, now).map_err(|error| match error {
+        self.0.verify_client_cert(own, intermediates, now).map_err(|error| match error {
             Error::InvalidCertificate(Reason::Expired | Reason::ExpiredContext { .. }) => Refusal::Expired,
             Error::InvalidCertificate(Reason::NotValidYet | Reason::NotValidYetContext { .. }) => Refusal::NotYetValid,
             Error::InvalidCertificate(Reason::UnknownIssuer | Reason::BadSignature) => Refusal::OtherAuthority,
@@ -180,8 +181,8 @@ impl ClientCertVerifier for ClientCertificates {
         false
     }
 
-    /// No hints: with them, clients written in Go would send no certificate of another authority, and would then be
-    /// told that they have no login.
+    /// The server does not tell clients which authorities it accepts. With such a list, a client written in Go would
+    /// withhold a certificate of another authority. Its user would then read "no login" instead of the real reason.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -239,7 +240,8 @@ fn server_with(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) -
     let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.map_err(|error| TlsError::Unusable(error.to_string()))?;
     let mut config = config.with_client_cert_verifier(clients).with_cert_resolver(own);
-    // A resumed session has the client's certificate of the first one, so a renewed certificate would never count.
+    // Session resumption is off. A resumed session keeps the client's certificate from the first handshake, so the
+    // server would never see a renewed certificate.
     config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
@@ -287,8 +289,10 @@ pub fn client(trust: &Trust, own: Option<Arc<OwnCertificate>>) -> Result<Arc<Cli
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             verifier_of(Arc::new(roots)).map_err(|error| unusable(&error))?
         }
-        Trust::Fingerprint(wanted) => Arc::new(Special { wanted: Some(*wanted), provider: provider() }),
-        Trust::Everybody => Arc::new(Special { wanted: None, provider: provider() }),
+        Trust::Fingerprint(ca_fingerprint) => {
+            Arc::new(FingerprintVerifier { ca_fingerprint: Some(*ca_fingerprint), provider: provider() })
+        }
+        Trust::Everybody => Arc::new(FingerprintVerifier { ca_fingerprint: None, provider: provider() }),
     };
     let config = config.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = match own {
@@ -303,30 +307,30 @@ fn verifier_of(roots: Arc<RootCertStore>) -> Result<Arc<WebPkiServerVerifier>, r
     WebPkiServerVerifier::builder_with_provider(roots, provider()).build()
 }
 
-/// Trusts servers whose authority has a fingerprint, or every server.
+/// Verifies servers for [`Trust::Fingerprint`] and [`Trust::Everybody`].
 #[derive(Debug)]
-struct Special {
+struct FingerprintVerifier {
     /// The fingerprint; `None`: every server is trusted.
-    wanted: Option<[u8; 32]>,
+    ca_fingerprint: Option<[u8; 32]>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Special {
+impl ServerCertVerifier for FingerprintVerifier {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(wanted) = self.wanted else { return Ok(ServerCertVerified::assertion()) };
-        let authority = others.iter().find(|shown| Sha256::digest(shown).as_slice() == wanted);
+        let Some(ca_fingerprint) = self.ca_fingerprint else { return Ok(ServerCertVerified::assertion()) };
+        let authority = intermediates.iter().find(|shown| Sha256::digest(shown).as_slice() == ca_fingerprint);
         let authority = authority.ok_or(Error::InvalidCertificate(Reason::UnknownIssuer))?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone().into_owned())?;
         let verifier = verifier_of(Arc::new(roots)).map_err(|error| Error::General(error.to_string()))?;
-        verifier.verify_server_cert(own, others, name, ocsp, now)
+        verifier.verify_server_cert(own, intermediates, name, ocsp, now)
     }
 
     fn verify_tls12_signature(

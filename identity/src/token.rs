@@ -1,7 +1,7 @@
 //! The tokens of service accounts: JSON Web Tokens (RFC 7519) with the claims of Kubernetes, signed with ES256.
 //!
-//! [`TokenKey`] signs a token, and later checks it. The API server then looks up whether the service account and the
-//! object that the token is bound to still exist.
+//! [`TokenKey`] signs and verifies tokens. A token can be *bound* to a pod, a Secret or a node, and is then valid only
+//! while that object exists. The API server checks that the object and the service account exist; this module does not.
 
 use minipod_proto::base64;
 use rcgen::KeyPair;
@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-/// The issuer of the tokens, and the audience of those for the API server. This is Kubernetes' default.
+/// The issuer of all tokens. It is also the audience of tokens that are meant for the API server. The value is
+/// Kubernetes' default.
 pub const API: &str = "https://kubernetes.default.svc.cluster.local";
 
 /// The content of a token.
@@ -24,7 +25,7 @@ pub const API: &str = "https://kubernetes.default.svc.cluster.local";
 pub struct Claims {
     /// The services that may accept the token.
     pub aud: Vec<String>,
-    /// The end of the token, seconds since 1970.
+    /// The time of expiry, seconds since 1970.
     pub exp: i64,
     /// The time of issue.
     pub iat: i64,
@@ -32,16 +33,16 @@ pub struct Claims {
     pub iss: String,
     /// A random id of the token.
     pub jti: String,
-    /// The service account, and the object that the token ends with.
+    /// The service account, and the object that the token is bound to.
     #[serde(rename = "kubernetes.io")]
     pub kubernetes: Bound,
-    /// The begin of the token.
+    /// The time from which the token is valid ("not before").
     pub nbf: i64,
     /// The name of the service account as a user.
     pub sub: String,
 }
 
-/// The objects of a token. Without all of them the token is no login.
+/// The service account of a token, and the objects that the token is bound to.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[allow(missing_docs)]
@@ -70,7 +71,7 @@ pub enum TokenError {
     /// The text is no token that this cluster has signed.
     #[error("the token is not one of this cluster")]
     Foreign,
-    /// The token has ended.
+    /// The token has expired.
     #[error("the token has expired; get a new one: minictl create token NAME")]
     Expired,
     /// The token is for other services.
@@ -122,14 +123,15 @@ impl TokenKey {
         Some(format!("{signed}.{}", encode(signature.as_ref())))
     }
 
-    /// Checks the signature and the time of a token, and whether it is for one of these services.
+    /// Checks the signature and the expiry of a token, and that it is meant for one of `audiences`.
     ///
     /// # Errors
-    /// When the token is no login.
+    /// When one of these checks fails.
     pub fn verify(&self, token: &str, audiences: &[&str], now_s: i64) -> Result<Claims, TokenError> {
         let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Foreign)?;
         let signature = decode(signature).ok_or(TokenError::Foreign)?;
-        // The algorithm in the token's head does not count: the cluster signs with this one alone.
+        // Always verifies with ES256 and ignores the algorithm in the token's header, because the cluster signs only
+        // with ES256.
         let public = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, self.pair.public_key().as_ref());
         public.verify(signed.as_bytes(), &signature).map_err(|_| TokenError::Foreign)?;
         let body = signed.split_once('.').and_then(|(_, body)| decode(body)).ok_or(TokenError::Foreign)?;

@@ -22,9 +22,9 @@ pub const ANONYMOUS: &str = "system:anonymous";
 /// The name of the schedulers.
 pub const SCHEDULER: &str = "system:kube-scheduler";
 
-/// The name of a service account as a user is this text, its namespace, `:` and its name.
+/// The prefix of a service account's user name, `system:serviceaccount:NAMESPACE:NAME`.
 pub const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
-/// The group of all service accounts. Those of a namespace are also in the group with this name, `:` and the namespace.
+/// The group of all service accounts. Each account is also in the group `system:serviceaccounts:NAMESPACE`.
 pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
 
 /// The names of nodes begin with this text.

@@ -1,4 +1,5 @@
-//! Cluster roles that collect the rules of other cluster roles. `admin`, `edit` and `view` are such roles.
+//! Cluster roles that collect the rules of other cluster roles. `admin`, `edit` and `view` are such roles. Such a role
+//! has an *aggregation rule*: label selectors that choose its *sources*, the roles whose rules it collects.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -37,9 +37,10 @@ use super::{
 };
 use crate::user::{AUTHENTICATED, MASTERS, SCHEDULER, UNAUTHENTICATED};
 
-/// Marks default objects.
+/// The label that every default role and binding has: key and value.
 pub const BOOTSTRAPPING: (&str, &str) = ("kubernetes.io/bootstrapping", "rbac-defaults");
-/// The server extends a default object only while this annotation is not `false`.
+/// At its start the API server adds missing rules and subjects to a default object, unless the object has this
+/// annotation with the value `false`.
 pub const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 /// The name of Kubernetes' controller manager as a user.
 const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
@@ -90,8 +91,8 @@ const VIEW: &[Rule] = &[
     On("get", MINIPOD, "schedulings"),
 ];
 
-/// Rules of `edit` in addition to `view`. Secrets and ways into containers are here, because they lead to the rights of
-/// the service accounts in the namespace.
+/// Rules of `edit` in addition to `view`. Reading Secrets and entering containers are not part of `view`, because both
+/// reveal the tokens of the namespace's service accounts.
 const EDIT: &[Rule] = &[
     On(READ_WRITE, CORE, "pods/attach pods/exec pods/portforward pods/proxy secrets services/proxy"),
     On(WRITE, CORE, "configmaps events persistentvolumeclaims pods replicationcontrollers"),
@@ -198,10 +199,10 @@ const ROLES: &[(&str, &str, &[Rule])] = &[
     ("system:public-info-viewer", "", PUBLIC_INFO_VIEWER),
 ];
 
-/// The roles that collect rules, and the role that collects theirs.
+/// The roles that collect rules. In each pair, the second role collects the rules of the first; empty: no role does.
 const COLLECTORS: &[(&str, &str)] = &[("admin", ""), ("edit", "admin"), ("view", "edit")];
 
-/// The default roles and bindings. The rules of `admin`, `edit` and `view` are there already.
+/// The default roles and bindings. `admin`, `edit` and `view` come with their collected rules filled in.
 #[must_use]
 pub fn defaults() -> ClusterObjects {
     let mut roles = vec![ClusterRole::new("cluster-admin", everything().into())];
@@ -245,7 +246,7 @@ fn same_name(name: &str, subjects: Vec<Subject>) -> ClusterRoleBinding {
     ClusterRoleBinding::new(name, name, subjects)
 }
 
-/// The label of the roles whose rules the role `collector` has; none if there is no collector.
+/// The label that makes the role `collector` collect a role's rules. No label if `collector` is empty.
 fn collected_by(collector: &str) -> BTreeMap<String, String> {
     let label = || (format!("rbac.authorization.k8s.io/aggregate-to-{collector}"), "true".to_owned());
     (!collector.is_empty()).then(label).into_iter().collect()

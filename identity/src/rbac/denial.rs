@@ -16,21 +16,22 @@ const MAX_ROLES: usize = 5;
 pub(super) fn request(policy: &Policy, request: &Request) -> String {
     let resource = request.full_resource();
     let number = policy.resource_number(&resource);
-    let place = match request.namespace {
+    let scope = match request.namespace {
         "" => "at the cluster scope".to_owned(),
         namespace => format!("in the namespace {namespace:?}"),
     };
-    let what = format!("{} {} {place}", plain(request.verb), plain(&qualified(request.group, &resource)));
+    let action =
+        format!("{} {} {scope}", quote_if_needed(request.verb), quote_if_needed(&qualified(request.group, &resource)));
     let allows = |role: &&IndexedRole| role.allows(request, &resource, number);
     let roles = policy.roles_in(request.namespace).filter(allows).collect();
-    sentence(request.user, &what, request.namespace, roles)
+    sentence(request.user, &action, request.namespace, roles)
 }
 
 /// Why a request for a path was denied.
 pub(super) fn path(policy: &Policy, request: &PathRequest) -> String {
-    let what = format!("{} the path {:?}", plain(request.verb), request.path);
+    let action = format!("{} the path {:?}", quote_if_needed(request.verb), request.path);
     let roles = policy.roles_in("").filter(|role| role.allows_path(request.verb, request.path)).collect();
-    sentence(request.user, &what, "", roles)
+    sentence(request.user, &action, "", roles)
 }
 
 /// The caller in words.
@@ -41,21 +42,21 @@ pub(super) fn who(user: &User) -> String {
     }
 }
 
-fn sentence(user: &User, what: &str, namespace: &str, mut roles: Vec<&IndexedRole>) -> String {
-    let denied = format!("{} cannot {what}", who(user));
+fn sentence(user: &User, action: &str, namespace: &str, mut roles: Vec<&IndexedRole>) -> String {
+    let denied = format!("{} cannot {action}", who(user));
     if user.name == ANONYMOUS {
         return format!("{denied}: the request has no login, send a client certificate or a bearer token");
     }
     if user.node_name().is_some() {
         return format!("{denied}: a node may use its own objects, its pods, and what its pods refer to");
     }
-    // These are for parts of the cluster, not for people.
+    // The message suggests no `system:` roles, because they are meant for the cluster's components.
     roles.retain(|role| !role.name.starts_with("system:"));
     roles.sort_by_cached_key(|role| breadth(&role.rules));
     let Some(smallest) = roles.first().copied() else { return format!("{denied}; no role allows it") };
     let more = roles.len().saturating_sub(MAX_ROLES);
     roles.truncate(MAX_ROLES);
-    let mut names: Vec<Cow<str>> = roles.iter().map(|role| plain(&role.name)).collect();
+    let mut names: Vec<Cow<str>> = roles.iter().map(|role| quote_if_needed(&role.name)).collect();
     names.sort_unstable();
     if more > 0 {
         names.push(format!("{more} more").into());
@@ -72,23 +73,23 @@ fn sentence(user: &User, what: &str, namespace: &str, mut roles: Vec<&IndexedRol
 /// The command that gives a role to a user.
 fn command(user: &User, namespace: &str, role: &IndexedRole) -> String {
     let subject = match user.name.strip_prefix(SERVICE_ACCOUNT) {
-        Some(account) => format!("--serviceaccount={}", shell(account)),
-        None => format!("--user={}", shell(&user.name)),
+        Some(account) => format!("--serviceaccount={}", shell_quote(account)),
+        None => format!("--user={}", shell_quote(&user.name)),
     };
     let flag = if role.namespace.is_empty() { "clusterrole" } else { "role" };
-    let (kind, place) = match namespace {
+    let (kind, scope) = match namespace {
         "" => ("clusterrolebinding", String::new()),
-        namespace => ("rolebinding", format!(" -n {}", shell(namespace))),
+        namespace => ("rolebinding", format!(" -n {}", shell_quote(namespace))),
     };
-    format!("minictl create {kind} NAME --{flag}={} {subject}{place}", shell(&role.name))
+    format!("minictl create {kind} NAME --{flag}={} {subject}{scope}", shell_quote(&role.name))
 }
 
 /// A measure of how much rules allow. `u64::MAX` stands for everything.
 fn breadth(rules: &[PolicyRule]) -> u64 {
-    // More than a rule usually lists.
-    const WILD: u64 = 1000;
+    // A `*` counts as this many entries, which is more than a rule usually lists.
+    const WILDCARD_WEIGHT: u64 = 1000;
     let all = |list: &[String]| list.iter().any(|word| word == ALL);
-    let count = |list: &[String]| if all(list) { WILD } else { list.len() as u64 };
+    let count = |list: &[String]| if all(list) { WILDCARD_WEIGHT } else { list.len() as u64 };
     if rules.iter().any(|rule| all(&rule.verbs) && all(&rule.api_groups) && all(&rule.resources)) {
         return u64::MAX;
     }
@@ -105,12 +106,12 @@ fn is_plain(text: &str) -> bool {
 }
 
 /// The text, in quotes if it has unusual characters. Requests can come with any text.
-fn plain(text: &str) -> Cow<'_, str> {
+fn quote_if_needed(text: &str) -> Cow<'_, str> {
     if is_plain(text) { text.into() } else { format!("{text:?}").into() }
 }
 
-/// The text as a word for a shell. A text that no command line can hold in readable form becomes `…`.
-fn shell(text: &str) -> Cow<'_, str> {
+/// Quotes the text as one word for a shell. A text with control characters becomes `…`.
+fn shell_quote(text: &str) -> Cow<'_, str> {
     if is_plain(text) && !text.contains('*') {
         text.into()
     } else if text.contains(char::is_control) {

@@ -1,4 +1,6 @@
-//! The rule that nobody grants more than they have. As in Kubernetes, the verbs `escalate` and `bind` on roles lift it.
+//! Prevents privilege escalation: users may grant only rights that they have themselves. As in Kubernetes, there are
+//! two exceptions. The verb `escalate` on a role lets a user write any rules into it, and the verb `bind` lets a user
+//! bind it.
 //!
 //! The API server asks here before it stores a role or a binding, after [`Policy::authorize`] has allowed the write.
 
@@ -33,7 +35,8 @@ pub enum Escalation {
         /// `roles` or `clusterroles`.
         resource: &'static str,
     },
-    /// An aggregation rule can collect any rule, so it needs all rights.
+    /// The role has an aggregation rule, which can collect the rules of any other cluster role. So only a user with all
+    /// rights may write the role.
     #[error("{who} cannot write a cluster role with an aggregationRule: this needs the rights of cluster-admin")]
     Aggregation {
         /// The user, in words.
@@ -69,7 +72,7 @@ impl Policy {
     /// The role has rules that the user does not have.
     pub fn may_write_role(&self, user: &User, old: Option<&Role>, new: &Role) -> Result<(), Escalation> {
         let namespace = &new.metadata.namespace;
-        let same = old.is_some_and(|old| old.rules == new.rules && only_links_differ(&old.metadata, &new.metadata));
+        let same = old.is_some_and(|old| old.rules == new.rules && only_gc_fields_differ(&old.metadata, &new.metadata));
         if same || self.may_escalate(user, "roles", namespace, old.map(|old| &old.metadata)) {
             return Ok(());
         }
@@ -89,7 +92,7 @@ impl Policy {
     ) -> Result<(), Escalation> {
         let same = old.is_some_and(|old| {
             (&old.rules, &old.aggregation_rule) == (&new.rules, &new.aggregation_rule)
-                && only_links_differ(&old.metadata, &new.metadata)
+                && only_gc_fields_differ(&old.metadata, &new.metadata)
         });
         if same || self.may_escalate(user, "clusterroles", "", old.map(|old| &old.metadata)) {
             return Ok(());
@@ -121,7 +124,8 @@ impl Policy {
         self.covers(user, namespace, &role.rules).map_err(missing)
     }
 
-    /// `old`: the metadata of the stored role. A role that does not exist yet has no name here, see [`Request::name`].
+    /// Whether the user has the verb `escalate` on a role. `old`: the metadata of the stored role. For a new role the
+    /// check uses an empty name, see [`Request::name`].
     fn may_escalate(&self, user: &User, resource: &str, namespace: &str, old: Option<&ObjectMeta>) -> bool {
         let name = old.map_or("", |meta| &meta.name);
         self.allows(&Request { group: GROUP, namespace, name, ..Request::new(user, "escalate", resource) })
@@ -137,10 +141,11 @@ pub(super) fn everything() -> [PolicyRule; 2] {
     ]
 }
 
-/// Whether an update changes owners and finalizers at most. The clean-up of objects does so without the rights in them.
-fn only_links_differ(old: &ObjectMeta, new: &ObjectMeta) -> bool {
-    let links = (new.owner_references.clone(), new.finalizers.clone());
-    let old = ObjectMeta { owner_references: links.0, finalizers: links.1, ..old.clone() };
+/// Whether the metadata is equal apart from owner references and finalizers. Such an update grants nothing. Garbage
+/// collection must be able to make it without having the role's rights.
+fn only_gc_fields_differ(old: &ObjectMeta, new: &ObjectMeta) -> bool {
+    let gc_fields = (new.owner_references.clone(), new.finalizers.clone());
+    let old = ObjectMeta { owner_references: gc_fields.0, finalizers: gc_fields.1, ..old.clone() };
     old == *new
 }
 

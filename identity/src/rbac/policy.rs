@@ -1,4 +1,5 @@
-//! A snapshot of all roles and bindings, which answers requests.
+//! Decides whether a user may make a request, from a snapshot of all roles and bindings. A role is a list of rules that
+//! allow requests. A binding gives a role to users and groups.
 
 use std::{borrow::Cow, collections::HashMap};
 
@@ -60,30 +61,30 @@ pub enum Decision {
 pub struct Policy {
     /// Sorted by namespace and name. Cluster roles have no namespace, so they are the first.
     roles: Vec<IndexedRole>,
-    /// A number for each resource that a rule names.
+    /// Numbers the resources that rules name, so that the search within a role compares integers instead of strings.
     resources: HashMap<String, u32>,
     users: HashMap<String, Grants>,
     groups: HashMap<String, Grants>,
 }
 
-/// The roles of a user or a group, as places in `Policy::roles`.
+/// The roles of a user or a group, as indices into `Policy::roles`.
 #[derive(Debug, Default)]
 struct Grants {
     everywhere: Vec<usize>,
     by_namespace: HashMap<String, Vec<usize>>,
 }
 
-/// A role, and the places of its rules by resource.
+/// A role, with tables that find its rules by resource.
 #[derive(Debug)]
 pub(super) struct IndexedRole {
     /// Empty for a cluster role.
     pub namespace: String,
     pub name: String,
     pub rules: Vec<PolicyRule>,
-    /// The number of a resource and the place of a rule that names it, sorted.
-    named: Vec<(u32, usize)>,
-    /// The places of the rules with `*` or `*/SUBRESOURCE`.
-    wild: Vec<usize>,
+    /// Sorted pairs: a number from `Policy::resources`, and the index of a rule that names this resource.
+    by_resource: Vec<(u32, usize)>,
+    /// The indices of the rules whose resources include `*` or `*/SUBRESOURCE`.
+    wildcards: Vec<usize>,
 }
 
 impl<'a> Request<'a> {
@@ -137,8 +138,8 @@ impl Policy {
         policy
     }
 
-    /// Whether the user may do this. For a denial, it looks through all roles for those that would allow the request.
-    /// Where nobody reads the reason, use [`Policy::allows`].
+    /// Decides on a request. A denial is slow, because its reason needs a search of all roles for those that would
+    /// allow the request. Use [`Policy::allows`] if you do not need the reason.
     pub fn authorize(&self, request: &Request) -> Decision {
         if self.allows(request) {
             Decision::Allowed
@@ -172,8 +173,8 @@ impl Policy {
             || self.roles_of(request.user, "").any(|role| role.allows_path(request.verb, request.path))
     }
 
-    /// The rules that a user has in a namespace, or with an empty namespace in the whole cluster. Rules for paths have
-    /// an effect only in the whole cluster. The group `system:masters` needs no rules.
+    /// The rules that a user has in a namespace. An empty `namespace` stands for the whole cluster, and only there do
+    /// rules for paths have an effect. Members of `system:masters` may do everything, whatever this returns.
     pub fn rules_of<'a>(&'a self, user: &'a User, namespace: &'a str) -> impl Iterator<Item = &'a PolicyRule> {
         self.roles_of(user, namespace).flat_map(|role| &role.rules)
     }
@@ -181,15 +182,15 @@ impl Policy {
     fn roles_of<'a>(&'a self, user: &'a User, namespace: &'a str) -> impl Iterator<Item = &'a IndexedRole> {
         let groups = user.groups.iter().filter_map(|group| self.groups.get(group));
         let grants = self.users.get(&user.name).into_iter().chain(groups);
-        let places = grants.flat_map(move |grants| {
+        let indices = grants.flat_map(move |grants| {
             grants.everywhere.iter().chain(grants.by_namespace.get(namespace).into_iter().flatten())
         });
-        places.filter_map(|place| self.roles.get(*place))
+        indices.filter_map(|index| self.roles.get(*index))
     }
 
     /// The role that a binding in this namespace refers to.
     pub(super) fn role(&self, namespace: &str, role_ref: &RoleRef) -> Option<&IndexedRole> {
-        self.place(namespace, role_ref).and_then(|place| self.roles.get(place))
+        self.role_index(namespace, role_ref).and_then(|index| self.roles.get(index))
     }
 
     /// The cluster roles and the roles of this namespace.
@@ -204,7 +205,7 @@ impl Policy {
         self.resources.get(resource).copied()
     }
 
-    fn place(&self, namespace: &str, role_ref: &RoleRef) -> Option<usize> {
+    fn role_index(&self, namespace: &str, role_ref: &RoleRef) -> Option<usize> {
         let namespace = match role_ref.kind.as_str() {
             "ClusterRole" => "",
             "Role" if !namespace.is_empty() => namespace,
@@ -214,28 +215,34 @@ impl Policy {
     }
 
     fn add_role(&mut self, namespace: &str, name: &str, rules: Vec<PolicyRule>) {
-        let (mut named, mut wild) = (Vec::new(), Vec::new());
-        for (place, rule) in rules.iter().enumerate() {
+        let (mut by_resource, mut wildcards) = (Vec::new(), Vec::new());
+        for (index, rule) in rules.iter().enumerate() {
             for resource in &rule.resources {
                 let number = self.resources.get(resource).copied().unwrap_or_else(|| {
                     let next = u32::try_from(self.resources.len()).unwrap_or(u32::MAX);
                     self.resources.insert(resource.clone(), next);
                     next
                 });
-                named.push((number, place));
+                by_resource.push((number, index));
             }
             if rule.resources.iter().any(|resource| resource == ALL || resource.starts_with("*/")) {
-                wild.push(place);
+                wildcards.push(index);
             }
         }
-        named.sort_unstable();
-        named.dedup();
-        self.roles.push(IndexedRole { namespace: namespace.to_owned(), name: name.to_owned(), rules, named, wild });
+        by_resource.sort_unstable();
+        by_resource.dedup();
+        self.roles.push(IndexedRole {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            rules,
+            by_resource,
+            wildcards,
+        });
     }
 
     /// Gives the subjects a role in one namespace, or everywhere if the namespace is empty.
     fn bind(&mut self, namespace: &str, role_ref: &RoleRef, subjects: &[Subject]) {
-        let Some(place) = self.place(namespace, role_ref) else { return };
+        let Some(index) = self.role_index(namespace, role_ref) else { return };
         for subject in subjects {
             let grants = match subject.kind.as_str() {
                 "User" => self.users.entry(subject.name.clone()).or_default(),
@@ -249,13 +256,13 @@ impl Policy {
                 }
                 _ => continue,
             };
-            let places = if namespace.is_empty() {
+            let indices = if namespace.is_empty() {
                 &mut grants.everywhere
             } else {
                 grants.by_namespace.entry(namespace.to_owned()).or_default()
             };
-            if let Err(free) = places.binary_search(&place) {
-                places.insert(free, place);
+            if let Err(free) = indices.binary_search(&index) {
+                indices.insert(free, index);
             }
         }
     }
@@ -266,12 +273,14 @@ impl IndexedRole {
         (&self.namespace, &self.name)
     }
 
-    /// `resource` and `number`: from [`Request::full_resource`] and [`Policy::resource_number`].
+    /// Whether a rule of this role allows the request. The caller computes `resource` and `number` once for all roles,
+    /// with [`Request::full_resource`] and [`Policy::resource_number`].
     pub fn allows(&self, request: &Request, resource: &str, number: Option<u32>) -> bool {
-        let start = number.map_or(self.named.len(), |number| self.named.partition_point(|(other, _)| *other < number));
-        let named = self.named.iter().skip(start).take_while(|(other, _)| Some(*other) == number);
-        let mut places = named.map(|(_, place)| place).chain(&self.wild);
-        places.any(|place| self.rules.get(*place).is_some_and(|rule| rule.allows(request, resource)))
+        let start = number
+            .map_or(self.by_resource.len(), |number| self.by_resource.partition_point(|(other, _)| *other < number));
+        let by_resource = self.by_resource.iter().skip(start).take_while(|(other, _)| Some(*other) == number);
+        let mut indices = by_resource.map(|(_, index)| index).chain(&self.wildcards);
+        indices.any(|index| self.rules.get(*index).is_some_and(|rule| rule.allows(request, resource)))
     }
 
     pub fn allows_path(&self, verb: &str, path: &str) -> bool {

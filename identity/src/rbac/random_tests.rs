@@ -96,21 +96,21 @@ impl Random {
     }
 }
 
-/// What is asked: verb, group, resource, subresource and name, or verb and path.
+/// The action that a request asks for: verb, group, resource, subresource and name, or verb and path.
 #[derive(Debug, Clone, Copy)]
-enum Asked {
+enum Action {
     Object([&'static str; 5]),
     Path(&'static str, &'static str),
 }
 
-fn all_requests() -> Vec<Asked> {
+fn all_requests() -> Vec<Action> {
     let mut all = Vec::new();
     for verb in ["get", "list", "create"] {
-        all.extend(["/a", "/a/b", "/bc", "/c"].map(|path| Asked::Path(verb, path)));
+        all.extend(["/a", "/a/b", "/bc", "/c"].map(|path| Action::Path(verb, path)));
         for group in ["", "apps"] {
             for resource in ["pods", "secrets"] {
                 for subresource in ["", "log"] {
-                    all.extend(["", "n"].map(|name| Asked::Object([verb, group, resource, subresource, name])));
+                    all.extend(["", "n"].map(|name| Action::Object([verb, group, resource, subresource, name])));
                 }
             }
         }
@@ -118,27 +118,27 @@ fn all_requests() -> Vec<Asked> {
     all
 }
 
-fn fast(policy: &Policy, user: &User, namespace: &str, asked: Asked) -> bool {
-    match asked {
-        Asked::Path(verb, path) => policy.allows_path(&PathRequest { user, verb, path }),
-        Asked::Object([verb, group, resource, subresource, name]) => {
+fn fast(policy: &Policy, user: &User, namespace: &str, action: Action) -> bool {
+    match action {
+        Action::Path(verb, path) => policy.allows_path(&PathRequest { user, verb, path }),
+        Action::Object([verb, group, resource, subresource, name]) => {
             policy.allows(&Request { user, verb, group, resource, subresource, namespace, name })
         }
     }
 }
 
-/// Whether a rule allows this, word by word.
-fn rule_allows(rule: &PolicyRule, asked: Asked) -> bool {
+/// Whether a rule allows the action. Compares each field directly, without an index.
+fn rule_allows(rule: &PolicyRule, action: Action) -> bool {
     let has = |list: &[String], words: &[&str]| list.iter().any(|own| words.contains(&own.as_str()));
-    match asked {
-        Asked::Path(verb, path) => {
+    match action {
+        Action::Path(verb, path) => {
             let fits = |own: &String| match own.strip_suffix('*') {
                 Some(beginning) => path.starts_with(beginning),
                 None => own == path,
             };
             has(&rule.verbs, &["*", verb]) && rule.non_resource_urls.iter().any(fits)
         }
-        Asked::Object([verb, group, resource, subresource, name]) => {
+        Action::Object([verb, group, resource, subresource, name]) => {
             let resource = match subresource {
                 "" => has(&rule.resources, &["*", resource]),
                 sub => has(&rule.resources, &["*", &format!("{resource}/{sub}"), &format!("*/{sub}")]),
@@ -166,7 +166,7 @@ fn collect<'a>(objects: &'a Objects, name: &'a str, seen: &mut BTreeSet<&'a str>
     rules
 }
 
-fn slow(objects: &Objects, user: &User, namespace: &str, asked: Asked) -> bool {
+fn slow(objects: &Objects, user: &User, namespace: &str, action: Action) -> bool {
     let is_user = |subject: &Subject, home: &str| match subject.kind.as_str() {
         "User" => subject.name == user.name,
         "Group" => user.groups.contains(&subject.name),
@@ -182,7 +182,7 @@ fn slow(objects: &Objects, user: &User, namespace: &str, asked: Asked) -> bool {
             rules.extend(cluster_role(&binding.role_ref.name));
         }
     }
-    let here = |home: &str| home == namespace && matches!(asked, Asked::Object(_));
+    let here = |home: &str| home == namespace && matches!(action, Action::Object(_));
     for binding in objects.bindings.iter().filter(|binding| here(&binding.metadata.namespace)) {
         if !binding.subjects.iter().any(|subject| is_user(subject, namespace)) {
             continue;
@@ -198,7 +198,7 @@ fn slow(objects: &Objects, user: &User, namespace: &str, asked: Asked) -> bool {
             rules.extend(role.iter().flat_map(|role| &role.rules));
         }
     }
-    rules.into_iter().any(|rule| rule_allows(rule, asked))
+    rules.into_iter().any(|rule| rule_allows(rule, action))
 }
 
 #[test]
@@ -210,10 +210,10 @@ fn a_policy_answers_as_the_obvious_implementation() {
         let policy = Policy::new(&objects);
         let user = random.user();
         for namespace in ["", "x", "y"] {
-            for asked in &all {
-                let expected = slow(&objects, &user, namespace, *asked);
-                let found = fast(&policy, &user, namespace, *asked);
-                assert_eq!(found, expected, "seed {seed}: {user:?} {namespace:?} {asked:?}\n{objects:#?}");
+            for action in &all {
+                let expected = slow(&objects, &user, namespace, *action);
+                let found = fast(&policy, &user, namespace, *action);
+                assert_eq!(found, expected, "seed {seed}: {user:?} {namespace:?} {action:?}\n{objects:#?}");
                 (allowed, total) = (allowed + usize::from(found), total + 1);
             }
         }
@@ -233,10 +233,11 @@ fn covered_rules_grant_nothing_new() {
         covered += usize::from(found.is_ok());
         let missing = found.err().unwrap_or_default();
         // A RoleBinding gives no access to paths, whatever its role has.
-        let counts = |asked: &&Asked| namespace.is_empty() || matches!(asked, Asked::Object(_));
-        for asked in all.iter().filter(counts).filter(|asked| rule_allows(&rule, **asked)) {
-            let known = fast(&policy, &user, namespace, *asked) || missing.iter().any(|rule| rule_allows(rule, *asked));
-            assert!(known, "seed {seed}: {user:?} {namespace:?} {rule} {asked:?} {missing:?}");
+        let counts = |action: &&Action| namespace.is_empty() || matches!(action, Action::Object(_));
+        for action in all.iter().filter(counts).filter(|action| rule_allows(&rule, **action)) {
+            let known =
+                fast(&policy, &user, namespace, *action) || missing.iter().any(|rule| rule_allows(rule, *action));
+            assert!(known, "seed {seed}: {user:?} {namespace:?} {rule} {action:?} {missing:?}");
         }
     }
     assert!(covered > 100, "{covered} covered: the cases say little");

@@ -1,9 +1,10 @@
-//! Which default objects a cluster lacks. The API server asks at its start, so that an upgrade brings new rules.
+//! Compares a cluster's roles and bindings with the *default objects*, the built-in ones that every cluster should
+//! have. The API server does this at its start, so that an upgrade brings new rules.
 //!
-//! As in Kubernetes, the server extends default objects and takes nothing away: rules, labels and subjects that an
-//! operator has added stay. An object with the annotation `rbac.authorization.kubernetes.io/autoupdate: "false"` does
-//! not change. Kubernetes replaces a default binding with another roleRef, and a default role with an aggregationRule
-//! of an operator. Here they stay as they are, and a notice says so.
+//! As in Kubernetes, the server only adds to default objects: rules, labels and subjects that an operator has added
+//! stay. An object does not change if its annotation `rbac.authorization.kubernetes.io/autoupdate` is `false`. An
+//! operator may also have changed a binding's roleRef, or given a role an aggregationRule. Kubernetes overwrites such
+//! an object. minipod keeps it and logs a notice.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +21,8 @@ use super::{
 pub struct Changes {
     /// Objects that do not exist.
     pub create: ClusterObjects,
-    /// Existing objects with everything that they lacked. They keep their resourceVersion, so a write fails if another
-    /// one came first.
+    /// Existing objects, with the missing parts added. They keep their resourceVersion, so the update fails if the
+    /// object has changed meanwhile.
     pub update: ClusterObjects,
     /// Default objects that cannot be extended, with the reason. For the log.
     pub notices: Vec<String>,
@@ -51,7 +52,7 @@ pub fn reconcile(existing: &ClusterObjects, defaults: &ClusterObjects) -> Change
     changes
 }
 
-/// The role with everything that it lacks; `None` if it lacks nothing.
+/// Adds to `existing` the rules, selectors and metadata that only `default` has. `None` if nothing changes.
 ///
 /// # Errors
 /// A notice, when only one of the roles has an aggregation rule.
@@ -77,7 +78,7 @@ pub fn extended_role(existing: &ClusterRole, default: &ClusterRole) -> Result<Op
     Ok((role != *existing).then_some(role))
 }
 
-/// The binding with everything that it lacks; `None` if it lacks nothing.
+/// Adds to `existing` the subjects and metadata that only `default` has. `None` if nothing changes.
 ///
 /// # Errors
 /// A notice, when the bindings refer to different roles.

@@ -1,4 +1,7 @@
 //! Matches one rule against a request, and finds the rules of one list that another list does not cover.
+//!
+//! A *right* is one verb on one resource, named object or path. The rule `get,list pods` has two rights. A list of
+//! rules *covers* a rule if it allows each of that rule's rights.
 
 use std::{collections::BTreeMap, fmt, mem};
 
@@ -7,8 +10,9 @@ use super::{
     types::{ALL, PolicyRule},
 };
 
-/// Larger rules are not broken down into single rights. They are covered by one rule or count as missing, so that
-/// nobody can keep the API server busy with a rule of a thousand verbs, resources and names each.
+/// Maximum number of rights in a rule that [`missing`] checks one by one. A larger rule counts as missing unless a
+/// single rule covers it. Without the limit, a rule with a thousand verbs, resources and names would keep the API
+/// server busy.
 const MAX_RIGHTS: usize = 10_000;
 
 impl PolicyRule {
@@ -117,13 +121,13 @@ fn merge(rules: Vec<PolicyRule>, field: fn(&mut PolicyRule) -> &mut Vec<String>)
         let mut values = mem::take(field(&mut rule));
         merged.entry(rule).or_default().append(&mut values);
     }
-    let whole = |(mut rule, mut values): (PolicyRule, Vec<String>)| {
+    let restore_field = |(mut rule, mut values): (PolicyRule, Vec<String>)| {
         values.sort_unstable();
         values.dedup();
         *field(&mut rule) = values;
         rule
     };
-    merged.into_iter().map(whole).collect()
+    merged.into_iter().map(restore_field).collect()
 }
 
 fn has(words: &[String], wanted: &str) -> bool {
@@ -139,7 +143,8 @@ fn resource_matches(own: &str, resource: &str, subresource: &str) -> bool {
     own == ALL || own == resource || (!subresource.is_empty() && own.strip_prefix("*/") == Some(subresource))
 }
 
-/// Whether a path in a rule stands for a path, or for all paths that another rule's path stands for.
+/// Whether the pattern `own`, such as `/healthz/*`, matches `path`. If `path` is a pattern too, `own` must match all
+/// its paths.
 fn path_covers(own: &str, path: &str) -> bool {
     own == path || (own.ends_with('*') && path.starts_with(own.trim_end_matches('*')))
 }

@@ -1,8 +1,8 @@
 //! Checks the content of roles and bindings, with the rules of Kubernetes. Reports all problems at once, each with the
 //! field, the value and what would be valid. `minipod_proto::validate` checks the metadata and the types of the fields.
 //!
-//! The functions for bindings take the stored object too if the new one replaces it. An API group that is still empty
-//! is checked as if it had its default.
+//! For an update of a binding, `old` is the stored binding: its `roleRef` must not change. An empty `apiGroup` in a
+//! binding is valid, because it stands for the default.
 
 use minipod_proto::{
     names::{dns_subdomain, path_segment},
