@@ -67,10 +67,11 @@ pub fn report(error: &CliError) {
     }
 }
 
-/// Reports the errors of a command on `all` objects, and returns the result of the command.
+/// Prints the errors of a command that has handled several objects, and returns the command's result. `all` is the
+/// number of objects.
 pub fn report_all(mut errors: Vec<CliError>, all: usize) -> Result<(), CliError> {
     if all == 1 {
-        // `main` reports the error of a command.
+        // With a single object, its error becomes the command's error, which `main` prints.
         return errors.pop().map_or(Ok(()), Err);
     }
     errors.iter().for_each(report);

@@ -14,7 +14,8 @@ pub fn json(object: &Object) -> Value {
     serde_json::to_value(&object).unwrap_or_default()
 }
 
-/// The object of a type that has its JSON form, for the kinds that are stored as JSON.
+/// Converts a value to an [`Object`] through its JSON form. This is for kinds that the API stores as JSON, such as
+/// roles.
 pub fn document(value: &impl serde::Serialize) -> Result<Object, CliError> {
     Document::of(value).map(Object::from).map_err(unreadable)
 }

@@ -30,13 +30,13 @@ pub fn deadline(timeout: Duration) -> Instant {
     Instant::now() + timeout.min(LONGEST)
 }
 
-/// Calls `judge` with the present object and again after each change, until `judge` returns a value. `judge(None)`
+/// Calls `check` with the present object and again after each change, until `check` returns a value. `judge(None)`
 /// means that the object does not exist.
 pub async fn until<T>(
     connection: &Connection,
     kind: Kind,
     (namespace, name): (&str, &str),
-    mut judge: impl FnMut(Option<&Object>) -> Option<T>,
+    mut check: impl FnMut(Option<&Object>) -> Option<T>,
 ) -> Result<T, CliError> {
     let query = Query::namespace(namespace).with_fields(format!("metadata.name={name}"));
     let mut has_answered = false;
@@ -44,7 +44,7 @@ pub async fn until<T>(
     loop {
         let list = match connection.client.list_objects(kind, &query).await {
             Ok(list) => list,
-            // The API server may be away for a moment. The object still exists.
+            // The API server has answered before, so the outage is probably short. Retry for up to `MAX_OUTAGE`.
             Err(error) if has_answered && is_temporary(&error) => {
                 if outage_since.is_none() {
                     print_stderr!("{}; trying again for {} s", text::line(&error.to_string()), MAX_OUTAGE.as_secs());
@@ -58,7 +58,7 @@ pub async fn until<T>(
             Err(error) => return Err(error.into()),
         };
         (has_answered, outage_since) = (true, None);
-        if let Some(result) = judge(list.items.first()) {
+        if let Some(result) = check(list.items.first()) {
             return Ok(result);
         }
         if let Ok(mut watch) = connection.client.watch_objects(kind, &query, list.revision).await {
@@ -68,7 +68,7 @@ pub async fn until<T>(
                     ChangeKind::Deleted(_) => None,
                     ChangeKind::Bookmark => continue,
                 };
-                if let Some(result) = judge(object) {
+                if let Some(result) = check(object) {
                     return Ok(result);
                 }
             }
@@ -83,12 +83,12 @@ pub async fn within<T>(
     kind: Kind,
     namespace_and_name: (&str, &str),
     deadline: Instant,
-    mut judge: impl FnMut(Option<&Object>) -> Option<T>,
+    mut check: impl FnMut(Option<&Object>) -> Option<T>,
 ) -> Result<Option<T>, CliError> {
     let has_read = Cell::new(false);
     let mut waiting = pin!(until(connection, kind, namespace_and_name, |object| {
         has_read.set(true);
-        let result = judge(object);
+        let result = check(object);
         (result.is_some() || Instant::now() >= deadline).then_some(result)
     }));
     let ended = timeout_at(deadline, waiting.as_mut()).await;

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 
-/// Parses the value of `--dry-run`. kubectl distinguishes client and server. Here both mean the same: change nothing.
+/// Parses `--dry-run` for commands that treat kubectl's values `client` and `server` alike: both change nothing.
 pub fn dry_run(text: &str) -> Result<bool, String> {
     match text {
         "server" | "client" | "true" => Ok(true),

@@ -59,16 +59,16 @@ impl FromStr for Format {
     }
 }
 
-/// Splits at commas that are not part of a path.
+/// Splits the value of `custom-columns` at commas, except those inside brackets or parentheses.
 fn split(text: &str) -> Vec<&str> {
     let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_usize);
-    for (at, c) in text.char_indices() {
+    for (index, c) in text.char_indices() {
         match c {
             '[' | '(' => depth += 1,
             ']' | ')' => depth = depth.saturating_sub(1),
             ',' if depth == 0 => {
-                parts.extend(text.get(start..at));
-                start = at + 1;
+                parts.extend(text.get(start..index));
+                start = index + 1;
             }
             _ => {}
         }

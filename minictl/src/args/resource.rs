@@ -1,9 +1,9 @@
-//! Resources as roles name them.
+//! Parses the name of a resource as roles and `auth can-i` use it, such as `pods` or `images.minipod.dev`.
 
 use minipod_proto::Kind;
 
 /// The resources of the API group `minipod.dev`.
-const OWN: [&str; 4] = ["images", "jointokens", "schedulings", "stores"];
+const MINIPOD_RESOURCES: [&str; 4] = ["images", "jointokens", "schedulings", "stores"];
 
 /// A resource with its API group.
 #[derive(Debug)]
@@ -12,12 +12,12 @@ pub struct ResourceName {
     pub plural: String,
     /// The API group; empty for Kubernetes' core.
     pub group: String,
-    /// Whether a role in a namespace can count for the resource.
+    /// Whether rights on the resource can be granted for a single namespace.
     pub is_namespaced: bool,
 }
 
 impl ResourceName {
-    /// Reads any name of a kind, or `PLURAL.GROUP`.
+    /// Parses the name of a kind (singular, plural or short), or `PLURAL.GROUP`.
     pub fn parse(text: &str) -> ResourceName {
         let text = text.to_ascii_lowercase();
         let (name, group) = text.split_once('.').map_or((text.as_str(), None), |(name, group)| (name, Some(group)));
@@ -25,7 +25,7 @@ impl ResourceName {
             Some(kind) if group.is_none_or(|group| group == kind.group()) => {
                 (kind.plural(), kind.group(), kind.namespaced())
             }
-            None if OWN.contains(&name) => (name, group.unwrap_or("minipod.dev"), name == "schedulings"),
+            None if MINIPOD_RESOURCES.contains(&name) => (name, group.unwrap_or("minipod.dev"), name == "schedulings"),
             _ => (name, group.unwrap_or_default(), true),
         };
         ResourceName { plural: plural.to_owned(), group: group.to_owned(), is_namespaced }

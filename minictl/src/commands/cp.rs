@@ -51,9 +51,9 @@ pub struct CopyArgs {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Side {
     /// A path on this machine.
-    Here(PathBuf),
+    Local(PathBuf),
     /// A path in a container.
-    There {
+    Remote {
         /// Empty: the namespace of the command.
         namespace: String,
         /// The pod's name, or `pod/NAME`.
@@ -69,9 +69,9 @@ impl Side {
     /// # Errors
     /// When the text is neither. The error says what is wrong.
     pub fn parse(words: &str) -> Result<Self, String> {
-        let there = words.split_once(':').filter(|_| !words.starts_with(['.', '/']));
-        let Some((pod, path)) = there else {
-            return if words.is_empty() { Err("the path is empty".to_owned()) } else { Ok(Self::Here(words.into())) };
+        let remote = words.split_once(':').filter(|_| !words.starts_with(['.', '/']));
+        let Some((pod, path)) = remote else {
+            return if words.is_empty() { Err("the path is empty".to_owned()) } else { Ok(Self::Local(words.into())) };
         };
         let (namespace, pod) = pod.split_once('/').unwrap_or(("", pod));
         if pod.is_empty() || pod.contains('/') {
@@ -80,7 +80,7 @@ impl Side {
         if path.is_empty() {
             return Err(format!("{words:?} has no path: write {pod}:PATH"));
         }
-        Ok(Self::There { namespace: namespace.to_owned(), pod: pod.to_owned(), path: path.to_owned() })
+        Ok(Self::Remote { namespace: namespace.to_owned(), pod: pod.to_owned(), path: path.to_owned() })
     }
 }
 
@@ -109,13 +109,13 @@ fn is_temporary(error: &CliError) -> bool {
 
 async fn copy_once(connection: &Connection, options: &CopyArgs) -> Result<(), CliError> {
     match (&options.from, &options.to) {
-        (Side::Here(from), Side::There { namespace, pod, path }) => {
+        (Side::Local(from), Side::Remote { namespace, pod, path }) => {
             let mut start = start(connection, (namespace, pod, path), &options.container).await?;
             (start.upload, start.name) = (true, copy_name(from.as_os_str().as_bytes()).to_vec().into());
             start.fresh = options.no_preserve;
             upload(connection, from.clone(), start).await
         }
-        (Side::There { namespace, pod, path }, Side::Here(to)) => {
+        (Side::Remote { namespace, pod, path }, Side::Local(to)) => {
             let start = start(connection, (namespace, pod, path), &options.container).await?;
             let own = Policy::out_of_container();
             let policy = if options.no_preserve {
@@ -204,7 +204,7 @@ async fn download(connection: &Connection, start: CopyStart, to: PathBuf, policy
         }
         unpack.finish().map(|()| left_out)
     });
-    let mut broke = None;
+    let mut stream_error = None;
     loop {
         match copy.next().await {
             // Sending fails if the thread that writes files has ended early. `writing` returns its error.
@@ -215,14 +215,14 @@ async fn download(connection: &Connection, start: CopyStart, to: PathBuf, policy
             }
             Ok(None) => break,
             Err(error) => {
-                broke = Some(error);
+                stream_error = Some(error);
                 break;
             }
         }
     }
     drop((sender, copy));
     let written = writing.await.map_err(|error| CliError::usage(error.to_string(), "try again"))?;
-    match (broke, written) {
+    match (stream_error, written) {
         (Some(error), _) => Err(error.into()),
         (None, Err(error)) => Err(error.into()),
         (None, Ok(left_out)) => left_out.result(),
@@ -252,16 +252,16 @@ mod tests {
 
     #[test]
     fn sides_are_read() {
-        let there = |namespace: &str, pod: &str, path: &str| Side::There {
+        let remote = |namespace: &str, pod: &str, path: &str| Side::Remote {
             namespace: namespace.into(),
             pod: pod.into(),
             path: path.into(),
         };
-        assert_eq!(Side::parse("web:/a/b"), Ok(there("", "web", "/a/b")));
-        assert_eq!(Side::parse("web:a/b"), Ok(there("", "web", "a/b")));
-        assert_eq!(Side::parse("ns/web:/a:b"), Ok(there("ns", "web", "/a:b")));
+        assert_eq!(Side::parse("web:/a/b"), Ok(remote("", "web", "/a/b")));
+        assert_eq!(Side::parse("web:a/b"), Ok(remote("", "web", "a/b")));
+        assert_eq!(Side::parse("ns/web:/a:b"), Ok(remote("ns", "web", "/a:b")));
         for here in ["a", "/a", "./a:b", "../a:b", "/a:b", "."] {
-            assert_eq!(Side::parse(here), Ok(Side::Here(here.into())), "{here}");
+            assert_eq!(Side::parse(here), Ok(Side::Local(here.into())), "{here}");
         }
         for (wrong, part) in
             [("", "empty"), (":/a", "no [NAMESPACE/]POD"), ("web:", "has no path"), ("a/b/c:/d", "no [NAME")]

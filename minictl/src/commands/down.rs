@@ -34,7 +34,7 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
             print(&format!("cluster {} is down\n", label(cluster)))
         });
     }
-    let kept: Vec<&KnownCluster> = known.iter().filter(|known| known.exists()).collect();
+    let kept: Vec<&KnownCluster> = known.iter().filter(|known| known.is_kept()).collect();
     let has_person = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
     if asks_first(options, kept.len(), has_person) && !confirm(&kept) {
         return Err(CliError::usage("no cluster was ended", "end one of them: minictl down NAME"));
@@ -55,7 +55,7 @@ fn asks_first(options: &DownArgs, clusters: usize, has_person: bool) -> bool {
 fn find<'a>(known: &'a [KnownCluster], name: &str) -> Result<&'a KnownCluster, CliError> {
     let found = known.iter().find(|known| (!name.is_empty() && known.name == name) || known.number.to_string() == name);
     found.ok_or_else(|| {
-        let kept: Vec<String> = known.iter().filter(|known| known.exists()).map(label).collect();
+        let kept: Vec<String> = known.iter().filter(|known| known.is_kept()).map(label).collect();
         let hint = if kept.is_empty() { "there is none".to_owned() } else { format!("there is: {}", kept.join(", ")) };
         CliError::usage(format!("this machine has no cluster {name:?}"), hint)
     })

@@ -1,4 +1,5 @@
-//! `drain`: takes nodes out of scheduling, and evicts their pods as their disruption budgets allow it.
+//! `drain`: cordons nodes (takes them out of scheduling), and evicts their pods as their disruption budgets allow it.
+//! It works in *rounds*: each round lists the remaining pods and tries to evict them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -112,7 +113,7 @@ impl Drain<'_> {
             let last = match self.round(deadline).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(last)) => last,
-                // The API server may be away for a moment. The pods still have to go.
+                // The API server may be unreachable for a moment, so the drain retries.
                 Err(CliError::Client(error)) if error.is_transient() => {
                     self.report(&error.to_string());
                     sleep(ROUND).await;

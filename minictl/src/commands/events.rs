@@ -50,7 +50,7 @@ pub async fn run(connection: &Connection, options: &EventsArgs) -> Result<(), Cl
         };
         fields.push(format!("involvedObject.kind={},involvedObject.name={name}", kind.name()));
     }
-    // There are only two types, so both together mean all events.
+    // There are only two types of events. If the user names both, no filter is needed.
     if let [only] = options.types.as_slice() {
         fields.push(format!("type={only}"));
     }

@@ -82,8 +82,8 @@ pub async fn run(connection: &Connection, options: &ResizeArgs) -> Result<(), Cl
     print(&format!("pod/{} {}\n", text::line(name), outcome(&resized, options.dry_run)))
 }
 
-/// The resources to change. If the user gives only a request, an existing limit becomes equal to it in two cases: the
-/// limit was equal to the old request, or there was no old request.
+/// The resources to change. If the user gives only a request, an existing limit is set to the new request in two cases:
+/// the limit was equal to the old request, or there was no old request.
 fn new_resources(
     present: &ResourceRequirements,
     cpu: Option<&Amounts>,

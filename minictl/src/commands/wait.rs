@@ -61,9 +61,9 @@ impl FromStr for Goal {
             ("jsonpath", rest) if !rest.is_empty() => {
                 // The path itself may have equals signs, in braces or brackets.
                 let rest = rest.trim_matches('\'');
-                let end = rest.rfind(['}', ']']).map_or(0, |at| at + 1);
-                let equals = rest.get(end..).and_then(|after| after.find('=')).map(|at| end + at);
-                let (path, value) = match equals.and_then(|at| Some((rest.get(..at)?, rest.get(at + 1..)?))) {
+                let end = rest.rfind(['}', ']']).map_or(0, |index| index + 1);
+                let equals = rest.get(end..).and_then(|after| after.find('=')).map(|index| end + index);
+                let (path, value) = match equals.and_then(|index| Some((rest.get(..index)?, rest.get(index + 1..)?))) {
                     Some((path, value)) => (path, Some(value.to_owned())),
                     None => (rest, None),
                 };
@@ -76,7 +76,7 @@ impl FromStr for Goal {
 
 impl Goal {
     /// Whether the object has reached the state. The error says in which state it is.
-    fn judge(&self, object: Option<&Value>) -> Result<(), String> {
+    fn check(&self, object: Option<&Value>) -> Result<(), String> {
         let Some(object) = object else {
             return if *self == Goal::Delete { Ok(()) } else { Err("does not exist".to_owned()) };
         };
@@ -84,9 +84,10 @@ impl Goal {
             Goal::Delete => Err("still exists".to_owned()),
             Goal::Create => Ok(()),
             Goal::Condition(name, wanted) => {
-                let is_it = |one: &&Value| one["type"].as_str().is_some_and(|found| found.eq_ignore_ascii_case(name));
+                let has_name =
+                    |one: &&Value| one["type"].as_str().is_some_and(|found| found.eq_ignore_ascii_case(name));
                 let conditions = object["status"]["conditions"].as_array();
-                let Some(found) = conditions.and_then(|all| all.iter().find(is_it)) else {
+                let Some(found) = conditions.and_then(|all| all.iter().find(has_name)) else {
                     return Err(format!("has no condition {name}"));
                 };
                 let status = found["status"].as_str().unwrap_or_default();
@@ -111,7 +112,7 @@ impl Goal {
 }
 
 /// Why the wait for an object is over.
-enum Ended {
+enum WaitOutcome {
     Reached,
     Deleted,
 }
@@ -132,14 +133,15 @@ pub async fn run(connection: &Connection, options: &WaitArgs) -> Result<(), CliE
         }
         let (mut last, mut uid) = (String::new(), object.map(|object| object.meta().uid.clone()));
         let waiting = waiting::within(connection, kind, (&namespace, &name), deadline, |object| {
-            // An object with another uid is a new one with the same name.
+            // An object with another uid is a new one with the same name. For `--for=delete`, the old one then counts
+            // as gone.
             let now = object.map(|object| object.meta().uid.clone());
             let is_other = uid.is_some() && now.is_some() && uid != now;
             uid = uid.take().or(now);
             let json = object.filter(|_| !(is_other && options.goal == Goal::Delete)).map(objects::json);
-            match options.goal.judge(json.as_ref()) {
-                Ok(()) => Some(Ended::Reached),
-                Err(_) if json.is_none() && uid.is_some() => Some(Ended::Deleted),
+            match options.goal.check(json.as_ref()) {
+                Ok(()) => Some(WaitOutcome::Reached),
+                Err(_) if json.is_none() && uid.is_some() => Some(WaitOutcome::Deleted),
                 Err(why) => {
                     last = why;
                     None
@@ -147,8 +149,10 @@ pub async fn run(connection: &Connection, options: &WaitArgs) -> Result<(), CliE
             }
         });
         match waiting.await? {
-            Some(Ended::Reached) => print(&format!("{object_name} condition met\n"))?,
-            Some(Ended::Deleted) => return Err(CliError::Lost { what: object_name, why: "it was deleted".to_owned() }),
+            Some(WaitOutcome::Reached) => print(&format!("{object_name} condition met\n"))?,
+            Some(WaitOutcome::Deleted) => {
+                return Err(CliError::Lost { what: object_name, why: "it was deleted".to_owned() });
+            }
             None => {
                 return Err(CliError::TimedOut { seconds: options.timeout.as_secs(), what: object_name, last });
             }
@@ -183,7 +187,7 @@ mod tests {
             ("jsonpath={.status.conditions[?(@.type==\"Ready\")]}", "reached", "does not exist"),
         ] {
             let parsed: Goal = goal.parse().unwrap_or_else(|error| panic!("{goal}: {error}"));
-            let judged = |object| parsed.judge(object).err().unwrap_or_else(|| "reached".to_owned());
+            let judged = |object| parsed.check(object).err().unwrap_or_else(|| "reached".to_owned());
             assert_eq!((judged(Some(&pod)).as_str(), judged(None).as_str()), (of_pod, of_none), "{goal}");
         }
         for wrong in ["", "ready", "condition", "condition=", "jsonpath=", "jsonpath={.a", "delete=x"] {

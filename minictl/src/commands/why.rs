@@ -24,7 +24,7 @@ pub struct WhyArgs {
     pub output: Option<ExplanationFormat>,
 }
 
-/// Prints the reasons. A pod without a node gets the scheduler's answer, any other pod the problems of its node.
+/// Prints the reasons. For a pod without a node it asks the scheduler. For any other pod it checks the pod's node.
 pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
     let name = targets::pod_name(&options.pod)?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
@@ -69,7 +69,8 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
     };
     let mut all = Vec::new();
     if is_movable && node_loss::unreachable(&node).is_some() {
-        // A user who may not list the nodes still gets the rest of the answer.
+        // The pod moves to another node only while enough nodes are reachable, so the answer needs all nodes. A user
+        // who may not list them still gets the rest of the answer.
         all = connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default();
     }
     Ok(problems + &outlook::outlook(pod, &node, &all, now))

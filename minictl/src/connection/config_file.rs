@@ -38,8 +38,8 @@ pub struct Context {
     pub namespace: String,
 }
 
-/// The file as it is written. Like Kubernetes' configuration files, it has apiVersion and kind. Errors of serde name
-/// this type.
+/// The format of the file on disk. Like Kubernetes' configuration files, it has apiVersion and kind. Users see this
+/// type's name in serde's error messages.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {

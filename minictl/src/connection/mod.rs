@@ -107,7 +107,8 @@ fn options(args: &ConnectionArgs, servers: &str, credentials: Option<Credentials
     if args.as_user.is_none() && !args.as_groups.is_empty() {
         return Err(CliError::usage("--as-group needs a user", "add --as USER"));
     }
-    // At the plain port the command would run as root, and not with the token's rights.
+    // The client sends a token only with TLS. Without TLS, the command would run with an administrator's rights instead
+    // of the token's.
     if args.bearer_token.is_some() && servers.split(',').any(|server| !server.trim().starts_with("https://")) {
         let message = format!("--token needs the secure port, not {servers}");
         return Err(CliError::usage(message, "name it with --kubeconfig FILE or --server https://HOST:6443"));
@@ -128,8 +129,8 @@ impl Connection {
         if all_namespaces { "" } else { &self.namespace }
     }
 
-    /// A client of one other API server of the same cluster, at `HOST:PORT`. It uses the same scheme (http or https) and
-    /// the same credentials.
+    /// A client of one other API server of the same cluster, at `HOST:PORT`. It uses the same scheme (http or https)
+    /// and the same credentials.
     ///
     /// # Errors
     /// When the address is wrong.
@@ -183,8 +184,9 @@ struct KubeconfigContext {
 
 /// Finds the settings of a command. `variable` is the value of `MINIPOD_SERVER`.
 ///
-/// The servers are those that come first in this order: `--server`, `--kubeconfig` or the context that `--context` names,
-/// `MINIPOD_SERVER`, the current context, the local server. The namespace is that of `--namespace`, else of the context.
+/// The first of these sources that is set gives the servers: `--server`; `--kubeconfig` or the context that `--context`
+/// names; `MINIPOD_SERVER`; the current context; the local server. The namespace comes from `--namespace`, else from
+/// the context.
 fn settings(args: &ConnectionArgs, variable: Option<String>, config: &ConfigFile) -> Result<Settings, CliError> {
     let is_set = |servers: &String| !servers.trim().is_empty();
     let flag = args.server.clone().filter(is_set);
@@ -199,7 +201,8 @@ fn settings(args: &ConnectionArgs, variable: Option<String>, config: &ConfigFile
         None => Some(config.context(&config.current)?),
     };
     let variable = variable.filter(is_set);
-    // A server from elsewhere is another cluster, so the current context's credentials are not for it.
+    // `--server` or `MINIPOD_SERVER` may name another cluster than the current context does. So with either of them, a
+    // context's credentials are used only if `--context` asks for them.
     let is_context_used = args.context.is_some() || (flag.is_none() && variable.is_none());
     let of_context = context.map(|context| context.server.clone()).filter(is_set);
     let kubeconfig = context.filter(|context| is_context_used && !context.kubeconfig.is_empty());

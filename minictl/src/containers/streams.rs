@@ -17,8 +17,8 @@ use crate::view::text;
 
 /// Bytes read from standard input at a time.
 const READ_BYTES: usize = 32 << 10;
-/// Reads in the queue between the thread that reads standard input and the connection: one is sent while the next is
-/// made.
+/// Length of the queue between the thread that reads standard input and the connection. With two entries, one chunk can
+/// be sent while the next is read.
 const QUEUED_READS: usize = 2;
 
 /// How a command attaches to a container.
@@ -34,7 +34,8 @@ pub struct AttachOptions {
     pub is_quiet: bool,
 }
 
-/// Connects the user to the main process of a container until the process ends. The pod was just read.
+/// Connects the user to the main process of a container until the process ends. The spec in `pod` decides whether the
+/// container takes input and has a terminal.
 pub async fn attach(
     connection: &Connection,
     pod: &Pod,

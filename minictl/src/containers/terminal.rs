@@ -12,10 +12,10 @@ use crate::error::CliError;
 
 /// The terminal's settings before raw mode. They are in a static because the panic hook needs them: minictl aborts
 /// after a panic, so no value is dropped that could restore the terminal.
-static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);
+static SAVED_SETTINGS: Mutex<Option<Termios>> = Mutex::new(None);
 static HOOK: Once = Once::new();
 
-/// RawMode mode: the terminal passes every key on unchanged. Dropping this value restores the terminal.
+/// Raw mode: the terminal passes every key on unchanged. Dropping this value restores the terminal.
 #[derive(Debug)]
 pub struct RawMode(());
 
@@ -32,12 +32,12 @@ impl RawMode {
         let before = tcgetattr(stdin()).map_err(failed)?;
         let mut raw = before.clone();
         raw.make_raw();
-        *BEFORE.lock().unwrap_or_else(PoisonError::into_inner) = Some(before);
+        *SAVED_SETTINGS.lock().unwrap_or_else(PoisonError::into_inner) = Some(before);
         HOOK.call_once(|| {
-            let usual = std::panic::take_hook();
-            std::panic::set_hook(Box::new(move |about| {
+            let previous_hook = std::panic::take_hook();
+            std::panic::set_hook(Box::new(move |info| {
                 restore();
-                usual(about);
+                previous_hook(info);
             }));
         });
         let guard = Self(());
@@ -56,7 +56,7 @@ fn restore() {
     // The panic hook must not wait for a lock that its own thread may hold. `begin` holds the lock only before raw mode
     // starts, and another call of `restore` only while it restores the terminal. In both cases nothing is left to do
     // here.
-    let Ok(mut before) = BEFORE.try_lock() else { return };
+    let Ok(mut before) = SAVED_SETTINGS.try_lock() else { return };
     if let Some(before) = before.take() {
         // An error means that the terminal is gone.
         let _ = tcsetattr(stdin(), OptionalActions::Now, &before);

@@ -1,4 +1,6 @@
-//! Gives a new cluster a free number.
+//! Gives a new cluster on this machine a free number. The cluster's directories and addresses follow from the number,
+//! so several clusters can run side by side. A [`Slot`] is a number with a file lock on it. A number is in use while a
+//! process holds its lock, or while its cluster is *kept*: left running without an owner, as by `minictl up`.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -29,8 +31,8 @@ pub(super) fn claim(name: &str) -> Result<Slot, LocalError> {
     let locked = lock.and_then(|lock| lock.lock().map(|()| lock));
     let _names = locked.map_err(LocalError::file("lock", path))?;
     for known in clusters().into_iter().filter(|known| known.name == name) {
-        match Slot::lock(known.number)?.filter(|slot| !slot.exists()) {
-            // The process that owned this cluster has crashed.
+        match Slot::lock(known.number)?.filter(|slot| !slot.is_kept()) {
+            // The cluster is neither locked nor kept, so the process that owned it has crashed.
             Some(slot) => remove(&slot)?,
             None => return Err(LocalError::NameTaken { name: name.to_owned(), number: known.number }),
         }
@@ -43,7 +45,7 @@ pub(super) fn claim(name: &str) -> Result<Slot, LocalError> {
 fn claim_number() -> Result<Slot, LocalError> {
     for number in 0..SLOTS {
         let Some(slot) = Slot::lock(number)? else { continue };
-        if slot.exists() {
+        if slot.is_kept() {
             continue;
         }
         remove(&slot)?;

@@ -226,7 +226,7 @@ impl LocalCluster {
         self.slot.as_ref().ok_or(LocalError::Down)
     }
 
-    /// The file with an administrator's login for the secure ports.
+    /// The kubeconfig file with an administrator's login for the API servers' TLS ports.
     ///
     /// # Errors
     /// When the cluster was removed.
@@ -234,7 +234,8 @@ impl LocalCluster {
         Ok(self.slot()?.data().join("admin.conf"))
     }
 
-    /// The addresses of the API servers' plain ports, as minictl's `MINIPOD_SERVER`. Only root gets in there.
+    /// The addresses of the API servers' ports without TLS, in the form of `MINIPOD_SERVER`. These ports accept only
+    /// processes of root.
     #[must_use]
     pub fn server(&self) -> &str {
         &self.server

@@ -1,6 +1,7 @@
 //! Makes the certificates of a cluster on this machine, and the logins of its daemons and its administrator.
 //!
-//! The daemons get their logins as files and not by join tokens. So they start together with the API servers.
+//! A login is a kubeconfig file with a certificate. Daemons normally get theirs from a running API server, with a join
+//! token. Here the files are written beforehand, so that all daemons can start at the same time.
 
 use std::fs::{self, File};
 use std::io::Write as _;

@@ -17,7 +17,7 @@ const BRIDGE: &str = "switch";
 /// The end of this machine's veth pair at the bridge.
 const HOST: &str = "host";
 
-/// Creates the network. The API servers will listen on the gateway's address.
+/// Creates the network. This machine gets the address [`Slot::gateway`] in it, on which the API servers will listen.
 pub(super) fn create(slot: &Slot, nodes: &[NodeOptions]) -> Result<(), LocalError> {
     let (switch, host) = (slot.switch_netns(), slot.host_link());
     ip(&["netns", "add", &switch])?;

@@ -1,4 +1,5 @@
-//! Removes a cluster: its processes, pods, network, cgroups, mounts and files.
+//! Removes a cluster that runs on this machine: its processes, pods, network, cgroups, mounts and files. A [`Slot`] is
+//! the cluster's number with a lock file, and gives the names of all these parts.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -13,7 +14,7 @@ use super::{network, process};
 /// How long a daemon may take to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
 /// Time limit for the end of killed processes, and for the removal of each cgroup after it.
-const KILL_PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Removes everything of a cluster, in whatever state it is.
@@ -28,8 +29,8 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     remains.extend(unmount(&[slot.run(), slot.data()]));
     for dir in [slot.data(), slot.run()] {
         match fs::remove_dir_all(&dir) {
-            // Another process may have created the lock file again in between. Then the directory belongs to that
-            // process.
+            // "Not empty" is no error: another process may have created a new lock file meanwhile, and then owns the
+            // directory.
             Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => {
                 remains.push(format!("{}: {error}", dir.display()));
             }
@@ -39,8 +40,8 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     if remains.is_empty() { Ok(()) } else { Err(LocalError::Remains(remains.join("\n"))) }
 }
 
-/// Removes every cluster that no running process owns: those that were kept, and those whose owner has crashed. Returns
-/// their numbers.
+/// Removes every cluster that no running process owns: those left running on purpose, as by `minictl up`, and those
+/// whose owner has crashed. Returns their numbers.
 ///
 /// # Errors
 /// The same errors as [`remove`].
@@ -70,17 +71,18 @@ fn end_daemons(slot: &Slot) {
     living().for_each(|pid| process::signal(pid, "TERM"));
     if !wait(GRACE, || living().next().is_none()) {
         living().for_each(|pid| process::signal(pid, "KILL"));
-        wait(KILL_PATIENCE, || living().next().is_none());
+        wait(KILL_TIMEOUT, || living().next().is_none());
     }
 }
 
-/// Kills the supervisors and containers of all pods, because they do not end with the agents. Supervisors are found by
-/// the cluster's directory in their command line, and containers by the cluster's cgroups.
+/// Kills the containers of all pods, and each pod's supervisor (`minipod-podshim`), because they outlive the node
+/// agents. Supervisors are found by the cluster's directory in their command line, and containers by the cluster's
+/// cgroups.
 fn end_pods(slot: &Slot) {
     let run = format!("{}/", slot.run().display());
     let supervisors = || process::all().into_iter().filter(|(_, command)| command.contains(&run)).map(|(pid, _)| pid);
     let contained = || cgroups(slot).iter().flat_map(|dir| members(dir)).collect::<Vec<u32>>();
-    wait(KILL_PATIENCE, || {
+    wait(KILL_TIMEOUT, || {
         let left: Vec<u32> = supervisors().filter(|pid| *pid != std::process::id()).chain(contained()).collect();
         left.iter().for_each(|pid| process::signal(*pid, "KILL"));
         left.is_empty()
@@ -124,7 +126,7 @@ fn child_dirs(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn remove_cgroups(slot: &Slot) -> Vec<String> {
-    let gone = |dir: &Path| {
+    let try_remove = |dir: &Path| {
         fn remove(dir: &Path) {
             child_dirs(dir).iter().for_each(|child| remove(child));
             // A cgroup stays busy for a moment after the end of its last process, so the caller repeats this until it
@@ -134,7 +136,7 @@ fn remove_cgroups(slot: &Slot) -> Vec<String> {
         remove(dir);
         !dir.exists()
     };
-    let stays = |dir: &PathBuf| !wait(KILL_PATIENCE, || gone(dir));
+    let stays = |dir: &PathBuf| !wait(KILL_TIMEOUT, || try_remove(dir));
     cgroups(slot).into_iter().filter(stays).map(|dir| format!("cgroup {}", dir.display())).collect()
 }
 
@@ -152,13 +154,13 @@ fn unmount(roots: &[PathBuf]) -> Vec<String> {
 }
 
 /// Repeats `done` until it returns true. Returns false if it has not done so in time.
-fn wait(patience: Duration, mut done: impl FnMut() -> bool) -> bool {
+fn wait(timeout: Duration, mut done: impl FnMut() -> bool) -> bool {
     let start = Instant::now();
     loop {
         if done() {
             return true;
         }
-        if start.elapsed() > patience {
+        if start.elapsed() > timeout {
             return false;
         }
         std::thread::sleep(PAUSE);

@@ -1,5 +1,5 @@
 //! Computes the addresses and flags of the API servers: a single one, several with one etcd, or several as members of
-//! the embedded store.
+//! the embedded store. Each API server has a *plain* port, without TLS, and a *secure* port, with TLS.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -64,7 +64,7 @@ pub(super) fn arguments(
         vec![format!("--local-port={}", server.local_port), format!("--secure-listen={}", server.secure)];
     if let Some(etcd) = etcd {
         arguments.push(format!("--store={etcd}"));
-        // The server writes its admin.conf there.
+        // Even with etcd, the server needs a data directory: it writes the administrator's kubeconfig there.
         arguments.push(format!("--data-dir={}", data.join(&server.name).display()));
         return arguments;
     }

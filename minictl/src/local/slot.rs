@@ -77,7 +77,7 @@ impl Slot {
         Path::new(RUN).join(self.number.to_string())
     }
 
-    /// The directory for everything else.
+    /// The directory for logs, the store, and the nodes' images and volumes.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         Path::new(DATA).join(self.number.to_string())
@@ -210,7 +210,7 @@ impl Slot {
         fs::write(&path, server).map_err(LocalError::file("write", path))
     }
 
-    pub(super) fn exists(&self) -> bool {
+    pub(super) fn is_kept(&self) -> bool {
         self.kept_file().exists()
     }
 }
@@ -230,7 +230,7 @@ pub struct KnownCluster {
 impl KnownCluster {
     /// Whether the cluster is kept, as after `minictl up`.
     #[must_use]
-    pub fn exists(&self) -> bool {
+    pub fn is_kept(&self) -> bool {
         !self.server.is_empty()
     }
 }
@@ -248,7 +248,7 @@ pub fn clusters() -> Vec<KnownCluster> {
 /// The clusters that are kept.
 #[must_use]
 pub fn kept() -> Vec<KnownCluster> {
-    clusters().into_iter().filter(KnownCluster::exists).collect()
+    clusters().into_iter().filter(KnownCluster::is_kept).collect()
 }
 
 /// Number of pods in user namespaces for which a cluster has user ids. Each node needs the ids of at least one pod, so

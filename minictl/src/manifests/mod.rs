@@ -151,8 +151,8 @@ fn directory(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError> {
 
 /// Reads the text of one file. `name` and `path` are for errors.
 fn text(name: &str, path: &Path, input: impl Read) -> Result<String, CliError> {
-    // A text can have twice as many bytes in UTF-16 as in UTF-8. This reads a little more than twice the limit, so that
-    // the parser sees that a file is too large.
+    // Reads only as much as the parser needs to notice a text above its limit, `MAX_BYTES`. That is a little more than
+    // twice the limit, because UTF-16 can take twice the bytes of UTF-8.
     let mut bytes = Vec::new();
     input.take(2 * MAX_BYTES as u64 + 4).read_to_end(&mut bytes).map_err(CliError::file("read", path))?;
     match encoding::decode_named(name, &bytes) {

@@ -5,7 +5,7 @@ use serde_json::Value as Json;
 
 /// The cells after the name, and those of `-o wide`. `age`: the age of the object.
 pub(super) fn cells(document: &Document, age: String) -> (Vec<String>, Vec<String>) {
-    // The API server stores no other content than JSON objects.
+    // The API server stores only valid JSON objects, so the empty default is not expected here.
     let content = Json::Object(document.fields().unwrap_or_default());
     let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
     match document.kind_of() {

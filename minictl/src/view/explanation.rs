@@ -85,7 +85,8 @@ fn group_nodes(out: &mut String, nodes: &[NodeVerdict]) {
     let _ = writeln!(out, "  every node: -o wide");
 }
 
-/// The largest share of a requested amount that the node lacks, in billionths.
+/// How far the pod is from fitting on the node, for sorting. Each resource lacks some fraction of the request, and this
+/// is the largest such fraction, in billionths.
 fn missing(node: &NodeVerdict) -> i128 {
     let share = |short: &minipod_proto::v1::node_verdict::Short| {
         (i128::from(short.requested) - i128::from(short.free)) * 1_000_000_000 / i128::from(short.requested.max(1))
@@ -164,8 +165,8 @@ fn value(explanation: &Explanation) -> Value {
         "gates": explanation.gates, "remediesTried": explanation.remedies_tried, "nodes": nodes.collect::<Vec<_>>()})
 }
 
-/// Shows on which nodes the pods would run, and why the first pod without a node fits on none. `wide`: a line for each
-/// node in this reason.
+/// Shows on which nodes the pods would run. If some pods fit nowhere, it explains that for the first of them. `wide` is
+/// as in [`text()`].
 #[must_use]
 pub fn fit_text(fit: &FitResponse, wide: bool) -> String {
     let mut out = String::new();

@@ -23,8 +23,8 @@ enum Part {
     Range(Path, Vec<Part>),
 }
 
-/// A path to values in an object. The outer list has an entry for each part of the path. Most parts are one step, but a
-/// part such as `['a', 'b']` has several. The values that the first of these steps finds come first.
+/// A path to values in an object. The outer list has the segments of the path, and an inner list has the alternatives
+/// of one segment: `.x['a', 'b']` is `[[x], [a, b]]`. All values that `a` finds come before those of `b`.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Path(Vec<Vec<Step>>);
 
@@ -41,10 +41,10 @@ enum Step {
     /// All members or elements.
     All,
     /// The value itself and all values in it, at any depth.
-    Within,
+    Descendants,
     /// The members or elements for which the condition is true. A condition without a relation is true if its operand
     /// finds a value.
-    Where(Operand, Option<(Relation, Operand)>),
+    Filter(Operand, Option<(Relation, Operand)>),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -96,7 +96,7 @@ impl Template {
             }
             let mut reader = Reader { text: after, depth: 0 };
             loop {
-                reader.blanks();
+                reader.skip_blanks();
                 if reader.take("}") {
                     break;
                 } else if reader.text.is_empty() {
@@ -104,7 +104,7 @@ impl Template {
                 } else if reader.text.starts_with(['"', '\'']) {
                     add(&mut open, Part::Text(reader.quoted()?));
                 } else if reader.word("range") {
-                    reader.blanks();
+                    reader.skip_blanks();
                     if open.len() > MAX_DEPTH {
                         return Err(format!("more than {MAX_DEPTH} ranges in each other"));
                     }
@@ -212,7 +212,7 @@ impl Step {
                 all.get(from..to).unwrap_or_default().iter().step_by(*step).collect()
             }
             Step::All => children(value),
-            Step::Within => {
+            Step::Descendants => {
                 let (mut found, mut next) = (Vec::new(), vec![value]);
                 while let Some(value) = next.pop() {
                     found.push(value);
@@ -220,7 +220,7 @@ impl Step {
                 }
                 found
             }
-            Step::Where(left, relation) => {
+            Step::Filter(left, relation) => {
                 children(value).into_iter().filter(|one| is_true(one, left, relation.as_ref())).collect()
             }
         }
@@ -236,7 +236,7 @@ fn children(value: &Value) -> Vec<&Value> {
 }
 
 /// Converts an index of a path, which counts from the end if it is negative, to an index of the list. An index before
-/// the first element becomes one behind the last, which finds nothing.
+/// the first element becomes `usize::MAX`, which finds nothing.
 fn from_end(place: i64, length: usize) -> usize {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     usize::try_from(if place < 0 { place.saturating_add(length) } else { place }).unwrap_or(usize::MAX)
@@ -283,7 +283,7 @@ impl Reader<'_> {
         if rest.is_empty() { format!("it ends where {wanted} should be") } else { format!("{rest:?}: want {wanted}") }
     }
 
-    fn blanks(&mut self) {
+    fn skip_blanks(&mut self) {
         self.text = self.text.trim_start();
     }
 
@@ -294,13 +294,13 @@ impl Reader<'_> {
     }
 
     fn expect(&mut self, what: &str) -> Result<(), String> {
-        self.blanks();
+        self.skip_blanks();
         if self.take(what) { Ok(()) } else { Err(self.wrong(what)) }
     }
 
     /// Consumes `word` if it comes next. A longer name that begins with `word` does not match.
     fn word(&mut self, word: &str) -> bool {
-        let rest = self.text.strip_prefix(word).filter(|rest| !rest.starts_with(is_of_name));
+        let rest = self.text.strip_prefix(word).filter(|rest| !rest.starts_with(is_name_char));
         self.text = rest.unwrap_or(self.text);
         rest.is_some()
     }
@@ -314,13 +314,14 @@ impl Reader<'_> {
         let _ = self.take("$") || self.take("@");
         loop {
             if self.take("..") {
-                steps.push(vec![Step::Within]);
+                steps.push(vec![Step::Descendants]);
                 self.member(&mut steps)?;
             } else if self.take(".") {
                 self.member(&mut steps)?;
             } else if self.take("[") {
                 steps.push(self.bracket()?);
-            } else if steps.is_empty() && self.text.starts_with(|c| is_of_name(c) || c == '\\') && self.text == before {
+            } else if steps.is_empty() && self.text.starts_with(|c| is_name_char(c) || c == '\\') && self.text == before
+            {
                 self.member(&mut steps)?;
             } else if self.text == before {
                 return Err(self.wrong("a path such as .metadata.name"));
@@ -338,7 +339,7 @@ impl Reader<'_> {
         }
         let mut name = String::new();
         loop {
-            let end = self.text.find(|c| !is_of_name(c)).unwrap_or(self.text.len());
+            let end = self.text.find(|c| !is_name_char(c)).unwrap_or(self.text.len());
             let (part, rest) = self.text.split_at(end);
             name.push_str(part);
             self.text = rest;
@@ -360,7 +361,7 @@ impl Reader<'_> {
 
     /// Parses the part after `[`.
     fn bracket(&mut self) -> Result<Vec<Step>, String> {
-        self.blanks();
+        self.skip_blanks();
         let steps = if self.take("*") {
             vec![Step::All]
         } else if self.take("?") {
@@ -372,20 +373,20 @@ impl Reader<'_> {
             }
             names
         } else {
-            self.places()?
+            self.indices()?
         };
         self.expect("]")?;
         Ok(steps)
     }
 
     fn comma(&mut self) -> bool {
-        self.blanks();
+        self.skip_blanks();
         let is_comma = self.take(",");
-        self.blanks();
+        self.skip_blanks();
         is_comma
     }
 
-    fn places(&mut self) -> Result<Vec<Step>, String> {
+    fn indices(&mut self) -> Result<Vec<Step>, String> {
         let from = self.number()?;
         if self.take(":") {
             let to = self.number()?;
@@ -395,11 +396,11 @@ impl Reader<'_> {
             return Ok(vec![Step::Slice(from, to, step)]);
         }
         let wanted = "a number, a name in quotes, * or ?(…)";
-        let mut places = vec![Step::Element(from.ok_or_else(|| self.wrong(wanted))?)];
+        let mut indices = vec![Step::Element(from.ok_or_else(|| self.wrong(wanted))?)];
         while self.comma() {
-            places.push(Step::Element(self.number()?.ok_or_else(|| self.wrong(wanted))?));
+            indices.push(Step::Element(self.number()?.ok_or_else(|| self.wrong(wanted))?));
         }
-        Ok(places)
+        Ok(indices)
     }
 
     fn number(&mut self) -> Result<Option<i64>, String> {
@@ -417,18 +418,18 @@ impl Reader<'_> {
     fn filter(&mut self) -> Result<Step, String> {
         self.expect("(")?;
         let left = self.operand()?;
-        self.blanks();
+        self.skip_blanks();
         let relation = RELATIONS.into_iter().find(|(sign, _)| self.take(sign));
         let relation = match relation {
             Some((_, relation)) => Some((relation, self.operand()?)),
             None => None,
         };
         self.expect(")")?;
-        Ok(Step::Where(left, relation))
+        Ok(Step::Filter(left, relation))
     }
 
     fn operand(&mut self) -> Result<Operand, String> {
-        self.blanks();
+        self.skip_blanks();
         if self.text.starts_with(['"', '\'']) {
             return self.quoted().map(|text| Operand::Value(text.into()));
         }
@@ -471,7 +472,7 @@ impl Reader<'_> {
 }
 
 /// Whether a character needs no backslash in a member's name.
-fn is_of_name(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     !c.is_whitespace()
         && !matches!(c, '.' | '[' | ']' | '{' | '}' | '(' | ')' | '=' | '!' | '<' | '>' | ',' | '"' | '\'' | '\\' | '*')
 }

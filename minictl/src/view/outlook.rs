@@ -1,36 +1,38 @@
-//! Says what will happen to a pod whose node is silent or has a NoExecute taint.
+//! Predicts for `minictl why` whether and when a pod will be evicted or moved to another node. That can happen if its
+//! node has a NoExecute taint, or no longer answers the API servers.
 
 use minipod_proto::Resource;
 use minipod_proto::node_loss::{self, MOVE_AFTER_GRACE, Stays};
 use minipod_proto::v1::{Node, Pod, Taint, Time};
 
-/// The lines for `minictl why`; empty if nothing will happen. `all` has all nodes, or none if they are not known.
+/// The prediction as lines of text; empty if nothing will happen. `all` has all nodes of the cluster, because pods move
+/// only while at least half of the nodes answer. It is empty if the nodes are unknown.
 #[must_use]
 pub fn outlook(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
     let eviction = node_loss::eviction(pod, node)
-        .map(|(taint, at)| format!("the taint {}:NoExecute of its node ends the pod {}", taint.key, when(at, now)));
+        .map(|(taint, due)| format!("the taint {}:NoExecute of its node ends the pod {}", taint.key, when(due, now)));
     let loss = node_loss::unreachable(node).map(|taint| after_loss(pod, (node, taint), all, now));
     eviction.into_iter().chain(loss).map(|line| line + "\n").collect()
 }
 
 fn after_loss(pod: &Pod, (node, taint): (&Node, &Taint), all: &[Node], now: Time) -> String {
-    let tolerated = match node_loss::leaves_at(pod, node, taint) {
-        Ok(at) => at,
+    let toleration_end = match node_loss::leaves_at(pod, node, taint) {
+        Ok(due) => due,
         Err(why) => {
             return format!("the pod waits for its node, or for minictl delete node {}: {}", node.name(), text(why));
         }
     };
     let what = if pod.is_terminating() { "removed" } else { "made anew for another node" };
-    let heard = all.iter().filter(|node| node_loss::unreachable(node).is_none()).count();
-    if !node_loss::are_enough_heard(heard, all.len()) {
+    let reachable = all.iter().filter(|node| node_loss::unreachable(node).is_none()).count();
+    if !node_loss::are_enough_heard(reachable, all.len()) {
         return format!(
-            "the pod is not {what} while fewer than half of the nodes are heard ({heard} of {})",
+            "the pod is not {what} while fewer than half of the nodes are heard ({reachable} of {})",
             all.len()
         );
     }
     let lease_end = taint.time_added.unwrap_or(now).plus_seconds(MOVE_AFTER_GRACE.as_secs().try_into().unwrap_or(0));
-    let at = std::cmp::max_by_key(tolerated, lease_end, Time::unix_ms);
-    format!("the pod is {what} {}, unless its node is heard again; its containers end before that", when(at, now))
+    let due = std::cmp::max_by_key(toleration_end, lease_end, Time::unix_ms);
+    format!("the pod is {what} {}, unless its node is heard again; its containers end before that", when(due, now))
 }
 
 fn text(why: Stays) -> &'static str {
@@ -44,8 +46,8 @@ fn text(why: Stays) -> &'static str {
     }
 }
 
-fn when(at: Time, now: Time) -> String {
-    match at.seconds.saturating_sub(now.seconds) {
+fn when(due: Time, now: Time) -> String {
+    match due.seconds.saturating_sub(now.seconds) {
         ..=0 => "soon".to_owned(),
         seconds => format!("in about {seconds} s"),
     }
@@ -59,10 +61,10 @@ mod tests {
 
     #[test]
     fn the_time_of_a_move_is_the_later_of_lease_and_toleration() {
-        let at = |seconds| Time::from_unix(seconds, 0);
+        let time = |seconds| Time::from_unix(seconds, 0);
         let mut node = Node::default();
         node.status_mut().declared_features.push(node_loss::DEADLINES.into());
-        node_loss::set_unreachable(&mut node, at(100));
+        node_loss::set_unreachable(&mut node, time(100));
         for (toleration_seconds, now, want) in [
             (Some(0), 102, "another node in about 10 s,"),
             (Some(60), 102, "another node in about 58 s,"),
@@ -70,15 +72,15 @@ mod tests {
             (None, 102, "waits for its node"),
         ] {
             let mut pod = Pod::default();
-            pod.status_mut().set_condition(node_loss::MOVABLE, "True", "", "", at(0));
+            pod.status_mut().set_condition(node_loss::MOVABLE, "True", "", "", time(0));
             pod.spec_mut().tolerations.push(Toleration {
                 operator: "Exists".into(),
                 toleration_seconds,
                 ..Toleration::default()
             });
-            let said = outlook(&pod, &node, &[], at(now));
+            let said = outlook(&pod, &node, &[], time(now));
             assert!(said.contains(want), "{said}");
-            assert_eq!(outlook(&pod, &Node::default(), &[], at(now)), "");
+            assert_eq!(outlook(&pod, &Node::default(), &[], time(now)), "");
         }
     }
 }

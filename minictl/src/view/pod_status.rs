@@ -130,7 +130,7 @@ fn app_containers(pod: &Pod, summary: &mut Summary) {
             summary.ready += 1;
         }
     }
-    // `Completed` is the state of one container only. Others still run.
+    // One container has completed, but another still runs, so the pod must not show `Completed`.
     if running && summary.status == "Completed" {
         summary.status = if pod.condition_true("Ready") { "Running" } else { "NotReady" }.to_owned();
     }

@@ -62,16 +62,16 @@ impl LogFilter {
         while let Some((&byte, after)) = rest.split_first() {
             match (byte, after) {
                 (0x1b, _) => match colour(rest) {
-                    Colour::Whole(length) => {
+                    Colour::Complete(length) => {
                         out.extend(rest.iter().take(length));
                         rest = rest.get(length..).unwrap_or_default();
                         continue;
                     }
-                    Colour::Open => {
+                    Colour::Incomplete => {
                         self.pending = rest.to_vec();
                         return out;
                     }
-                    Colour::No => out.extend(b"^["),
+                    Colour::NotColour => out.extend(b"^["),
                 },
                 // C1 control characters in UTF-8: 0xc2 0x80 to 0xc2 0x9f. Terminals treat them like ESC sequences.
                 (0xc2, []) => {
@@ -106,26 +106,26 @@ impl LogFilter {
 
 enum Colour {
     /// A colour sequence with this number of bytes.
-    Whole(usize),
+    Complete(usize),
     /// The beginning of a possible colour sequence.
-    Open,
-    No,
+    Incomplete,
+    NotColour,
 }
 
 fn colour(text: &[u8]) -> Colour {
     match text.get(1) {
-        None => return Colour::Open,
+        None => return Colour::Incomplete,
         Some(b'[') => {}
-        Some(_) => return Colour::No,
+        Some(_) => return Colour::NotColour,
     }
     for (index, byte) in text.iter().enumerate().skip(2) {
         match byte {
-            b'm' => return Colour::Whole(index + 1),
+            b'm' => return Colour::Complete(index + 1),
             b'0'..=b'9' | b';' | b':' if index < MAX_PARAMETERS => {}
-            _ => return Colour::No,
+            _ => return Colour::NotColour,
         }
     }
-    Colour::Open
+    Colour::Incomplete
 }
 
 #[cfg(test)]

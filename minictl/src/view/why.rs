@@ -153,7 +153,7 @@ fn container_problem(container: &ContainerStatus) -> Option<String> {
 
 /// Adds the conditions that are not True and have a reason or a message.
 fn conditions(out: &mut String, pod: &Pod, now: Time) {
-    // `scheduling` has described this condition.
+    // For a pod without a node, the function `scheduling` has already printed the condition PodScheduled.
     let is_described = |kind: &str| kind == "PodScheduled" && pod.node_name().is_none();
     for condition in pod
         .status()

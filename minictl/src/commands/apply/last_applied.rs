@@ -24,7 +24,7 @@ const NAME_BYTES: usize = 320;
 
 /// Returns the value of the annotation for a manifest. `others` are the other annotations of the object, because the
 /// size limit is for all annotations together.
-pub fn value<'a>(written: &Value, others: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
+pub fn value<'a>(manifest_json: &Value, others: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
     // `others` can have a key twice: with its value on the server, and with its value in the manifest. Only one of them
     // will be stored, so this counts the longer one.
     let mut sizes = BTreeMap::new();
@@ -32,12 +32,12 @@ pub fn value<'a>(written: &Value, others: impl IntoIterator<Item = (&'a String, 
         let size = sizes.entry(key).or_insert(0);
         *size = value.len().max(*size);
     }
-    let taken: usize = sizes.iter().map(|(key, size)| key.len() + size).sum();
-    let whole = format!("{written}\n");
-    if LAST_APPLIED.len() + whole.len() + taken <= MAX_ANNOTATION_BYTES {
+    let used_bytes: usize = sizes.iter().map(|(key, size)| key.len() + size).sum();
+    let whole = format!("{manifest_json}\n");
+    if LAST_APPLIED.len() + whole.len() + used_bytes <= MAX_ANNOTATION_BYTES {
         return whole;
     }
-    format!("{}\n", shortened(written))
+    format!("{}\n", shortened(manifest_json))
 }
 
 /// Whether even the shortened manifest of an object is too large for the annotation.
@@ -49,13 +49,13 @@ pub fn has_too_many_names(object: &Object) -> bool {
 
 /// Whether the annotation was made from this manifest, whole or shortened. `last` is the parsed value of the
 /// annotation.
-pub fn is_made_from(last: &Value, written: &Value) -> bool {
-    last == written || *last == shortened(written)
+pub fn is_made_from(last: &Value, manifest_json: &Value) -> bool {
+    last == manifest_json || *last == shortened(manifest_json)
 }
 
 /// Shortens a manifest: data and long values become empty strings.
-fn shortened(written: &Value) -> Value {
-    match written {
+fn shortened(manifest_json: &Value) -> Value {
+    match manifest_json {
         Value::Object(fields) => {
             let field = |(name, value): (&String, &Value)| {
                 let value = match value {

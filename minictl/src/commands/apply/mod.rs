@@ -44,8 +44,8 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
     let all = objects.len();
     let mut errors = Vec::new();
     for group in manifests::creation_groups(objects) {
-        // Several new pods are created in one call, except in a dry run. In a dry run the server may accept the
-        // creation of a pod that exists already, so `apply_one` has to read each object first.
+        // Several new pods are created in one call. A dry run cannot use this shortcut, because its creation may
+        // succeed for a pod that exists already. `apply_one` then reads each object to find out whether it exists.
         let created = match options.dry_run {
             false if group.len() > 1 => create_missing(connection, &group).await,
             _ => vec![false; group.len()],

@@ -56,7 +56,7 @@ async fn can_i(connection: &Connection, options: &CanIArgs) -> Result<(), CliErr
     let answer = connection.client.can_i(&request).await?;
     if !options.quiet {
         print(if answer.allowed { "yes\n" } else { "no\n" })?;
-        // Scripts compare the output with `no`.
+        // The reason goes to standard error, because scripts compare standard output with `no`.
         if !answer.reason.is_empty() {
             print_stderr!("{}", text::line(&answer.reason));
         }
@@ -64,7 +64,7 @@ async fn can_i(connection: &Connection, options: &CanIArgs) -> Result<(), CliErr
     if answer.allowed { Ok(()) } else { Err(CliError::Exit(1)) }
 }
 
-/// Finds the API group and the plural name of the resource.
+/// Builds the request for the API server from the arguments of `can-i`.
 fn request(options: &CanIArgs, namespace: &str) -> CanIRequest {
     let (resource, name) = options.resource.split_once('/').unwrap_or((&options.resource, ""));
     let ResourceName { plural, group, is_namespaced } = ResourceName::parse(resource);

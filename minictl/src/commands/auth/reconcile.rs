@@ -1,5 +1,5 @@
-//! `auth reconcile`: gives roles and bindings what their manifests have. Unlike `apply`, it keeps the rules and subjects
-//! that others have added, and it can give a binding another role.
+//! `auth reconcile`: creates the roles and bindings of manifests, or adds their missing rules and subjects. Unlike
+//! `apply`, it keeps the rules and subjects that others have added, and it can give a binding another role.
 
 use clap::{ArgAction, Args};
 use minipod_client::{Client, DeleteOptions};
@@ -15,7 +15,7 @@ use crate::console::{self, print, print_stderr};
 use crate::error::CliError;
 use crate::{manifests, objects};
 
-/// Roles come first, because most users may bind only a role that exists.
+/// The kinds, in the order of processing. Roles come first, because most users may bind only a role that exists.
 const KINDS: [Kind; 4] = [Kind::ClusterRole, Kind::Role, Kind::ClusterRoleBinding, Kind::RoleBinding];
 
 #[derive(Debug, Args)]
@@ -38,7 +38,7 @@ pub struct ReconcileArgs {
     dry_run: bool,
 }
 
-/// What an existing object needs.
+/// The action that brings an existing object in line with its manifest.
 enum Step {
     Keep,
     Update(Box<Object>),
@@ -64,51 +64,52 @@ pub async fn run(connection: &Connection, options: &ReconcileArgs) -> Result<(),
     console::report_all(errors, all.len())
 }
 
-/// Returns what has happened to the object.
+/// Reconciles one object. Returns the outcome for the user, such as `created` or `unchanged`.
 async fn reconcile(
     client: &Client,
     kind: Kind,
-    wanted: Object,
+    desired: Object,
     options: &ReconcileArgs,
 ) -> Result<&'static str, CliError> {
-    let live = match client.get_object(kind, &wanted.meta().namespace, &wanted.meta().name).await {
+    let live = match client.get_object(kind, &desired.meta().namespace, &desired.meta().name).await {
         Err(error) if error.is_not_found() => {
-            return Ok(client.create_object(wanted, options.dry_run).await.map(|_| "created")?);
+            return Ok(client.create_object(desired, options.dry_run).await.map(|_| "created")?);
         }
         found => found?,
     };
-    // The kinds for a namespace have no field that those for the cluster lack.
+    // A Role is parsed as a ClusterRole, and a RoleBinding as a ClusterRoleBinding. No field is lost that way, so one
+    // function serves both kinds.
     let step = match kind {
         _ if is_fixed(live.meta()) => return Ok("unchanged, because its annotation autoupdate is false"),
-        Kind::Role | Kind::ClusterRole => for_role(&read(&live)?, read(&wanted)?, options.remove_extra_permissions)?,
-        _ => for_binding(&read(&live)?, read(&wanted)?, options.remove_extra_subjects)?,
+        Kind::Role | Kind::ClusterRole => for_role(&read(&live)?, read(&desired)?, options.remove_extra_permissions)?,
+        _ => for_binding(&read(&live)?, read(&desired)?, options.remove_extra_subjects)?,
     };
     match step {
         Step::Keep => Ok("unchanged"),
         Step::Update(object) => Ok(client.update_object(*object, options.dry_run).await.map(|_| "reconciled")?),
         Step::Replace => {
             // The old binding must stay if the server refuses the new one.
-            client.create_object(wanted.clone(), true).await?;
+            client.create_object(desired.clone(), true).await?;
             if !options.dry_run {
                 client
                     .delete_object(kind, &live.meta().namespace, &live.meta().name, &DeleteOptions::default())
                     .await?;
-                client.create_object(wanted, false).await?;
+                client.create_object(desired, false).await?;
             }
             Ok("replaced")
         }
     }
 }
 
-fn for_role(live: &ClusterRole, wanted: ClusterRole, removes_extra: bool) -> Result<Step, CliError> {
+fn for_role(live: &ClusterRole, desired: ClusterRole, removes_extra: bool) -> Result<Step, CliError> {
     let mut role = live.clone();
     if removes_extra {
-        role.aggregation_rule.clone_from(&wanted.aggregation_rule);
-        if wanted.aggregation_rule.is_none() {
-            role.rules.clone_from(&wanted.rules);
+        role.aggregation_rule.clone_from(&desired.aggregation_rule);
+        if desired.aggregation_rule.is_none() {
+            role.rules.clone_from(&desired.rules);
         }
     }
-    let extended = extended_role(&role, &wanted).map_err(|_| {
+    let extended = extended_role(&role, &desired).map_err(|_| {
         let message =
             format!("clusterrole/{}: only the role or only its manifest has an aggregationRule", live.metadata.name);
         CliError::usage(message, "to follow the manifest, add --remove-extra-permissions")
@@ -118,13 +119,14 @@ fn for_role(live: &ClusterRole, wanted: ClusterRole, removes_extra: bool) -> Res
 
 fn for_binding(
     live: &ClusterRoleBinding,
-    mut wanted: ClusterRoleBinding,
+    mut desired: ClusterRoleBinding,
     removes_extra: bool,
 ) -> Result<Step, CliError> {
-    wanted.set_defaults();
+    desired.set_defaults();
     let mut binding = live.clone();
-    binding.subjects.retain(|subject| !removes_extra || wanted.subjects.contains(subject));
-    extended_binding(&binding, &wanted).map_or(Ok(Step::Replace), |extended| change(live, &extended.unwrap_or(binding)))
+    binding.subjects.retain(|subject| !removes_extra || desired.subjects.contains(subject));
+    extended_binding(&binding, &desired)
+        .map_or(Ok(Step::Replace), |extended| change(live, &extended.unwrap_or(binding)))
 }
 
 fn change<T: PartialEq + serde::Serialize>(live: &T, new: &T) -> Result<Step, CliError> {

@@ -1,4 +1,5 @@
-//! `config`: shows and changes the contexts of the configuration file.
+//! `config`: shows and changes the contexts of the configuration file. A context is a named set of defaults for
+//! commands: API server, login and namespace.
 
 mod set_context;
 

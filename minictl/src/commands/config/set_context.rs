@@ -1,4 +1,5 @@
-//! `config set-context`: creates or changes a context.
+//! `config set-context`: creates or changes a context. A context is a named set of defaults for commands in minictl's
+//! configuration file.
 
 use clap::Args;
 
@@ -17,7 +18,8 @@ pub struct SetContextArgs {
     current: bool,
 }
 
-/// Gives the context the server and the namespace of the command line. The first context comes into use.
+/// Stores `--server`, `--kubeconfig` and `--namespace` in the context. If no context is in use, this one becomes the
+/// current context.
 pub fn run(args: &ConnectionArgs, mut config: ConfigFile, options: &SetContextArgs) -> Result<(), CliError> {
     let name = match &options.name {
         Some(name) if !options.current => name.clone(),
@@ -36,7 +38,7 @@ pub fn run(args: &ConnectionArgs, mut config: ConfigFile, options: &SetContextAr
             context.server.clone_from(server);
         }
         if let Some(kubeconfig) = &args.kubeconfig {
-            // The command may run in any directory later.
+            // Stores an absolute path, because later commands may run in another directory.
             let path = std::fs::canonicalize(kubeconfig).map_err(CliError::file("read", kubeconfig))?;
             context.kubeconfig = path.display().to_string();
         }

@@ -1,4 +1,5 @@
-//! `create token` and `create kubeconfig`: logins of service accounts. The cluster stores neither.
+//! `create token` and `create kubeconfig`: print credentials with which a service account logs in. The cluster keeps no
+//! copy of them.
 
 use std::time::Duration;
 
@@ -63,9 +64,9 @@ pub async fn run(connection: &Connection, wanted: &NewLogin, format: Option<Simp
     })
 }
 
-fn request(connection: &Connection, name: &str, life: Duration) -> CreateTokenRequest {
+fn request(connection: &Connection, name: &str, lifetime: Duration) -> CreateTokenRequest {
     let (namespace, name) = (connection.namespace.clone(), name.to_owned());
-    CreateTokenRequest { namespace, name, expiration_seconds: seconds(life), ..CreateTokenRequest::default() }
+    CreateTokenRequest { namespace, name, expiration_seconds: seconds(lifetime), ..CreateTokenRequest::default() }
 }
 
 async fn token(connection: &Connection, options: &TokenArgs, format: Option<SimpleFormat>) -> Result<String, CliError> {
@@ -76,18 +77,18 @@ async fn token(connection: &Connection, options: &TokenArgs, format: Option<Simp
         bound_uid: options.bound_object_uid.clone().unwrap_or_default(),
         ..request(connection, &options.name, options.duration)
     };
-    let made = connection.client.create_token(&request).await?;
+    let issued = connection.client.create_token(&request).await?;
     let object = json!({
         "apiVersion": "authentication.k8s.io/v1",
         "kind": "TokenRequest",
         "metadata": {"name": request.name, "namespace": request.namespace},
         "spec": {"audiences": request.audiences, "expirationSeconds": request.expiration_seconds},
-        "status": {"token": made.token, "expirationTimestamp": made.expires},
+        "status": {"token": issued.token, "expirationTimestamp": issued.expires},
     });
     Ok(match format {
         Some(SimpleFormat::Json) => format!("{object:#}\n"),
         Some(SimpleFormat::Yaml) => manifest::value_to_yaml(object),
-        _ => format!("{}\n", made.token),
+        _ => format!("{}\n", issued.token),
     })
 }
 
@@ -98,10 +99,10 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
         let message = format!("a kubeconfig needs the secure port, not {plain}");
         return Err(CliError::usage(message, "name it: --address=https://HOST:6443"));
     }
-    let made = client.create_token(&request(connection, &options.name, options.duration)).await?;
+    let issued = client.create_token(&request(connection, &options.name, options.duration)).await?;
     let authority =
         client.get::<ConfigMap>(namespace, "kube-root-ca.crt").await?.data.remove("ca.crt").unwrap_or_default();
-    let (name, end) = (&options.name, made.expires.unwrap_or_default());
+    let (name, end) = (&options.name, issued.expires.unwrap_or_default());
     print_stderr!("the login ends at {end}, or with: minictl delete serviceaccount {name} -n {namespace}");
-    Ok(Kubeconfig::with_token(servers.as_slice(), &authority, name, made.token, namespace).to_yaml())
+    Ok(Kubeconfig::with_token(servers.as_slice(), &authority, name, issued.token, namespace).to_yaml())
 }

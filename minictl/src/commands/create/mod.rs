@@ -76,12 +76,14 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
     objects.iter().for_each(manifests::warn);
     let all = objects.len();
-    // `--dry-run=client` sends nothing only for an object without a manifest.
+    // `--dry-run=client` skips the server only for an object that the command line describes. Objects from manifests
+    // always go to the server, which checks them.
     let is_sent = options.new.is_none() || options.dry_run != DryRun::Client;
     let mut printer = Printer { format: options.output, dry_run: options.dry_run.is_on(), has_printed: false };
     let mut errors = Vec::new();
     for group in manifests::creation_groups(objects) {
-        // `create_many` returns only the names of the objects.
+        // A group of several objects consists of pods, which one call can create. That call returns only names, so it
+        // is used only if the output needs no more.
         if group.len() > 1 && printer.prints_names() {
             for created in connection.client.create_many(group, printer.dry_run).await {
                 match created {

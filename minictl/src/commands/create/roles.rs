@@ -15,9 +15,9 @@ use crate::console::print_stderr;
 use crate::error::CliError;
 use crate::objects::document;
 
-/// The verbs that requests for resources have.
+/// The verbs that the API server checks for resources. Any other verb is probably a typing error, and causes a warning.
 const VERBS: &str = "get list watch create update patch delete deletecollection bind escalate impersonate fit *";
-/// The resources of the core group that requests have and that are no kind.
+/// Resources of the core API group that a rule may name although they are no kind of object. They cause no warning.
 const WITHOUT_KIND: [&str; 3] = ["users", "groups", "*"];
 
 /// The objects that say who may do what.
@@ -121,7 +121,7 @@ pub fn make(wanted: &NewAccess, namespace: &str) -> Result<Object, CliError> {
 }
 
 impl RoleArgs {
-    /// One rule for each API group, and one for the paths.
+    /// One rule for each API group in `--resource`, and one for `paths`, the values of `--non-resource-url`.
     fn rules(&self, paths: &[String]) -> Result<Vec<PolicyRule>, CliError> {
         if self.verb.is_empty() || (self.resource.is_empty() && paths.is_empty()) {
             return Err(CliError::usage(

@@ -81,9 +81,9 @@ async fn in_pod(connection: &Connection, options: &DebugArgs) -> Result<(String,
 async fn in_copy(connection: &Connection, copy: &str, options: &DebugArgs) -> Result<(String, String), CliError> {
     let name = targets::pod_name(&options.pod)?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
-    let (made, container) = pods::copy(&pod, copy, options, &container_name(options))?;
+    let (pod_copy, container) = pods::copy(&pod, copy, options, &container_name(options))?;
     // The copy comes first: if its creation fails, the pod must stay.
-    connection.client.create(made).await?;
+    connection.client.create(pod_copy).await?;
     if options.replace {
         let same = DeleteOptions { uid: pod.uid().to_owned(), ..DeleteOptions::default() };
         connection.client.delete::<Pod>(&connection.namespace, name, &same).await?;
@@ -123,7 +123,7 @@ async fn add(connection: &Connection, name: &str, debug: &EphemeralContainer) ->
         pod.spec_mut().ephemeral_containers.push(debug.clone());
         tries += 1;
         match connection.client.update_ephemeral_containers(pod).await {
-            // Usually only the pod's status has changed.
+            // Another client has changed the pod since it was read, usually only its status. Read it again and retry.
             Err(ClientError::Conflict { .. }) if tries < MAX_TRIES => {}
             done => return Ok(done?),
         }
@@ -137,7 +137,7 @@ fn generated_name(prefix: &str) -> String {
     let mut name = prefix.to_owned();
     for _ in 0..5 {
         let length = LETTERS.len() as u64;
-        // The remainder is less than the number of characters, so it fits.
+        // The remainder is less than the length of `LETTERS`, so the cast loses nothing.
         name.push(LETTERS.get((random % length) as usize).copied().map_or('x', char::from));
         random /= length;
     }

@@ -16,7 +16,8 @@ const NOBODY: i64 = 65_534;
 /// The path of the node's files in a debug pod for a node.
 const HOST: &str = "/host";
 
-/// The rights of a profile. As in kubectl, `general` adds SYS_PTRACE for a pod, but not for a node.
+/// The rights that `--profile` gives the container. As in kubectl, `general` adds SYS_PTRACE when debugging a pod, but
+/// not when debugging a node.
 fn security_context(profile: Profile, is_on_node: bool) -> SecurityContext {
     let more = |names: &[&str]| {
         let add = names.iter().map(|&name| name.to_owned()).collect();
@@ -103,18 +104,18 @@ pub fn copy(pod: &Pod, name: &str, options: &DebugArgs, new: &str) -> Result<(Po
     spec.priority = None;
     spec.share_process_namespace = Some(options.share_processes);
     for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
-        for (probe, exists) in [
+        for (probe, keeps_probe) in [
             (&mut container.liveness_probe, keep.keep_liveness),
             (&mut container.readiness_probe, keep.keep_readiness),
             (&mut container.startup_probe, keep.keep_startup),
         ] {
-            *probe = probe.take().filter(|_| exists);
+            *probe = probe.take().filter(|_| keeps_probe);
         }
     }
     set_images(&mut spec, options)?;
     let named = spec.containers.iter().position(|one| one.name == options.container);
     let chosen = if options.image.is_none() && options.container.is_empty() { Some(0) } else { named };
-    let chosen = match chosen.and_then(|at| spec.containers.get_mut(at)) {
+    let chosen = match chosen.and_then(|index| spec.containers.get_mut(index)) {
         Some(own) => {
             if !options.command.is_empty() {
                 (own.command, own.args) = (options.command.clone(), Vec::new());
@@ -156,8 +157,8 @@ fn set_images(spec: &mut PodSpec, options: &DebugArgs) -> Result<(), CliError> {
 /// Makes a debug pod for this node. The pod tolerates all taints. The profiles `general`, `netadmin` and `sysadmin` use
 /// the node's namespaces. `general` and `sysadmin` also have the node's files below `/host`.
 pub fn on_node(node: &str, namespace: &str, options: &DebugArgs, name: &str) -> Result<Pod, CliError> {
-    let called = if options.container.is_empty() { "debugger" } else { &options.container };
-    let mut container = container(options, called, true)?;
+    let container_name = if options.container.is_empty() { "debugger" } else { &options.container };
+    let mut container = container(options, container_name, true)?;
     let sees_node = matches!(options.profile, Profile::General | Profile::Netadmin | Profile::Sysadmin);
     let mut volumes = Vec::new();
     if matches!(options.profile, Profile::General | Profile::Sysadmin) {
@@ -182,12 +183,12 @@ pub fn on_node(node: &str, namespace: &str, options: &DebugArgs, name: &str) -> 
     Ok(pod)
 }
 
-/// Allows only this node. `nodeName` would do the same, but the API server refuses such a pod if the node is full. This
-/// pod can wait for free resources.
+/// An affinity that allows only this node. With `nodeName` instead, the API server would refuse the pod if the node is
+/// full. With an affinity the pod waits for free resources.
 fn only_on(node: &str) -> Affinity {
-    let is_it =
+    let requirement =
         NodeSelectorRequirement { key: "metadata.name".into(), operator: "In".into(), values: vec![node.to_owned()] };
-    let term = NodeSelectorTerm { match_fields: vec![is_it], ..NodeSelectorTerm::default() };
+    let term = NodeSelectorTerm { match_fields: vec![requirement], ..NodeSelectorTerm::default() };
     let required = Some(NodeSelector { node_selector_terms: vec![term] });
     let node_affinity =
         NodeAffinity { required_during_scheduling_ignored_during_execution: required, ..NodeAffinity::default() };

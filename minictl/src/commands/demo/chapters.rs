@@ -108,10 +108,10 @@ pub async fn shared_data(stage: &Stage) -> Result<(), CliError> {
     ] {
         let mut answers = Vec::new();
         for container in ["reader", "writer"] {
-            let (code, said) = stage.exec("shared-data", container, command).await?;
-            stage.prove(&format!("{:?} works in {container}", command.join(" ")), code == 0, &said)?;
-            stage.quote(&said);
-            answers.push(said);
+            let (code, output) = stage.exec("shared-data", container, command).await?;
+            stage.prove(&format!("{:?} works in {container}", command.join(" ")), code == 0, &output)?;
+            stage.quote(&output);
+            answers.push(output);
         }
         let same = answers.windows(2).all(|pair| pair.first() == pair.last());
         let claim = if shared { "both see the same" } else { "each has its own" };

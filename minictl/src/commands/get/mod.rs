@@ -69,7 +69,8 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
     if !is_single || !found.is_empty() {
         show(connection, options, &targets, &found, is_single)?;
     }
-    // A single missing object is the error of the command, however many objects were found.
+    // With a total of 1, `report_all` returns the error itself instead of "1 of N failed". That is clearer when only
+    // one object is missing.
     let all = if missing.len() == 1 { 1 } else { missing.len() + found.len() };
     console::report_all(missing, all)
 }

@@ -43,7 +43,8 @@ pub async fn run(connection: &Connection, options: &GetArgs, target: &Target) ->
         && list.items.is_empty()
         && !options.ignore_not_found
     {
-        // Another read gives the usual error, or the object if it exists by now.
+        // The named object is not in the list. A direct read fails with "not found", or returns the object if it exists
+        // by now.
         list.items.push(connection.client.get_object(target.kind, &query.namespace, name).await?);
     }
     let mut printer = Printer::new(options, target.kind);

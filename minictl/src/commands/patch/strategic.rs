@@ -49,12 +49,12 @@ fn merge_elements(key: &str, live: &[Value], patch: &[Value]) -> Vec<Value> {
     for element in patch {
         let found = all.iter().position(|one| one.get(key).is_some() && one.get(key) == element.get(key));
         if element.get(DIRECTIVE).and_then(Value::as_str) == Some("delete") {
-            if let Some(at) = found {
-                all.remove(at);
+            if let Some(index) = found {
+                all.remove(index);
             }
             continue;
         }
-        match found.and_then(|at| all.get_mut(at)) {
+        match found.and_then(|index| all.get_mut(index)) {
             Some(one) => {
                 let change = to_merge_patch("", Some(one), element);
                 apply(one, change);

@@ -1,4 +1,5 @@
-//! The cluster's keys in a backup: the file `SNAPSHOT.keys` beside a snapshot.
+//! Saves and restores the cluster's cryptographic keys: those of the certificate authority (CA), of Secrets and of
+//! tokens. A snapshot of the store does not contain them, so a backup has them in a second file, `SNAPSHOT.keys`.
 //!
 //! The file is a JSON object with the name and the text of each file that API servers share. An API server unpacks it
 //! when it finds it as `pki/backup.keys` in its data directory.
@@ -13,12 +14,13 @@ use crate::console::print_stderr;
 use crate::error::CliError;
 use crate::view::text;
 
-/// The key of the CA's certificate in the store. A cluster without it has no keys.
+/// The name of the store's entry with the CA's certificate. If a snapshot lacks this entry, its cluster has no keys to
+/// save.
 const AUTHORITY: &str = "/minipod/ca";
 const FILES: &str =
     "the files secrets.key, tokens.key, ca.pem and ca-key.pem of the directory pki in an API server's --data-dir";
 
-fn beside(snapshot: &Path) -> PathBuf {
+fn keys_file(snapshot: &Path) -> PathBuf {
     snapshot.with_added_extension("keys")
 }
 
@@ -28,8 +30,8 @@ fn contains(snapshot: &Path, text: &str) -> Result<bool, CliError> {
     Ok(!text.is_empty() && bytes.windows(text.len()).any(|window| window[0] == text[0] && window == text))
 }
 
-/// Saves the keys beside a snapshot, unless `is_wanted` is false. Without them the snapshot still has everything but
-/// the Secrets, so a refusal of the API server is only a warning.
+/// Saves the keys beside a snapshot, unless `is_wanted` is false. If the API server does not give the keys, this only
+/// warns: all objects except Secrets can be read from the snapshot without them.
 pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Result<(), CliError> {
     if !contains(snapshot, AUTHORITY)? {
         return Ok(());
@@ -40,7 +42,7 @@ pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Re
     }
     match export(args, snapshot).await {
         Ok(keys) => {
-            let file = beside(snapshot);
+            let file = keys_file(snapshot);
             write_private(&file, keys.as_bytes()).map_err(CliError::file("write", &file))?;
             print_stderr!(
                 "a backup also needs the cluster's keys: they are in {}; whoever reads this file is an administrator",
@@ -59,7 +61,8 @@ pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Re
 
 async fn export(args: &ConnectionArgs, snapshot: &Path) -> Result<String, CliError> {
     let files = connection::open(args)?.client.export_keys().await?;
-    // With --endpoints, the snapshot does not come from the API server.
+    // Keys and snapshot must belong to the same cluster. With --endpoints the snapshot comes directly from a store,
+    // which may not be this API server's.
     if !contains(snapshot, files.authority_certificate.trim())? {
         return Err(CliError::usage("the API server belongs to another cluster", "name the right one with --server"));
     }
@@ -72,9 +75,9 @@ async fn export(args: &ConnectionArgs, snapshot: &Path) -> Result<String, CliErr
     Ok(format!("{keys:#}\n"))
 }
 
-/// Copies the keys beside a snapshot into a restored data directory, or says that they are missing.
+/// Copies `SNAPSHOT.keys` into a restored data directory, or warns that the file is missing.
 pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
-    let (file, dir) = (beside(snapshot), data_dir.join("pki"));
+    let (file, dir) = (keys_file(snapshot), data_dir.join("pki"));
     let target = dir.join("backup.keys");
     if file.exists() {
         let keys = fs::read(&file).map_err(CliError::file("read", &file))?;
@@ -93,7 +96,7 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
 /// Writes a file that only its owner can read. An existing file is replaced only when the new one is complete.
 fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     let draft = path.with_added_extension("part");
-    // A draft of an earlier run may be there.
+    // An interrupted run may have left the temporary file, and `create_new` would fail on it.
     let _ = fs::remove_file(&draft);
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
     file.write_all(content)?;

@@ -1,4 +1,5 @@
-//! The status of the store for the user. Pure functions of the members' answers.
+//! Formats the output of `store status`. The store is the cluster's database, and a *member* is one of its replicas. A
+//! report merges the answers of several servers about the members. There is no I/O here.
 
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{StoreAlarm, StoreMember};
@@ -12,8 +13,8 @@ use crate::view::text;
 const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (the API server's --keep-history), or give the store more \
      room (--store-quota of the API server, --quota-bytes of minipod-store)";
 
-/// Advice for a full etcd. Deleting objects comes last, because not even a pod can be deleted while the alarm of etcd
-/// is on.
+/// Advice for a full etcd. A full etcd raises an alarm, and until that is disarmed not even a pod can be deleted. So
+/// deleting objects is the last step.
 const ETCD_ADVICE: &str = "wait until the API server has compacted the history (its --keep-history), run `etcdctl defrag` for each member, then \
      `etcdctl alarm disarm`, and delete what is not needed; or give each member a larger --quota-backend-bytes";
 
@@ -56,7 +57,8 @@ impl StoreReport {
 
     /// The id of the leader, or 0.
     fn leader(&self) -> u64 {
-        // The member with the highest term has the newest information about the leader.
+        // Raft's term grows with each election, so the member with the highest term has the newest information about
+        // the leader.
         let statuses = self.members.iter().filter_map(|member| member.status.as_ref());
         statuses.max_by_key(|status| (status.term, status.leader_id != 0)).map_or(0, |status| status.leader_id)
     }

@@ -10,7 +10,8 @@ use minipod_store::tool;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 
-/// The cluster token that the API servers use. Restored members need the same one.
+/// The text from which the members of the store derive the id of their cluster. It must be the one that the API servers
+/// use.
 const CLUSTER_TOKEN: &str = "minipod";
 
 #[derive(Debug, Args)]

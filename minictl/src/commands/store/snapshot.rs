@@ -67,7 +67,8 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
         report.keys,
         report.hash
     ))?;
-    // The keys come second, so that they include that of a rotation during the snapshot.
+    // The keys that encrypt Secrets are saved after the snapshot. If a new key is made meanwhile, the snapshot may need
+    // it, and in this order the backup has it.
     super::keys::save(args, file, !no_keys).await
 }
 

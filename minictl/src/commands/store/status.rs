@@ -1,4 +1,4 @@
-//! `store status`: collects the status of all members.
+//! `store status`: collects the status of all members (replicas) of the cluster's store.
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
@@ -41,8 +41,8 @@ pub async fn run(connection: &ConnectionArgs, options: &StatusArgs) -> Result<()
     report.result()
 }
 
-/// Asks the API server for the status of the store and all members. An API server of version 0.1.0 does not give the
-/// status of its member to other API servers, so minictl asks this server directly.
+/// Asks the API server for the status of all members. An API server of version 0.1.0 does not pass the status of its
+/// member on to other API servers. The answer lists such servers, and minictl asks each of them directly.
 async fn from_api(args: &ConnectionArgs) -> Result<StoreReport, CliError> {
     let connection = connection::open(args)?;
     let first = connection.client.store_status().await?;

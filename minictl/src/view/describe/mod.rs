@@ -200,7 +200,7 @@ fn one_container(page: &mut Page, container: &Container, status: Option<&Contain
         page.field("Restarts", &status.restart_count.to_string());
     }
     amounts(page, "", container.resources.as_ref());
-    // The resources in force are shown only if they differ from those in the spec.
+    // During a resize, the resources that the container really has can differ from its spec. Only then are both shown.
     let in_force = status.and_then(|status| status.resources.as_ref());
     if in_force.is_some() && in_force != container.resources.as_ref() {
         amounts(page, " in force", in_force);
@@ -259,7 +259,7 @@ fn state(page: &mut Page, name: &str, state: Option<&ContainerState>, now: Time)
 }
 
 fn resources_line(resources: &Resources) -> String {
-    // Every pod requests one of the resource `pods`.
+    // Leaves out the resource `pods`, because every pod requests exactly one of it.
     let amounts = resources.iter().filter(|(name, amount)| *amount > 0 && *name != "pods");
     let words: Vec<String> =
         amounts.map(|(name, amount)| format!("{name} {}", resources::amount_text(name, amount))).collect();
