@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use minipod_client::ExecOutput;
 use minipod_podshim::protocol::{
-    Exec, ExecOutput as Said, Output, Request, RequestKind, Response, ResponseKind, put_frame, take_frame,
+    Exec, ExecOutput as ShimOutput, Output, Request, RequestKind, Response, ResponseKind, put_frame, take_frame,
 };
 use minipod_proto::Resource;
 use minipod_proto::v1::{ExecStart, Time};
@@ -18,8 +18,8 @@ use crate::wait;
 
 /// Number of programs that run first and are not measured.
 const WARM_UP: usize = 20;
-/// Number of programs that are measured at the node. With 500, five are slower than the 99th percentile. A fifth as
-/// many are measured through the API server.
+/// Number of programs that are measured at the node: enough that five are slower than the 99th percentile. The
+/// measurement through the API server runs `ROUNDS / 5` programs.
 const ROUNDS: usize = 500;
 /// Number of lines in the text that the container writes. Each line has 100 bytes, including its newline.
 const LINES: u64 = 300_000;
@@ -36,8 +36,8 @@ spec:
   - {name: app, image: minipod.local/busybox, imagePullPolicy: IfNotPresent, command: [sleep, infinity]}
 ";
 
-/// An init container makes a text of numbered lines in memory, so that writing it costs the app container almost
-/// nothing.
+/// The pod whose log is measured. Its init container prepares a text of numbered lines in memory, so that writing the
+/// text costs the app container almost nothing.
 const WRITER: &str = "apiVersion: v1
 kind: Pod
 metadata: {name: writer}
@@ -59,7 +59,7 @@ spec:
     volumeMounts: [{name: v, mountPath: /v}]
 ";
 
-/// Runs the benchmark on a cluster with one node and returns keys and values.
+/// Runs the benchmark on a cluster with one node. Returns the name and the value of each result.
 ///
 /// # Errors
 /// When a step fails or the log lacks lines.
@@ -81,17 +81,18 @@ pub async fn run(cluster: &Cluster) -> Result<Vec<(&'static str, f64)>, String> 
             at_node.push(ms(began.elapsed()));
         }
     }
-    let mut whole = Vec::new();
+    let mut end_to_end = Vec::new();
     for round in 0..WARM_UP + ROUNDS / 5 {
         let began = Instant::now();
         exec_end_to_end(cluster).await?;
         if round >= WARM_UP {
-            whole.push(ms(began.elapsed()));
+            end_to_end.push(ms(began.elapsed()));
         }
     }
-    for (p50, p99, mut sample) in
-        [("exec_true_p50_ms", "exec_true_p99_ms", at_node), ("exec_true_e2e_p50_ms", "exec_true_e2e_p99_ms", whole)]
-    {
+    for (p50, p99, mut sample) in [
+        ("exec_true_p50_ms", "exec_true_p99_ms", at_node),
+        ("exec_true_e2e_p50_ms", "exec_true_e2e_p99_ms", end_to_end),
+    ] {
         sample.sort_by(f64::total_cmp);
         figures.push((p50, crate::e2e::board::percentile(&sample, 50)));
         figures.push((p99, crate::e2e::board::percentile(&sample, 99)));
@@ -104,7 +105,8 @@ fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
-/// Runs a program in the way that the agent does, through a new connection to the pod's supervisor.
+/// Runs `true` in the container as the node's agent would: through a new connection to the supervisor, the process that
+/// manages the pod's containers.
 fn exec_at_node(socket: &Path) -> Result<(), String> {
     let failed = |error: std::io::Error| error.to_string();
     let mut stream = UnixStream::connect(socket).map_err(failed)?;
@@ -119,8 +121,8 @@ fn exec_at_node(socket: &Path) -> Result<(), String> {
     loop {
         while let Some(response) = take_frame::<Response>(&mut bytes).map_err(|error| error.to_string())? {
             match response.kind {
-                Some(ResponseKind::ExecOutput(Said { output: Some(Output::Exited(0)) })) => return Ok(()),
-                Some(ResponseKind::ExecOutput(Said { output: Some(Output::Started(_)) })) => {}
+                Some(ResponseKind::ExecOutput(ShimOutput { output: Some(Output::Exited(0)) })) => return Ok(()),
+                Some(ResponseKind::ExecOutput(ShimOutput { output: Some(Output::Started(_)) })) => {}
                 other => return Err(format!("{other:?}")),
             }
         }

@@ -215,7 +215,7 @@ impl Cluster {
     }
 }
 
-/// A client of one API server of several.
+/// A client that uses only the given address, to reach a particular API server of the cluster.
 ///
 /// # Panics
 /// When the address is invalid.

@@ -9,8 +9,8 @@ use crate::cluster::{Cluster, text};
 use crate::{kernel, wait};
 
 impl Cluster {
-    /// Cuts a node's link, or mends it. The node's port leaves the cluster's bridge, so its packets get lost without an
-    /// error.
+    /// Cuts a node's network link, or restores it. A cut removes the node's interface from the cluster's bridge, so the
+    /// node's packets get lost without an error.
     ///
     /// # Panics
     /// When there is no such node.
@@ -24,7 +24,7 @@ impl Cluster {
         assert!(done.status.success(), "{}", text(&done.stderr));
     }
 
-    /// Waits until a node is ready and does not have the taint of a silent node.
+    /// Waits until the API server gets a node's heartbeats again: the node is ready and has no `unreachable` taint.
     ///
     /// # Panics
     /// When that does not happen in time.

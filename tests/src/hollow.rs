@@ -1,6 +1,8 @@
 //! Simulated ("hollow") nodes for tests of the control plane. A hollow node registers and keeps a session like an
 //! agent, but runs no containers, so thousands of them fit on one machine. When the API server ends a pod, a hollow
 //! node reports at once that the pod has finished.
+//!
+//! A *session* is the stream on which a node receives its pods from the API server and sends heartbeats and reports.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,23 +31,23 @@ pub type Seen = Arc<dyn Fn(&ObjectMeta) + Send + Sync>;
 
 /// The part of a `ServerMessage` that a hollow node reads: the metadata of its pods.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Brought {
+struct PartialServerMessage {
     #[prost(message, optional, tag = "1")]
-    snapshot: Option<Pods>,
+    snapshot: Option<PartialPodList>,
     #[prost(message, optional, tag = "2")]
-    upsert: Option<Brief>,
+    upsert: Option<PartialPod>,
 }
 
 /// The part of a `PodList` that a hollow node reads.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Pods {
+struct PartialPodList {
     #[prost(message, repeated, tag = "4")]
-    items: Vec<Brief>,
+    items: Vec<PartialPod>,
 }
 
 /// The part of a `Pod` that a hollow node reads.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Brief {
+struct PartialPod {
     #[prost(message, optional, tag = "3")]
     metadata: Option<ObjectMeta>,
 }
@@ -92,10 +94,12 @@ impl HollowNode {
         // The channel is new, so it has room.
         let _ = sender.send(AgentMessage { message: Some(Message::Hello(hello)) }).await;
         let outgoing = ReceiverStream::new(receiver).map(|message: AgentMessage| Bytes::from(message.encode_to_vec()));
-        let mut incoming = wire::streams::<Brought>(channel, "/minipod.v1.Nodes/Session", outgoing).await?;
-        let every = Duration::from_millis(u64::try_from(registered.heartbeat_interval_ms).unwrap_or(1000).max(100));
+        let mut incoming =
+            wire::streams::<PartialServerMessage>(channel, "/minipod.v1.Nodes/Session", outgoing).await?;
+        let heartbeat_interval =
+            Duration::from_millis(u64::try_from(registered.heartbeat_interval_ms).unwrap_or(1000).max(100));
         let session = tokio::spawn(async move {
-            let mut ticks = tokio::time::interval(every);
+            let mut ticks = tokio::time::interval(heartbeat_interval);
             let mut sequence = 0;
             loop {
                 tokio::select! {
@@ -126,7 +130,7 @@ impl Drop for HollowNode {
 }
 
 /// Calls `seen` for the pods of a message. Returns a final report for each pod that is being deleted.
-fn reports(message: Brought, seen: &Seen) -> Vec<AgentMessage> {
+fn reports(message: PartialServerMessage, seen: &Seen) -> Vec<AgentMessage> {
     let listed = message.snapshot.into_iter().flat_map(|list| list.items);
     let pods: Vec<ObjectMeta> = listed.chain(message.upsert).filter_map(|pod| pod.metadata).collect();
     pods.iter().for_each(|pod| seen(pod));

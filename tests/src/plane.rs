@@ -18,15 +18,15 @@ use crate::target::Target;
 /// Maximum time from the start of a process until it serves.
 const START: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(20);
-/// This range has a /24 for each of 65,536 nodes.
+/// The cluster's range of pod addresses. It is large enough to give a /24 to each of 65,536 nodes.
 const CIDR: &str = "--cluster-cidr=10.0.0.0/8";
-/// The API server marks a node as not ready when it has heard nothing from it for this time. Hollow nodes send a
-/// heartbeat every five seconds, but on a busy machine heartbeats can be late.
+/// The API server marks a node as not ready when it has heard nothing from it for this time. The time is long because
+/// the heartbeats of simulated nodes, due every five seconds, can be late on a busy machine.
 const GRACE: &str = "--node-grace=60s";
 /// Clock ticks per second in /proc: sysconf(_SC_CLK_TCK) is 100 on every Linux that we support.
 const TICKS_PER_S: f64 = 100.0;
 
-/// The name of the user of [`Plane::user`] at the secure port.
+/// The user name with which [`Plane::user`] logs in when the clients use TLS.
 pub const USER: &str = "developer";
 
 /// The port of the API server that all clients use.
@@ -66,7 +66,7 @@ impl Plane {
             Store::Embedded => vec!["--store=embedded".to_owned(), plane.flag("data-dir", "store")],
         };
         let port_file = plane.dir.join("port");
-        let (mut arguments, server) = plane.open(port)?;
+        let (mut arguments, server) = plane.configure_port(port)?;
         arguments.extend(store);
         arguments.extend([plane.flag("port-file", "port"), CIDR.to_owned(), GRACE.to_owned()]);
         plane.spawn("apiserver", &bin_dir().join("minipod-apiserver"), &arguments)?;
@@ -76,8 +76,9 @@ impl Plane {
         Ok(plane)
     }
 
-    /// Chooses the port's address and makes the logins. Returns the API server's flags and the scheduler's flag.
-    fn open(&mut self, port: Port) -> Result<(Vec<String>, String), String> {
+    /// Chooses the API server's address and, for the secure port, writes the clients' kubeconfig files. Returns the
+    /// flags with which the API server listens there, and the flag with which the scheduler connects.
+    fn configure_port(&mut self, port: Port) -> Result<(Vec<String>, String), String> {
         let address = format!("127.0.0.1:{}", free_port());
         if port == Port::Plain {
             self.admin = Target::plain(format!("http://{address}"));
@@ -102,7 +103,7 @@ impl Plane {
         &self.admin
     }
 
-    /// The API server, with the login of [`USER`], who has only the rights of roles.
+    /// The API server, with the login of [`USER`]. At the secure port, this user needs a role binding to get rights.
     pub fn user(&self) -> &Target {
         &self.user
     }

@@ -14,7 +14,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// A plain port.
+    /// An API server's plain port, which needs neither TLS nor a login.
     pub fn plain(url: String) -> Target {
         Target { url, credentials: None }
     }

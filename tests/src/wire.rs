@@ -12,7 +12,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
-/// Maximum size of an answer. The snapshot of a full node's pods exceeds tonic's default limit.
+/// Maximum size of an answer. The list of all pods of a full node exceeds tonic's default limit.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// A type that can be read from an answer.

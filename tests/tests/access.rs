@@ -56,9 +56,9 @@ spec:
 ";
 
 /// A running minictl. Dropping it kills the process.
-struct Forward(Child);
+struct Minictl(Child);
 
-impl Drop for Forward {
+impl Drop for Minictl {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -92,7 +92,7 @@ async fn ports_terminals_and_logs_of_a_pod() {
 
     let mut command = Command::new(bin_dir().join("minictl"));
     command.args(["port-forward", "web", ":80"]).env("MINIPOD_SERVER", cluster.local.server());
-    let mut forward = Forward(command.stdout(Stdio::piped()).spawn().expect("minictl starts"));
+    let mut forward = Minictl(command.stdout(Stdio::piped()).spawn().expect("minictl starts"));
     let mut line = String::new();
     BufReader::new(forward.0.stdout.take().expect("piped")).read_line(&mut line).expect("UTF-8");
     let address = line.trim().strip_prefix("Forwarding from ").and_then(|line| line.strip_suffix(" -> 80"));
@@ -128,7 +128,7 @@ async fn ports_terminals_and_logs_of_a_pod() {
     cluster.until_phase("talk", "Running").await;
     let mut command = Command::new(bin_dir().join("minictl"));
     command.args(["attach", "-i", "talk"]).env("MINIPOD_SERVER", cluster.local.server());
-    let mut attached = Forward(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("minictl starts"));
+    let mut attached = Minictl(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("minictl starts"));
     let mut keyboard = attached.0.stdin.take().expect("piped");
     let mut shown = BufReader::new(attached.0.stdout.take().expect("piped"));
     keyboard.write_all(b"hello\n").expect("typed");
@@ -201,8 +201,11 @@ async fn ports_terminals_and_logs_of_a_pod() {
     assert!(!used.status.success() && text(&used.stderr).contains("in use"), "{}", text(&used.stderr));
     let removed = cluster.minictl(&["image", "rm", "minipod.local/toolbox"]);
     assert!(text(&removed.stdout).contains("minipod.local/toolbox:latest"), "{}", text(&removed.stderr));
-    let told = text(&removed.stderr);
-    assert!(told.starts_with("removed:\n") && told.trim_end().ends_with("of disk space came free"), "{told}");
+    let removal_notes = text(&removed.stderr);
+    assert!(
+        removal_notes.starts_with("removed:\n") && removal_notes.trim_end().ends_with("of disk space came free"),
+        "{removal_notes}"
+    );
     let none = cluster.minictl(&["image", "rm", "minipod.local/toolbox"]);
     assert!(!none.status.success() && text(&none.stderr).contains("no node has"), "{}", text(&none.stderr));
     let gone = cluster.minictl(&["image", "save", "minipod.local/toolbox", "-o", &at("none.tar")]);
@@ -276,10 +279,10 @@ async fn what_people_type_who_know_kubectl() {
     assert_eq!(shown, "NOTE\nseen\n");
 
     // A command that starts a container and attaches to it shows the container's output from the first byte.
-    let says =
+    let run_arguments =
         ["-i", "-q", "--image-pull-policy=IfNotPresent", image, "--", "sh", "-c", "echo first; sleep 0.5; echo second"];
     for command in [&["run", "once", "--rm", "--restart=Never"][..], &["debug", "web"]] {
-        assert_eq!(ran(&[command, &says].concat()), "first\nsecond\n", "{command:?}");
+        assert_eq!(ran(&[command, &run_arguments].concat()), "first\nsecond\n", "{command:?}");
     }
 
     let brief = ["run", "brief", "-iq", "--rm", "--restart=Never", "--image-pull-policy=IfNotPresent", image, "--"];
@@ -302,23 +305,23 @@ async fn what_people_type_who_know_kubectl() {
     // `port-forward` ends when its pod is deleted.
     let mut command = Command::new(bin_dir().join("minictl"));
     command.args(["port-forward", "web", ":80"]).env("MINIPOD_SERVER", cluster.local.server());
-    let mut forward = Forward(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("minictl starts"));
+    let mut forward = Minictl(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("minictl starts"));
     let mut line = String::new();
     BufReader::new(forward.0.stdout.take().expect("piped")).read_line(&mut line).expect("UTF-8");
     let address = line.trim().strip_prefix("Forwarding from ").and_then(|line| line.strip_suffix(" -> 80"));
     assert!(ask(address.unwrap_or_else(|| panic!("{line:?}"))).expect("served").ends_with("page\n"));
     ran(&["delete", "pods", "--all", "--grace-period=0", "--force"]);
     assert_eq!(forward.0.wait().expect("ends").code(), Some(1));
-    let mut said = String::new();
-    forward.0.stderr.take().expect("piped").read_to_string(&mut said).expect("UTF-8");
-    assert!(said.contains("lost connection to pod web"), "{said}");
+    let mut error_text = String::new();
+    forward.0.stderr.take().expect("piped").read_to_string(&mut error_text).expect("UTF-8");
+    assert!(error_text.contains("lost connection to pod web"), "{error_text}");
     cluster.local.stop().expect("taken down");
 }
 
 /// Clusters that `minictl up` starts. Dropping this removes them. Their names are unique to this test.
-struct Named([String; 2]);
+struct NamedClusters([String; 2]);
 
-impl Drop for Named {
+impl Drop for NamedClusters {
     fn drop(&mut self) {
         for name in &self.0 {
             minictl("", &["down", name]);
@@ -328,7 +331,7 @@ impl Drop for Named {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_stays_is_ended_by_its_name_or_number() {
-    let names = Named(["a", "b"].map(|name| format!("test-{}-{name}", std::process::id())));
+    let names = NamedClusters(["a", "b"].map(|name| format!("test-{}-{name}", std::process::id())));
     let [first, second] = &names.0;
     let up = |name: &str| minictl("", &["up", "--name", name, "--node=a"]);
     let servers = [first, second].map(|name| {
@@ -338,12 +341,15 @@ async fn a_cluster_that_stays_is_ended_by_its_name_or_number() {
         let server = shown.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER="));
         server.expect("says where it is").to_owned()
     });
-    let taken = up(first);
-    assert!(!taken.status.success() && text(&taken.stderr).contains("already"), "{}", text(&taken.stderr));
+    let duplicate = up(first);
+    assert!(!duplicate.status.success() && text(&duplicate.stderr).contains("already"), "{}", text(&duplicate.stderr));
 
     let unknown = minictl("", &["down", first, "nobody"]);
-    let said = text(&unknown.stderr);
-    assert!(unknown.status.code() == Some(2) && said.contains("\"nobody\"") && said.contains(second), "{said}");
+    let error_text = text(&unknown.stderr);
+    assert!(
+        unknown.status.code() == Some(2) && error_text.contains("\"nobody\"") && error_text.contains(second),
+        "{error_text}"
+    );
     let nodes = |server: &str| text(&minictl(server, &["get", "nodes", "-o", "name"]).stdout);
     assert_eq!(servers.each_ref().map(|server| nodes(server)), ["node/a\n", "node/a\n"], "nothing was ended");
 
@@ -354,6 +360,6 @@ async fn a_cluster_that_stays_is_ended_by_its_name_or_number() {
     let number = servers[1].split('.').nth(2).expect("172.29.NUMBER.1").to_owned();
     let down = minictl("", &["down", &number]);
     assert!(down.status.success() && text(&down.stdout).contains(second), "{}", text(&down.stderr));
-    // The test uses the name here, because another cluster may have the number by now.
+    // Address the removed cluster by its name, because another test's cluster may have reused its number by now.
     assert_eq!(minictl("", &["down", second]).status.code(), Some(2), "it is gone too");
 }

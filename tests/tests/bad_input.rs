@@ -12,7 +12,7 @@ use minipod_tests::cluster::{Cluster, bin_dir, text};
 /// An invalid manifest, and texts that the error must contain.
 struct Case {
     manifest: String,
-    says: &'static [&'static str],
+    error_parts: &'static [&'static str],
 }
 
 fn pod(metadata: &str, container: &str) -> String {
@@ -22,7 +22,7 @@ fn pod(metadata: &str, container: &str) -> String {
 }
 
 fn cases() -> Vec<Case> {
-    let case = |manifest: String, says| Case { manifest, says };
+    let case = |manifest: String, error_parts| Case { manifest, error_parts };
     let bomb = {
         let mut text = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
         for level in 1..10 {
@@ -62,7 +62,7 @@ async fn bad_manifests_are_refused_with_clear_errors_and_nothing_is_stored() {
         let shown: String = case.manifest.chars().take(300).collect();
         assert!(!output.status.success(), "case {number} must be refused:\n{shown}\n{errors}");
         assert!(!errors.contains("panicked") && !errors.is_empty(), "case {number}: {errors}");
-        for part in case.says {
+        for part in case.error_parts {
             assert!(errors.contains(part), "case {number} must say {part:?}:\n{shown}\n{errors}");
         }
         let pods = cluster.client().list::<Pod>(&Query::all()).await.expect("the server serves on").items;
@@ -74,7 +74,7 @@ async fn bad_manifests_are_refused_with_clear_errors_and_nothing_is_stored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_call_gets_a_hint_and_an_unreachable_server_is_named() {
     let cluster = Cluster::start_with(Options { schedulers: 0, ..Options::new(bin_dir(), Vec::new()) }).await;
-    for (arguments, says) in [
+    for (arguments, error_part) in [
         (&["get", "pods", "nope"][..], "nope"),
         (&["get", "potatoes"], "potatoes"),
         (&["apply", "-f", "/does/not/exist.yaml"], "/does/not/exist.yaml"),
@@ -84,7 +84,7 @@ async fn a_wrong_call_gets_a_hint_and_an_unreachable_server_is_named() {
     ] {
         let output = cluster.minictl(arguments);
         let errors = text(&output.stderr);
-        assert!(!output.status.success() && errors.contains(says), "{arguments:?}: {errors}");
+        assert!(!output.status.success() && errors.contains(error_part), "{arguments:?}: {errors}");
         assert!(output.stdout.is_empty(), "data only on stdout: {}", text(&output.stdout));
     }
     cluster.local.stop().expect("taken down");

@@ -81,8 +81,8 @@ async fn co_scheduling_binds_the_pod_whole_or_not_at_all() {
     cluster.create(manifest.clone()).await;
     let pending = wait::until("the pod to be told unschedulable", || async {
         let pod = cluster.pod("co-scheduling").await?;
-        let told = pod.condition("PodScheduled").is_some_and(|condition| condition.reason == "Unschedulable");
-        if told { Ok(pod) } else { Err(format!("{:#?}", pod.status())) }
+        let has_reason = pod.condition("PodScheduled").is_some_and(|condition| condition.reason == "Unschedulable");
+        if has_reason { Ok(pod) } else { Err(format!("{:#?}", pod.status())) }
     })
     .await;
     let reason = pending.condition("PodScheduled").map(|condition| condition.message.clone()).unwrap_or_default();
@@ -222,12 +222,12 @@ async fn data_of_a_claim_outlives_its_pods_and_goes_with_the_claim() {
     let visits = Pod::try_from(visits).expect("a pod");
     let claim_now = async || cluster.client().get::<PersistentVolumeClaim>("default", "visits").await;
     let started = async |expected: &str| {
-        let said = wait::until("the pod to say something", || async {
+        let log_text = wait::until("the pod to say something", || async {
             let log = cluster.logs("visits", "count").await?;
             if log.is_empty() { Err("nothing yet".to_owned()) } else { Ok(log) }
         })
         .await;
-        assert_eq!(said, format!("{expected}\n"));
+        assert_eq!(log_text, format!("{expected}\n"));
     };
 
     // The pod waits for its claim, and its condition says so.
@@ -257,8 +257,8 @@ async fn data_of_a_claim_outlives_its_pods_and_goes_with_the_claim() {
     let why = format!("the data of persistentvolumeclaim \"visits\" is on {node}");
     wait::until("the pod to be told where its data is", || async {
         let pod = cluster.pod("visits").await?;
-        let told = pod.condition("PodScheduled").is_some_and(|condition| condition.message.contains(&why));
-        if told { Ok(()) } else { Err(format!("{:#?}", pod.status())) }
+        let has_reason = pod.condition("PodScheduled").is_some_and(|condition| condition.message.contains(&why));
+        if has_reason { Ok(()) } else { Err(format!("{:#?}", pod.status())) }
     })
     .await;
     cluster.delete("visits").await;
@@ -300,12 +300,12 @@ async fn data_of_a_claim_outlives_its_pods_and_goes_with_the_claim() {
     let why = "is used by pod \"visits\"";
     wait::until("the next pod to be told who has the claim", || async {
         let pod = cluster.pod("next").await?;
-        let told = pod.condition("PodScheduled").is_some_and(|condition| condition.message.contains(why));
-        if told { Ok(()) } else { Err(format!("{:#?}", pod.status())) }
+        let has_reason = pod.condition("PodScheduled").is_some_and(|condition| condition.message.contains(why));
+        if has_reason { Ok(()) } else { Err(format!("{:#?}", pod.status())) }
     })
     .await;
-    let told = cluster.minictl(&["why", "next"]);
-    assert!(text(&told.stdout).contains(why), "{}{}", text(&told.stdout), text(&told.stderr));
+    let explanation = cluster.minictl(&["why", "next"]);
+    assert!(text(&explanation.stdout).contains(why), "{}{}", text(&explanation.stdout), text(&explanation.stderr));
     cluster.delete_completely("visits").await;
     cluster.until_phase("next", "Running").await;
     cluster.delete_completely("next").await;

@@ -60,7 +60,8 @@ const STD_ONLY: &[&str] = &["xtask"];
 const UNSAFE_ALLOWED: &[&str] =
     &["nodeagent/podshim/", "nodeagent/pause/", "nodeagent/src/security/identity.rs", "daemon/src/memory.rs"];
 
-/// Modules whose children do not use each other in a circle. Each has the directory of its files and its path.
+/// Modules whose child modules must not depend on each other in a circle. Each entry is a directory and its module
+/// path.
 const WITHOUT_CIRCLES: &[(&str, &str)] = &[
     ("client/src", "crate"),
     ("daemon/src", "crate"),
@@ -126,8 +127,8 @@ fn no_banned_crate_is_locked() {
 
 #[test]
 fn a_build_without_protoc_ends_at_once_and_names_the_packages() {
-    // Cargo asks `.cargo/rustc` for the compiler's version, and this script then looks for protoc. Cargo keeps the
-    // answer in the target directory, so the test needs a new one.
+    // The check for protoc runs when cargo asks the wrapper script `.cargo/rustc` for the compiler's version. Cargo
+    // caches the answer in the target directory, so the test needs an empty target directory.
     let target = tempfile::tempdir().expect("a directory");
     let mut build = Command::new(env!("CARGO"));
     build.args(["build", "--offline", "--package", "minipod-proto", "--target-dir"]).arg(target.path());
@@ -202,7 +203,8 @@ fn circles_of_modules_are_found() {
             ],
             &["a -> b", "b -> c", "c -> a"],
         ),
-        // The crate's root may use everything, and so may comments and texts. `crate::z` is not a module.
+        // Paths in the crate's root, in comments and in strings do not count. Nor does `crate::z`, which is not a
+        // module.
         (
             "crate",
             &[("lib.rs", "use crate::a;"), ("a.rs", "use crate::z;"), ("b.rs", "// crate::a\nlet b = \"crate::b\";")],
@@ -292,9 +294,8 @@ fn unsafe_lines(text: &str) -> Vec<usize> {
     code.lines().enumerate().filter(|(_, line)| has(line)).map(|(index, _)| index + 1).collect()
 }
 
-/// The uses, as `a -> b`, that form circles of the modules directly below the module `parent`, such as `crate`. `files`
-/// has the path below the parent's directory and the text of each source file. Only paths that begin with `crate::`
-/// count.
+/// Finds circles among the child modules of `parent`, and returns their edges as `a -> b` (`a` uses `b`). `files` has
+/// the path below the parent's directory and the text of each source file. Only uses that begin with `crate::` count.
 fn circles(parent: &str, files: &[(String, String)]) -> Vec<String> {
     let module = |path: &str| path.split('/').next().unwrap_or_default().trim_end_matches(".rs").to_owned();
     let modules: BTreeSet<String> = files.iter().map(|(path, _)| module(path)).collect();
@@ -312,8 +313,8 @@ fn circles(parent: &str, files: &[(String, String)]) -> Vec<String> {
             }
         }
     }
-    // A use is a part of a circle only if its user is used, and the used module uses others. Dropping one use can make
-    // another one superfluous.
+    // An edge `a -> b` can be part of a circle only if an edge leads to `a` and an edge leaves `b`. Drop all other
+    // edges, and repeat until nothing changes.
     loop {
         let (users, used): (BTreeSet<String>, BTreeSet<String>) = uses.iter().cloned().unzip();
         let before = uses.len();

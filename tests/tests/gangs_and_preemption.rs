@@ -134,7 +134,8 @@ async fn gangs_are_never_partial_under_ten_schedulers_that_die_and_stall() {
         nodes.push(joined.unwrap_or_else(|status| panic!("hollow-{index}: {status}")));
     }
     let revision = client.list::<Pod>(&Query::all()).await.expect("listed").revision;
-    // The gangs that fit at first, those that replace the deleted ones, and one that preempts others.
+    // The audit waits for these gangs: those that fit at first, those that replace the deleted ones, and one that
+    // preempts.
     let audit = tokio::spawn(audit(client.clone(), revision, FIT + LEAVE + 1));
     let creating = client.clone();
     let created = tokio::spawn(async move {
@@ -235,8 +236,9 @@ async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
     assert!(cluster.pod("low").await.is_err(), "the victim is gone");
     let small = wait::until("the small one to be told why it waits", || async {
         let small = cluster.pod("small").await?;
-        let told = small.condition("PodScheduled").is_some_and(|told| told.message.contains("memory short"));
-        if told { Ok(small) } else { Err(format!("{:#?}", small.status())) }
+        let has_reason =
+            small.condition("PodScheduled").is_some_and(|condition| condition.message.contains("memory short"));
+        if has_reason { Ok(small) } else { Err(format!("{:#?}", small.status())) }
     })
     .await;
     assert_eq!(small.node_name(), None);

@@ -1,6 +1,7 @@
 //! Runs `minictl` against a real API server: the commands of docs/access.md, and those of testdata/logins.md.
 //!
-//! In a block `console`, a line with `$` is a command that must succeed. Its output must contain the lines after it.
+//! In these pages' code blocks of the language `console`, a line that starts with `$` is a command that must succeed.
+//! The lines below a command must appear in its output.
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -11,7 +12,8 @@ use tempfile::TempDir;
 
 const MANUAL: &str = include_str!("../../docs/access.md");
 
-/// An API server with the manual's audit policy, and a home directory whose context has the administrator's login.
+/// An API server with the audit policy from docs/access.md, and a home directory in which minictl is configured to log
+/// in as the administrator.
 struct Site {
     server: Child,
     home: TempDir,
@@ -33,17 +35,18 @@ impl Site {
             .spawn();
         let site = Site { server: server.expect("the server starts"), home, plain, secure };
         let deadline = Instant::now() + Duration::from_secs(30);
-        while let Err(said) =
+        while let Err(shell_output) =
             site.shell("cat server.log; minictl --kubeconfig data/pki/admin.conf get clusterrole view")
         {
-            assert!(Instant::now() < deadline, "the server is not ready: {said}");
+            assert!(Instant::now() < deadline, "the server is not ready: {shell_output}");
             std::thread::sleep(Duration::from_millis(20));
         }
         site.shell("minictl config set-context admin --kubeconfig data/pki/admin.conf").expect("a context");
         site
     }
 
-    /// Both outputs of a command line.
+    /// Runs a shell command. Returns its standard output and standard error as one text, which is the error if it
+    /// fails.
     fn shell(&self, line: &str) -> Result<String, String> {
         let output = Command::new("sh")
             .args(["-ec", &format!("exec 2>&1; {line}")])
@@ -68,10 +71,14 @@ impl Site {
         let failures = steps.iter().filter_map(|step| {
             let (command, expected) = step.split_once('\n').unwrap_or((step, ""));
             match self.shell(command) {
-                Ok(said) if expected.lines().all(|line| words(&said).contains(&words(line.trim_end_matches('…')))) => {
+                Ok(shell_output)
+                    if expected
+                        .lines()
+                        .all(|line| words(&shell_output).contains(&words(line.trim_end_matches('…')))) =>
+                {
                     None
                 }
-                Ok(said) | Err(said) => Some(format!("$ {step}\nfound:\n{said}")),
+                Ok(shell_output) | Err(shell_output) => Some(format!("$ {step}\nfound:\n{shell_output}")),
             }
         });
         let failures: Vec<String> = failures.collect();

@@ -1,4 +1,9 @@
-//! Whole clusters lose nodes or all API servers. The kernel's processes show which pods run.
+//! Tests in which whole clusters lose nodes or all API servers. They look at the machine's processes to see which pods
+//! run.
+//!
+//! A *movable* pod has an annotation that lets the cluster replace it on another node when its node is lost. It must
+//! never run twice, so it runs only while its node's agent renews a *lease* at an API server. A *plain* pod has no such
+//! annotation and stays on its node.
 
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -34,7 +39,8 @@ async fn start(nodes: &[&str], apiservers: usize) -> Cluster {
     Cluster::start_with(Options { apiservers, apiserver_flags, ..Options::new(bin_dir(), nodes) }).await
 }
 
-/// The example's pod on a node, with one more line of its spec. Its program ignores TERM.
+/// The pod of the example `move.yaml`, bound to `node`. `spec` is one more line for its spec. Its program ignores
+/// SIGTERM.
 fn movable(name: &str, node: &str, spec: &str) -> Pod {
     let mut pod = pod(&format!("{}  nodeName: {node}\n  {spec}\n", example("move.yaml")));
     name.clone_into(&mut pod.meta_mut().name);
@@ -47,7 +53,7 @@ fn plain(name: &str, node: &str, spec: &str) -> Pod {
     pod
 }
 
-/// A pod with the process that its container had at first.
+/// A pod with the process id and start time of its container's first run.
 struct Started {
     pod: Pod,
     process: (u32, u64),
@@ -60,7 +66,7 @@ impl Started {
         Started { process: process(&pod).expect("its container runs"), pod }
     }
 
-    async fn is_untouched(&self, cluster: &Cluster) {
+    async fn assert_untouched(&self, cluster: &Cluster) {
         let now = cluster.until_phase(self.pod.name(), "Running").await;
         assert_eq!((now.uid(), now.is_terminating()), (self.pod.uid(), false));
         assert_eq!(process(&self.pod), Some(self.process), "{}", self.pod.name());
@@ -89,15 +95,15 @@ fn minictl(cluster: &Cluster, arguments: &[&str]) {
     assert!(done.status.success(), "{arguments:?}: {}", text(&done.stderr));
 }
 
-async fn until_said(cluster: &Cluster, arguments: &[&str], part: &str) {
+async fn until_output_contains(cluster: &Cluster, arguments: &[&str], part: &str) {
     wait::until(&format!("minictl {arguments:?} to say {part:?}"), || async {
-        let said = text(&cluster.minictl(arguments).stdout);
-        if said.contains(part) {
+        let output = text(&cluster.minictl(arguments).stdout);
+        if output.contains(part) {
             return Ok(());
         }
-        // Each attempt starts a program.
+        // Wait longer than usual between attempts, because each one starts a minictl process.
         tokio::time::sleep(Duration::from_millis(500)).await;
-        Err(said)
+        Err(output)
     })
     .await;
 }
@@ -117,7 +123,8 @@ async fn without_api_servers_only_movable_pods_end() {
     let job = Started::new(&cluster, job).await;
 
     cluster.local.daemon("apiserver").expect("it runs").kill();
-    // One minute is longer than every timer. An agent that starts in this time must not start the movable pods.
+    // The outage lasts a minute, which is longer than every timeout. The agent restarts meanwhile. It can get no lease,
+    // so it must not start the movable pods.
     tokio::time::sleep(Duration::from_secs(50)).await;
     cluster.local.restart("a").expect("started again");
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -126,7 +133,7 @@ async fn without_api_servers_only_movable_pods_end() {
     cluster.local.restart("apiserver").expect("started again");
     mover.runs_again(&cluster, 137).await;
     job.runs_again(&cluster, 0).await;
-    stayer.is_untouched(&cluster).await;
+    stayer.assert_untouched(&cluster).await;
 }
 
 async fn a_pod_leaves_a_node_whose_agent_stands_still() {
@@ -138,22 +145,22 @@ async fn a_pod_leaves_a_node_whose_agent_stands_still() {
     let toleration = "tolerations: [{operator: Exists, effect: NoExecute, tolerationSeconds: 3600}]";
     let patient = Started::new(&cluster, movable("patient", lost, toleration)).await;
     let neighbour = Started::new(&cluster, movable("neighbour", other, "")).await;
-    // A new agent takes over the lease of its pod.
+    // Restart the other node's agent. The new process must take over the lease of the pod there.
     cluster.local.restart(other).expect("started again");
 
     pause(&mut cluster, lost, true);
     let moved = cluster.until_moved(&mover).await;
-    until_said(&cluster, &["why", "mover"], &format!("Moved: node {lost} is lost")).await;
-    until_said(&cluster, &["why", "stayer"], "the pod waits for its node").await;
-    until_said(&cluster, &["why", "patient"], "made anew for another node in about 3").await;
-    until_said(&cluster, &["describe", "node", lost], "node.kubernetes.io/unreachable:NoExecute").await;
+    until_output_contains(&cluster, &["why", "mover"], &format!("Moved: node {lost} is lost")).await;
+    until_output_contains(&cluster, &["why", "stayer"], "the pod waits for its node").await;
+    until_output_contains(&cluster, &["why", "patient"], "made anew for another node in about 3").await;
+    until_output_contains(&cluster, &["describe", "node", lost], "node.kubernetes.io/unreachable:NoExecute").await;
 
     pause(&mut cluster, lost, false);
     cluster.until_heard(lost).await;
     cluster.leaves_nothing(&mover).await;
     patient.runs_again(&cluster, 137).await;
-    stayer.is_untouched(&cluster).await;
-    neighbour.is_untouched(&cluster).await;
+    stayer.assert_untouched(&cluster).await;
+    neighbour.assert_untouched(&cluster).await;
     assert!(process(&moved).is_some());
     cluster.delete_completely("mover").await;
 }
@@ -172,7 +179,7 @@ async fn a_pod_leaves_a_node_that_is_cut_off() {
     cluster.until_heard("a").await;
     cluster.leaves_nothing(&mover.pod).await;
     cluster.leaves_nothing(&deleted.pod).await;
-    stayer.is_untouched(&cluster).await;
+    stayer.assert_untouched(&cluster).await;
 }
 
 async fn no_pod_moves_while_fewer_than_half_are_heard() {
@@ -180,8 +187,8 @@ async fn no_pod_moves_while_fewer_than_half_are_heard() {
     let mover = Started::new(&cluster, movable("mover", "a", "")).await;
     pause(&mut cluster, "b", true);
     cluster.local.daemon("a").expect("it runs").kill();
-    until_said(&cluster, &["why", "mover"], "MoveHeld: only").await;
-    until_said(&cluster, &["why", "mover"], "while fewer than half of the nodes are heard (1 of 3)").await;
+    until_output_contains(&cluster, &["why", "mover"], "MoveHeld: only").await;
+    until_output_contains(&cluster, &["why", "mover"], "while fewer than half of the nodes are heard (1 of 3)").await;
     assert_eq!(cluster.pod("mover").await.expect("it is there").uid(), mover.pod.uid());
     assert_eq!(process(&mover.pod), None);
 
@@ -193,7 +200,8 @@ async fn no_pod_moves_while_fewer_than_half_are_heard() {
 
 async fn an_operator_taints_a_node_and_deletes_it() {
     let cluster = start(&["a", "b", "c"], 1).await;
-    // The pods of a deleted node go after 40 s. The taint is tested in that time.
+    // The API server removes the pods of a deleted node only after 40 s. The test uses this wait to check taints on
+    // node a.
     let mover = Started::new(&cluster, movable("mover", "c", "")).await;
     cluster.cut_link("c", true);
     minictl(&cluster, &["delete", "node", "c"]);
@@ -205,12 +213,13 @@ async fn an_operator_taints_a_node_and_deletes_it() {
     let late = Started::new(&cluster, plain("late", "a", &tolerating(", tolerationSeconds: 3600"))).await;
     let never = Started::new(&cluster, plain("never", "a", &tolerating(""))).await;
     minictl(&cluster, &["patch", "node", "a", "-p", r#"{"spec":{"taints":[{"key":"repair","effect":"NoExecute"}]}}"#]);
-    until_said(&cluster, &["why", "late"], "the taint repair:NoExecute of its node ends the pod in about 3").await;
-    until_said(&cluster, &["get", "events"], "TaintManagerEviction").await;
+    until_output_contains(&cluster, &["why", "late"], "the taint repair:NoExecute of its node ends the pod in about 3")
+        .await;
+    until_output_contains(&cluster, &["get", "events"], "TaintManagerEviction").await;
 
     assert_eq!(cluster.until_moved(&mover.pod).await.node_name(), Some("b"));
     cluster.leaves_nothing(&at_once.pod).await;
     cluster.leaves_nothing(&soon.pod).await;
-    late.is_untouched(&cluster).await;
-    never.is_untouched(&cluster).await;
+    late.assert_untouched(&cluster).await;
+    never.assert_untouched(&cluster).await;
 }

@@ -1,5 +1,8 @@
 //! Kills agents, supervisors, infra containers and the control plane. Each test checks which containers restart and
 //! which keep running.
+//!
+//! The *agent* manages a node. Each pod has a *supervisor* process, which runs its containers, and an *infra container*
+//! (`pause`), which holds its namespaces.
 
 use std::path::Path;
 
@@ -219,8 +222,8 @@ async fn an_api_server_with_an_empty_store_ends_no_pod_until_the_operator_says_s
     until_counts(&cluster, (1, [0, 0])).await;
     assert_eq!(app_and_other(&created), before, "nothing was restarted");
     let refused = cluster.minictl(&["node", "accept", "node"]);
-    let told = text(&refused.stderr);
-    assert!(!refused.status.success() && told.contains("belongs to this cluster already"), "{told}");
+    let error_text = text(&refused.stderr);
+    assert!(!refused.status.success() && error_text.contains("belongs to this cluster already"), "{error_text}");
 
     restart_with_store(&mut cluster, lose);
     until_node_is(&cluster, "OtherCluster").await;

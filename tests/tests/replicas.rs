@@ -15,7 +15,8 @@ use minipod_tests::kernel::{self, Process};
 use minipod_tests::wait;
 
 const SERVERS: [&str; 3] = ["apiserver-0", "apiserver-1", "apiserver-2"];
-/// The node grace time. It is short, so that the test can stop a server for longer.
+/// The time without a heartbeat after which a node counts as not ready. It is short, so that the test can stop a server
+/// for longer than this time.
 const GRACE: Duration = Duration::from_secs(5);
 const NODES: [&str; 3] = ["node-a", "node-b", "node-c"];
 
@@ -82,14 +83,14 @@ impl Running {
         }
     }
 
-    /// Reads every pod's log and runs a program in every pod through the given server, even if another server holds the
-    /// node's session.
+    /// Reads every pod's log and runs a program in every pod through the given server, even if the pod's node is
+    /// connected to another server.
     async fn are_reached_through(&self, server: &str) {
         let client = client_of(server);
         for name in self.pods.keys() {
             wait::until(&format!("{name} to be reached through {server}"), || async {
-                let said = exec(&client, name, "app", &["hostname"]).await?;
-                assert_eq!(said.trim(), name);
+                let hostname = exec(&client, name, "app", &["hostname"]).await?;
+                assert_eq!(hostname.trim(), name);
                 let log = logs(&client, name, "app").await?;
                 if log == format!("this is {name}\n") { Ok(()) } else { Err(log) }
             })
@@ -145,8 +146,8 @@ async fn any_api_server_may_die_or_stand_still_and_pods_do_not_notice() {
         running.are_reached_through(server).await;
     }
 
-    // Kill each server once, so that one of them is the store's leader. The others must do all the work in the
-    // meantime, and the killed server must work again after its restart.
+    // Kill each server once, so that the store's leader is killed too. The others must do all the work in the meantime,
+    // and the killed server must work again after its restart.
     for dead in 0..3 {
         cluster.local.daemon(SERVERS[dead]).expect("it runs").kill();
         let name = format!("without-{dead}");
@@ -202,7 +203,7 @@ async fn a_wrong_list_of_servers_is_refused_by_every_program() {
         let mut command = std::process::Command::new(bin_dir().join(program));
         command.args(arguments).arg(format!("--server={list}")).stdin(std::process::Stdio::null());
         let output = command.output().expect("it starts");
-        let said = text(&output.stderr);
-        assert!(!output.status.success() && said.contains(want), "{program}: {said}");
+        let error_text = text(&output.stderr);
+        assert!(!output.status.success() && error_text.contains(want), "{program}: {error_text}");
     }
 }

@@ -55,12 +55,12 @@ async fn ten_schedulers_never_bind_twice_nor_overcommit_and_bind_all_that_fits()
     wait::until("the rest to be told why", || async {
         let pods = client.list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?.items;
         let waiting: Vec<&Pod> = pods.iter().filter(|pod| pod.node_name().is_none()).collect();
-        let told = |pod: &&&Pod| pod.condition("PodScheduled").is_some_and(|c| c.message.contains("cpu"));
-        let told = waiting.iter().filter(told).count();
-        if waiting.len() == PODS - FIT && told == waiting.len() {
+        let explained = |pod: &&&Pod| pod.condition("PodScheduled").is_some_and(|c| c.message.contains("cpu"));
+        let explained = waiting.iter().filter(explained).count();
+        if waiting.len() == PODS - FIT && explained == waiting.len() {
             Ok(())
         } else {
-            Err(format!("{} wait, {told} are told why", waiting.len()))
+            Err(format!("{} wait, {explained} are told why", waiting.len()))
         }
     })
     .await;
@@ -129,8 +129,8 @@ async fn audit(client: Client, revision: i64) -> usize {
 
 const ZONES: usize = 3;
 const ZONED_NODES: usize = 12;
-/// Number of the [`ruled_pods`] that fit in any order of binding. The sum is in the order `lone`, `zonal`, `even`,
-/// `thin`, `flock`, `shy`.
+/// Number of the [`ruled_pods`] that fit in any order of binding. The sum has a term for each kind of pod in that
+/// function: `lone`, `zonal`, `even`, `thin`, `flock` and `shy`.
 const RULED_FIT: usize = 48 + 12 + 60 + 48 + 32 + 24;
 /// Number of all [`ruled_pods`]. Four pods of `zonal` never fit, and the four `guard` pods fit only in some orders.
 const RULED: usize = RULED_FIT + 4 + 4;
@@ -229,27 +229,27 @@ async fn six_schedulers_at_two_servers_break_no_rule_between_pods() {
 async fn audit_rules(client: Client, revision: i64, mut world: reference::World) -> usize {
     let mut watch = client.watch::<Pod>(&Query::all(), revision).await.expect("watched");
     let mut bound = HashSet::new();
-    let (mut at, mut news) = (revision, Vec::new());
-    let mut settle = |at: i64, news: &mut Vec<(Pod, String)>| {
-        let judged = world.bind_in_some_order(&std::mem::take(news));
+    let (mut at, mut new_bindings) = (revision, Vec::new());
+    let mut check_transaction = |at: i64, new_bindings: &mut Vec<(Pod, String)>| {
+        let judged = world.bind_in_some_order(&std::mem::take(new_bindings));
         judged.unwrap_or_else(|broken| panic!("revision {at} breaks a rule: {broken}"));
     };
     loop {
         let patience = if bound.len() < RULED_FIT { wait::PATIENCE } else { Duration::from_secs(5) };
         let Ok(change) = tokio::time::timeout(patience, watch.next()).await else {
-            settle(at, &mut news);
+            check_transaction(at, &mut new_bindings);
             return bound.len();
         };
         let change = change.expect("the watch lives").expect("the watch goes on");
         let (ChangeKind::Added(pod) | ChangeKind::Modified(pod)) = change.kind else { continue };
         if pod.revision() != at {
-            settle(at, &mut news);
+            check_transaction(at, &mut new_bindings);
             at = pod.revision();
         }
         if let Some(node) = pod.node_name().map(str::to_owned)
             && bound.insert(pod.name().to_owned())
         {
-            news.push((pod, node));
+            new_bindings.push((pod, node));
         }
     }
 }
@@ -299,8 +299,8 @@ async fn why_and_fit_are_answered_by_the_scheduler_through_the_api_server() {
     .await;
     assert!(why.contains("free 2 cpu"), "{why}");
     assert!(why.contains("all of the node is 1 cpu, the pod asks for 3"), "{why}");
-    let told: serde_json::Value = serde_json::from_str(&ask(&["why", "second", "-o", "json"]).0).expect("JSON");
-    assert_eq!(told["nodes"][0]["shortfalls"][0]["missing"], "2", "{told}");
+    let explanation: serde_json::Value = serde_json::from_str(&ask(&["why", "second", "-o", "json"]).0).expect("JSON");
+    assert_eq!(explanation["nodes"][0]["shortfalls"][0]["missing"], "2", "{explanation}");
 
     // If one scheduler does not answer, another one of the same name must. If none is left, minictl shows the pod's
     // condition.

@@ -1,5 +1,8 @@
 //! The encryption of Secrets in the store, with real processes: rotations, backups, and servers that lack the key. The
 //! tests run the commands of docs/secrets.md.
+//!
+//! A *rotation* makes a new key and encrypts all Secrets with it. The tests *plant* a known value in Secrets, and then
+//! search files and logs for it as plain text.
 
 mod support;
 
@@ -16,14 +19,14 @@ use support::{Process, Server, planted, start_etcd, temporary, until};
 
 const ROTATE: [&str; 2] = ["secrets", "rotate-key"];
 const NOWHERE: [&str; 0] = [];
-/// With this flag a rotation soon knows that a killed server does not run.
+/// A short grace time, so that a rotation soon counts a killed API server as not running.
 const GRACE: &str = "--node-grace=2s";
 const SECURE: [&str; 2] = ["--secure-listen=127.0.0.1:0", GRACE];
 const PLAIN: [&str; 2] = ["--secure-listen=off", GRACE];
 
 impl Server {
     fn plant(&self, name: &str) {
-        planted::apply(&planted::secret(name), |apply| self.told(apply));
+        planted::apply(&planted::secret(name), |apply| self.stdout_of(apply));
     }
 
     /// Waits until the server lists these Secrets, and shows each with its value.
@@ -34,7 +37,7 @@ impl Server {
         });
         assert_eq!(listed.replace("secret/", "").lines().collect::<Vec<_>>(), names);
         for name in names {
-            assert!(planted::is_in(&self.told(&["get", "secret", name, "-o", "json"])), "{name}");
+            assert!(planted::is_in(&self.stdout_of(&["get", "secret", name, "-o", "json"])), "{name}");
         }
     }
 
@@ -42,8 +45,8 @@ impl Server {
         until(name, || fs::read_to_string(self.dir.join(name)).map_err(|_| self.log()))
     }
 
-    /// Returns what minictl says on standard error.
-    fn noted(&self, arguments: &[&str]) -> String {
+    /// Runs minictl and returns its standard error. minictl must succeed.
+    fn stderr_of(&self, arguments: &[&str]) -> String {
         let output = self.minictl(arguments);
         assert!(output.status.success(), "{arguments:?}: {}{}", text(&output.stderr), self.log());
         text(&output.stderr)
@@ -55,7 +58,7 @@ impl Server {
     }
 }
 
-fn word(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
@@ -65,7 +68,7 @@ fn a_new_cluster_has_a_secret_in_no_file_log_or_error() {
     let mut server = Server::new(&root, "new");
     server.start_embedded(&PLAIN);
     server.plant("one");
-    server.told(&["label", "secret", "one", "changed=yes"]);
+    server.stdout_of(&["label", "secret", "one", "changed=yes"]);
     server.shows(&["one"]);
     for invalid in [
         "data: {a: VALUE}",
@@ -84,20 +87,21 @@ fn a_new_cluster_has_a_secret_in_no_file_log_or_error() {
     ] {
         for name in ["one", "new"] {
             let manifest = format!("apiVersion: v1\nkind: Secret\nmetadata: {{name: {name}}}\n{invalid}\n");
-            let said = planted::apply(&manifest.replace("VALUE", planted::VALUE), |apply| server.refused(apply));
-            assert!(!planted::is_in(&said), "{said}");
+            let error_output =
+                planted::apply(&manifest.replace("VALUE", planted::VALUE), |apply| server.refused(apply));
+            assert!(!planted::is_in(&error_output), "{error_output}");
         }
     }
-    let said =
+    let error_output =
         server.refused(&["patch", "secret", "one", "-p", &format!(r#"{{"data":{{"a":"{}"}}}}"#, planted::VALUE)]);
-    assert!(said.contains("want base64") && !planted::is_in(&said), "{said}");
+    assert!(error_output.contains("want base64") && !planted::is_in(&error_output), "{error_output}");
     let backup = root.path().join("backup.db");
-    server.told(&["store", "snapshot", word(&backup)]);
+    server.stdout_of(&["store", "snapshot", path_str(&backup)]);
     assert_eq!(planted::search(root.path()), NOWHERE);
 
-    // The same search finds the value of an object that is not encrypted.
-    planted::apply(&planted::secret("map").replace("Secret", "ConfigMap"), |apply| server.told(apply));
-    server.told(&["store", "snapshot", word(&backup)]);
+    // Check that the search works: it must find the value in a ConfigMap, which is not encrypted.
+    planted::apply(&planted::secret("map").replace("Secret", "ConfigMap"), |apply| server.stdout_of(apply));
+    server.stdout_of(&["store", "snapshot", path_str(&backup)]);
     assert_eq!(planted::search(root.path()).len(), 2, "the log and the snapshot");
 }
 
@@ -108,15 +112,18 @@ fn a_backup_brings_its_keys_and_without_them_everything_else_works() {
     let mut first = Server::new(&root, "first");
     first.start_embedded(&SECURE);
     first.plant("one");
-    assert!(first.noted(&["store", "snapshot", word(&old), "--no-keys"]).contains("also needs the cluster's keys"));
-    first.told(&ROTATE);
-    assert!(first.noted(&["store", "snapshot", word(&new)]).contains(word(&keys)));
+    assert!(
+        first.stderr_of(&["store", "snapshot", path_str(&old), "--no-keys"]).contains("also needs the cluster's keys")
+    );
+    first.stdout_of(&ROTATE);
+    assert!(first.stderr_of(&["store", "snapshot", path_str(&new)]).contains(path_str(&keys)));
     assert_eq!(keys.metadata().expect("the keys").permissions().mode() & 0o777, 0o600);
     first.stop();
     let restore = |name, snapshot: &Path, note| {
         let mut server = Server::new(&root, name);
-        let said = server.noted(&["store", "restore", word(snapshot), "--data-dir", word(&server.dir)]);
-        assert!(said.contains(note), "{said}");
+        let error_output =
+            server.stderr_of(&["store", "restore", path_str(snapshot), "--data-dir", path_str(&server.dir)]);
+        assert!(error_output.contains(note), "{error_output}");
         server.start_embedded(&SECURE);
         server
     };
@@ -125,28 +132,31 @@ fn a_backup_brings_its_keys_and_without_them_everything_else_works() {
     whole.shows(&["one"]);
     assert_eq!(whole.await_file("pki/ca.pem"), first.await_file("pki/ca.pem"));
 
-    // The keys of a later backup open an earlier snapshot, and the running server takes them.
+    // The keys of a later backup must decrypt an earlier snapshot, and the server must load them without a restart.
     let late = restore("late", &old, "old.db.keys is missing");
     let needs_key = |arguments: &[&str]| {
-        let said = late.refused(arguments);
-        assert!(said.contains("no key to") && said.contains("put secrets.key"), "{arguments:?}: {said}");
+        let error_output = late.refused(arguments);
+        assert!(
+            error_output.contains("no key to") && error_output.contains("put secrets.key"),
+            "{arguments:?}: {error_output}"
+        );
     };
     for arguments in [&["get", "secret", "one"][..], &["get", "secrets", "-A"], &["delete", "secret", "one"], &ROTATE] {
         needs_key(arguments);
     }
     planted::apply(&planted::secret("two"), needs_key);
-    late.told(&["create", "namespace", "other"]);
-    late.told(&["get", "secrets", "-n", "other"]);
+    late.stdout_of(&["create", "namespace", "other"]);
+    late.stdout_of(&["get", "secrets", "-n", "other"]);
     fs::create_dir_all(late.dir.join("pki")).expect("a directory");
     fs::copy(&keys, late.dir.join("pki/backup.keys")).expect("copied");
     late.shows(&["one"]);
 
     let lost = restore("lost", &old, "old.db.keys is missing");
-    assert!(lost.told(&["secrets", "rotate-key", "--discard-lost"]).contains("secret default/one deleted"));
+    assert!(lost.stdout_of(&["secrets", "rotate-key", "--discard-lost"]).contains("secret default/one deleted"));
     lost.plant("two");
     lost.shows(&["two"]);
     lost.await_file("pki/admin.conf");
-    lost.told(&["--kubeconfig", word(&lost.dir.join("pki/admin.conf")), "get", "secret", "two"]);
+    lost.stdout_of(&["--kubeconfig", path_str(&lost.dir.join("pki/admin.conf")), "get", "secret", "two"]);
     assert_eq!(planted::search(root.path()), NOWHERE);
 }
 
@@ -171,13 +181,14 @@ fn three_servers_rotate_while_one_is_away() {
     servers.iter().for_each(Server::await_health);
     servers.iter().zip(names).for_each(|(server, name)| server.plant(name));
     let [a, b, c] = &mut servers;
-    // A deleted ConfigMap shows whether former values leave the files.
-    planted::apply(&planted::secret("map").replace("Secret", "ConfigMap"), |apply| c.told(apply));
-    c.told(&["delete", "configmap", "map"]);
+    // A rotation must purge old values from the store's files. A deleted ConfigMap shows this, because its value is not
+    // encrypted and so a search can find it.
+    planted::apply(&planted::secret("map").replace("Secret", "ConfigMap"), |apply| c.stdout_of(apply));
+    c.stdout_of(&["delete", "configmap", "map"]);
     c.stop();
     a.shows(&names);
 
-    assert!(a.noted(&ROTATE).contains("member c is away"));
+    assert!(a.stderr_of(&ROTATE).contains("member c is away"));
     let keys = a.await_file("pki/secrets.key");
     let newest = keys.split_whitespace().last().expect("a key");
     let state =
@@ -185,13 +196,13 @@ fn three_servers_rotate_while_one_is_away() {
     assert_eq!([&*a, b, c].map(state), [(true, 0), (true, 0), (false, 1)]);
     b.plant("d");
 
-    // The server that made the key is not needed for it.
+    // Server c has missed the rotation. It must get the new key even when server a, which made the key, is down.
     drop(a.process.take());
     spawn(c, "c");
     c.shows(&["a", "b", "c", "d"]);
     c.await_file("purged");
     assert_eq!(state(c), (true, 0));
-    a.told(&["store", "verify", word(&a.dir)]);
+    a.stdout_of(&["store", "verify", path_str(&a.dir)]);
 }
 
 #[test]
@@ -202,25 +213,25 @@ fn no_write_during_rotations_fails_or_gets_lost() {
     server.plant("one");
     let mut writes = 0;
     std::thread::scope(|scope| {
-        let rotations = scope.spawn(|| [(); 3].map(|()| server.told(&ROTATE)));
+        let rotations = scope.spawn(|| [(); 3].map(|()| server.stdout_of(&ROTATE)));
         while !rotations.is_finished() {
-            server.told(&["label", "secret", "one", &format!("write-{writes}=done")]);
+            server.stdout_of(&["label", "secret", "one", &format!("write-{writes}=done")]);
             writes += 1;
         }
     });
     server.stop();
-    // The newest key alone is enough.
+    // All Secrets must now be encrypted with the newest key, so the server must work without the older keys.
     let keys = server.await_file("pki/secrets.key");
     fs::write(server.dir.join("pki/secrets.key"), keys.lines().nth(3).expect("four keys")).expect("written");
     server.start_embedded(&PLAIN);
-    assert_eq!(server.told(&["get", "secret", "one", "-o", "json"]).matches("write-").count(), writes);
+    assert_eq!(server.stdout_of(&["get", "secret", "one", "-o", "json"]).matches("write-").count(), writes);
 }
 
 #[test]
 fn servers_of_an_etcd_share_a_directory_have_none_or_get_files_by_flags() {
     let root = temporary();
     let (_etcd, etcd) = start_etcd(&root);
-    // Not even root can make a directory below a file.
+    // This server must have no usable data directory. A file at the directory's path ensures that, even for root.
     let mut homeless = Server::new(&root, "homeless");
     fs::write(&homeless.dir, "").expect("written");
     homeless.start_on(&etcd, &PLAIN);
@@ -232,8 +243,8 @@ fn servers_of_an_etcd_share_a_directory_have_none_or_get_files_by_flags() {
         sharing.iter_mut().for_each(|server| drop(scope.spawn(|| server.start_on(&etcd, &PLAIN))))
     });
     until("the server without a directory has the CA", || {
-        let said = homeless.log();
-        if said.contains("only in memory") { Ok(()) } else { Err(said) }
+        let error_output = homeless.log();
+        if error_output.contains("only in memory") { Ok(()) } else { Err(error_output) }
     });
     let mut flagged = Server::new(&root, "flagged");
     let files = [("ca-cert", "ca.pem"), ("ca-key", "ca-key.pem"), ("secrets-key", "secrets.key")];
@@ -243,11 +254,11 @@ fn servers_of_an_etcd_share_a_directory_have_none_or_get_files_by_flags() {
 
     let backup = root.path().join("backup.db");
     let copies = || {
-        flagged.told(&["store", "snapshot", word(&backup)]);
+        flagged.stdout_of(&["store", "snapshot", path_str(&backup)]);
         planted::search(&backup).len() + planted::search(&root.path().join("etcd/member/snap")).len()
     };
     assert_eq!(copies(), 2, "a server that cannot save a key does not encrypt");
-    assert!(flagged.noted(&ROTATE).contains("write-ahead log"));
+    assert!(flagged.stderr_of(&ROTATE).contains("write-ahead log"));
     homeless.plant("two");
     assert_eq!(copies(), 0);
     sharing.iter().chain([&homeless, &flagged]).for_each(|server| server.shows(&["one", "two"]));
@@ -255,7 +266,8 @@ fn servers_of_an_etcd_share_a_directory_have_none_or_get_files_by_flags() {
     let keys: serde_json::Value = serde_json::from_slice(&keys).expect("JSON");
     assert!(keys["tokens.key"] == sharing[0].await_file("pki/tokens.key"), "all servers sign tokens with one key");
 
-    // The others fetch the key of a server without a plain port with their certificates.
+    // A server that has only a TLS port rotates the key. The other servers must log in there with their certificates to
+    // fetch the new key.
     let dir = root.path().join("closed");
     let own = [
         format!("--store=etcd://{etcd}"),
@@ -265,15 +277,16 @@ fn servers_of_an_etcd_share_a_directory_have_none_or_get_files_by_flags() {
     ];
     let closed = Process::start(&bin_dir().join("minipod-apiserver"), &own, dir.with_extension("log"));
     let login = dir.join("pki/admin.conf");
-    until("the login", || login.metadata().map_err(|_| closed.said()));
-    homeless.told(&["--kubeconfig", word(&login), ROTATE[0], ROTATE[1]]);
+    until("the login", || login.metadata().map_err(|_| closed.log_text()));
+    homeless.stdout_of(&["--kubeconfig", path_str(&login), ROTATE[0], ROTATE[1]]);
     homeless.shows(&["one", "two"]);
 }
 
 #[tokio::test]
 async fn a_server_without_the_key_empties_no_volume_and_starts_other_pods() {
     let mut cluster = Cluster::start(&[("node", "1Gi")]).await;
-    // The first key of a local cluster comes from a flag. The key of a rotation is only in the data directory.
+    // The test needs a key that it can take away. The cluster's first key comes from a flag, so rotate: the new key is
+    // only in the data directory.
     assert!(cluster.minictl(&[ROTATE[0], ROTATE[1]]).status.success());
     assert!(planted::apply(&planted::secret("one"), |apply| cluster.minictl(apply)).status.success());
     cluster.create(pod(&planted::pod("before", "node", "one"))).await;

@@ -88,7 +88,7 @@ impl Site {
         self.until_works(&format!("etcdctl --endpoints=https://{} {login} {line}", self.etcd)).await;
     }
 
-    /// Starts an API server without a plain port. `name` is also its data directory.
+    /// Starts an API server that accepts only TLS. `name` is the name of its log and of its data directory.
     fn start_apiserver(&self, name: &str, flags: &str) -> Process {
         let line = format!(
             "minipod-apiserver --store=etcd://{} --data-dir={name} --listen=off --secure-listen=127.0.0.1:0 {flags} \
@@ -121,7 +121,8 @@ async fn a_server_logs_in_again_and_follows_new_certificates() {
     let status = site.minictl("a", "store status").await;
     assert!(status.contains(" 100"), "the quota comes from etcd's metrics: {status}");
 
-    // A password change ends the user's tokens. Then the etcd starts with certificates of another authority.
+    // Setting the password makes etcd revoke the user's tokens, so the API server must log in again. Then etcd restarts
+    // with certificates of another authority, so the API server must reload its certificate files.
     let change = format!(
         "echo sesame | etcdctl --endpoints=https://{} --cacert=certs/ca.pem --cert=certs/api.pem \
          --key=certs/api-key.pem --user=root:sesame user passwd root --interactive=false",
@@ -150,7 +151,7 @@ async fn a_further_server_gets_the_keys_with_a_token() {
     let _late = site.start_apiserver("late", &join);
     site.until_logged("late", "the join token was used already").await;
 
-    // The used token may stay in the command line.
+    // A server that has joined must be able to restart with the same flags, although its join token is used up.
     drop(joined);
     let _again = site.start_apiserver("b", &join);
     site.minictl("b", "get secret key").await;

@@ -31,12 +31,12 @@ impl Server {
     }
 
     fn config_maps(&self) -> Vec<String> {
-        let names = self.told(&["get", "configmaps", "-o", "name"]);
+        let names = self.stdout_of(&["get", "configmaps", "-o", "name"]);
         names.lines().filter(|name| *name != "configmap/kube-root-ca.crt").map(str::to_owned).collect()
     }
 
     fn status(&self) -> Value {
-        serde_json::from_str(&self.told(&["store", "status", "-o", "json"])).expect("JSON")
+        serde_json::from_str(&self.stdout_of(&["store", "status", "-o", "json"])).expect("JSON")
     }
 }
 
@@ -46,7 +46,7 @@ fn etcdctl(endpoint: &str, arguments: &[&str]) -> Output {
     command.output().expect("etcdctl does not start: install Debian's etcd-client (apt-get install etcd-client)")
 }
 
-fn etcdctl_told(endpoint: &str, arguments: &[&str]) -> String {
+fn etcdctl_stdout(endpoint: &str, arguments: &[&str]) -> String {
     let output = etcdctl(endpoint, arguments);
     assert!(output.status.success(), "etcdctl {arguments:?}: {}", text(&output.stderr));
     text(&output.stdout)
@@ -61,14 +61,14 @@ fn a_store_is_looked_at_saved_checked_and_restored() {
         server.must_apply(&root, name, "before");
     }
 
-    let table = server.told(&["store", "status"]);
+    let table = server.stdout_of(&["store", "status"]);
     let row: Vec<&str> = table.lines().nth(1).expect("a member").split_whitespace().collect();
     assert_eq!((row[1], row[2], row[8], row[9]), ("default", "leader", "2Gi", "3.5.13+minipod"), "{table}");
     assert_eq!(table.lines().count(), 2, "nothing is wrong: {table}");
     let status = server.status();
     assert_eq!((&status["kind"], &status["alarms"]), (&"embedded".into(), &Value::Array(Vec::new())), "{status}");
     let endpoint = server.endpoint();
-    assert!(server.told(&["store", "status", "--endpoints", &endpoint]).contains("leader"));
+    assert!(server.stdout_of(&["store", "status", "--endpoints", &endpoint]).contains("leader"));
     let metrics = server.http("/metrics");
     for name in ["minipod_store_is_leader 1", "minipod_store_alarms_no_space 0", "minipod_store_quota_bytes 2147483648"]
     {
@@ -88,35 +88,35 @@ fn a_store_is_looked_at_saved_checked_and_restored() {
 
     let saved = root.path().join("saved.db");
     let saved_text = saved.to_string_lossy().into_owned();
-    let said = server.told(&["store", "snapshot", &saved_text, "--endpoints", &endpoint]);
-    assert!(said.starts_with(&format!("saved {saved_text}: ")) && said.contains(" keys, hash "), "{said}");
+    let message = server.stdout_of(&["store", "snapshot", &saved_text, "--endpoints", &endpoint]);
+    assert!(message.starts_with(&format!("saved {saved_text}: ")) && message.contains(" keys, hash "), "{message}");
     assert!(etcdctl(&endpoint, &["snapshot", "status", &saved_text]).status.success());
     let mode = saved.metadata().expect("the snapshot").permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "others could read the Secrets in it");
     // The API server can also deliver a snapshot, even if its store does not listen on a port.
     let through_api = root.path().join("through-api.db");
-    let said = server.told(&["store", "snapshot", &through_api.to_string_lossy()]);
-    assert!(said.starts_with("saved ") && !said.contains(" 0 keys"), "{said}");
+    let message = server.stdout_of(&["store", "snapshot", &through_api.to_string_lossy()]);
+    assert!(message.starts_with("saved ") && !message.contains(" 0 keys"), "{message}");
     assert_eq!(through_api.metadata().expect("the snapshot").permissions().mode() & 0o777, 0o600);
     assert!(!root.path().join("through-api.db.part").exists());
-    let verified = server.told(&["store", "verify", &saved_text]);
+    let verified = server.stdout_of(&["store", "verify", &saved_text]);
     assert!(verified.contains("form etcd\nchecksum yes\n") && verified.contains("\nrevision "), "{verified}");
     let data = server.dir.to_string_lossy().into_owned();
     assert!(server.refused(&["store", "verify", &data]).contains("is in use by another process"));
     server.must_apply(&root, "three", "after");
     server.stop();
 
-    let whole = server.told(&["store", "verify", &data]);
+    let whole = server.stdout_of(&["store", "verify", &data]);
     assert!(whole.contains("\nhash ") && whole.contains("\nsnapshot 1 term 1\n"), "{whole}");
-    assert!(server.told(&["store", "dump", &data]).contains(" record 0 term "));
+    assert!(server.stdout_of(&["store", "dump", &data]).contains(" record 0 term "));
     let segment = server.dir.join("wal/0000000000000001.wal");
     let good = fs::read(&segment).expect("the log");
     let middle = good.iter().rposition(|byte| *byte != 0).expect("records") / 2;
     let mut bad = good.clone();
     bad[middle] ^= 1;
     fs::write(&segment, &bad).expect("written");
-    let said = server.refused(&["store", "verify", &data]);
-    assert!(said.contains("0000000000000001.wal is damaged at offset") && said.contains("restore"), "{said}");
+    let message = server.refused(&["store", "verify", &data]);
+    assert!(message.contains("0000000000000001.wal is damaged at offset") && message.contains("restore"), "{message}");
     fs::write(&segment, &good).expect("written");
 
     let mut damaged = fs::read(&saved).expect("the snapshot");
@@ -124,12 +124,12 @@ fn a_store_is_looked_at_saved_checked_and_restored() {
     damaged[at] ^= 1;
     let damaged_file = root.path().join("damaged.db");
     fs::write(&damaged_file, damaged).expect("written");
-    let said = server.refused(&["store", "verify", &damaged_file.to_string_lossy()]);
-    assert!(said.contains("the digest at offset") && said.contains("hint: use an older snapshot"), "{said}");
+    let message = server.refused(&["store", "verify", &damaged_file.to_string_lossy()]);
+    assert!(message.contains("the digest at offset") && message.contains("hint: use an older snapshot"), "{message}");
 
     let mut again = Server::new(&root, "again");
     let new_dir = again.dir.to_string_lossy().into_owned();
-    let restored = again.told(&["store", "restore", &saved_text, "--data-dir", &new_dir]);
+    let restored = again.stdout_of(&["store", "restore", &saved_text, "--data-dir", &new_dir]);
     let revision: i64 =
         restored.trim_end().rsplit(' ').next().and_then(|number| number.parse().ok()).expect("a revision");
     assert!(revision > 1_000_000_000, "everybody who has seen more must list anew: {restored}");
@@ -140,9 +140,9 @@ fn a_store_is_looked_at_saved_checked_and_restored() {
     assert!(again.status()["members"][0]["status"]["revision"].as_i64().expect("a number") > revision);
     let second = root.path().join("second.db").to_string_lossy().into_owned();
     let endpoint = again.endpoint();
-    again.told(&["store", "snapshot", &second, "--endpoints", &endpoint]);
+    again.stdout_of(&["store", "snapshot", &second, "--endpoints", &endpoint]);
     let equal = until("nobody writes between the snapshot and the comparison", || {
-        again.told(&["store", "snapshot", &second, "--endpoints", &endpoint]);
+        again.stdout_of(&["store", "snapshot", &second, "--endpoints", &endpoint]);
         let output = again.minictl(&["store", "verify", &second, "--against", &endpoint]);
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     });
@@ -181,7 +181,7 @@ fn members_are_told_apart_removed_and_added() {
     let seen = states(a);
     assert_eq!(seen[..2], healthy[..2]);
     assert!(!seen[2].1 && seen[2].2.contains("does not answer"), "{seen:?}");
-    assert!(a.told(&["store", "status"]).contains("unreachable"));
+    assert!(a.stdout_of(&["store", "status"]).contains("unreachable"));
     let member = |verb, name| ["store", "member", verb, name];
     for (arguments, words) in [
         (member("remove", "b"), "without b the store would lose its quorum"),
@@ -191,20 +191,20 @@ fn members_are_told_apart_removed_and_added() {
         (member("add", "c"), "c is a member already"),
         (member("add", "x"), "\"x\" is not in --peers"),
     ] {
-        let said = a.refused(&arguments);
-        assert!(said.contains(words), "{arguments:?}: {said}");
+        let message = a.refused(&arguments);
+        assert!(message.contains(words), "{arguments:?}: {message}");
     }
 
     // The member loses its disk. It can join again after its old entry is removed, either by itself or as a newly added
     // member.
     for is_added in [false, true] {
-        let said = a.told(&member("remove", "c"));
-        assert!(said.starts_with("member c removed\n"), "{said}");
-        let list = b.told(&["store", "member", "list"]);
+        let message = a.stdout_of(&member("remove", "c"));
+        assert!(message.starts_with("member c removed\n"), "{message}");
+        let list = b.stdout_of(&["store", "member", "list"]);
         assert_eq!(list.lines().count(), 3, "{list}");
         if is_added {
-            let said = b.told(&member("add", "c"));
-            assert!(said.starts_with("member c added\n") && said.lines().count() == 5, "{said}");
+            let message = b.stdout_of(&member("add", "c"));
+            assert!(message.starts_with("member c added\n") && message.lines().count() == 5, "{message}");
         }
         fs::remove_dir_all(&c.dir).expect("removed");
         spawn(c, "c");
@@ -233,9 +233,9 @@ fn a_snapshot_comes_from_the_usual_port_where_no_api_server_answers() {
         cat "$DIR/said" "$DIR/log""#;
     let mut command = Command::new("unshare");
     command.args(["--net", "bash", "-c", script]).env("BIN", bin_dir()).env("DIR", root.path()).stdin(Stdio::null());
-    let said = text(&command.output().expect("unshare runs").stdout);
-    assert!(said.starts_with("saved "), "{said}");
-    assert!(said.contains("no API server answers") && said.contains("the store at 127.0.0.1:2379"), "{said}");
+    let message = text(&command.output().expect("unshare runs").stdout);
+    assert!(message.starts_with("saved "), "{message}");
+    assert!(message.contains("no API server answers") && message.contains("the store at 127.0.0.1:2379"), "{message}");
 }
 
 #[test]
@@ -245,28 +245,28 @@ fn objects_move_to_an_etcd_and_back() {
     server.start_embedded(&[]);
     server.must_apply(&root, "ours", "x");
     let saved = root.path().join("ours.db").to_string_lossy().into_owned();
-    server.told(&["store", "snapshot", &saved, "--endpoints", &server.endpoint()]);
+    server.stdout_of(&["store", "snapshot", &saved, "--endpoints", &server.endpoint()]);
     server.stop();
 
     let data = root.path().join("etcd").to_string_lossy().into_owned();
-    etcdctl_told("127.0.0.1:1", &["snapshot", "restore", &saved, "--data-dir", &data]);
+    etcdctl_stdout("127.0.0.1:1", &["snapshot", "restore", &saved, "--data-dir", &data]);
     let (etcd, client) = start_etcd(&root);
     let mut on_etcd = Server::new(&root, "on-etcd");
     on_etcd.start(&[&format!("--store=etcd://{client}")]);
     assert_eq!(on_etcd.config_maps(), ["configmap/ours"]);
     on_etcd.must_apply(&root, "theirs", "y");
-    let table = on_etcd.told(&["store", "status"]);
+    let table = on_etcd.stdout_of(&["store", "status"]);
     assert!(table.contains("leader") && table.contains(" 3.4."), "{table}");
     assert!(table.contains(" 1Gi "), "etcd 3.4 tells its quota among its metrics alone: {table}");
     let back = root.path().join("back.db").to_string_lossy().into_owned();
-    on_etcd.told(&["store", "snapshot", &back]);
-    let said = on_etcd.refused(&["store", "verify", &back, "--against", &client]);
-    assert!(said.contains("an etcd answers there"), "{said}");
+    on_etcd.stdout_of(&["store", "snapshot", &back]);
+    let message = on_etcd.refused(&["store", "verify", &back, "--against", &client]);
+    assert!(message.contains("an etcd answers there"), "{message}");
     on_etcd.stop();
     drop(etcd);
 
     let mut home = Server::new(&root, "home");
-    home.told(&["store", "restore", &back, "--data-dir", &home.dir.to_string_lossy()]);
+    home.stdout_of(&["store", "restore", &back, "--data-dir", &home.dir.to_string_lossy()]);
     home.start_embedded(&[]);
     assert_eq!(home.config_maps(), ["configmap/ours", "configmap/theirs"]);
     home.must_apply(&root, "more", "z");
@@ -280,26 +280,29 @@ fn a_full_store_says_so_keeps_room_for_deleting_and_recovers_by_itself() {
     server.start_embedded(&["--store-quota=16Mi", "--keep-history=1s"]);
     let endpoint = server.endpoint();
     let megabyte = "x".repeat(1_000_000);
-    let mut taken = 0;
-    let said = until("the store is nearly full", || {
+    let mut accepted = 0;
+    let message = until("the store is nearly full", || {
         // `create` and not `apply`: `apply` stores a copy of the manifest in an annotation, and annotations cannot be
         // this large.
-        let output = server.send("create", &root, &format!("large-{taken}"), &megabyte);
+        let output = server.send("create", &root, &format!("large-{accepted}"), &megabyte);
         if output.status.success() {
-            taken += 1;
-            return Err(format!("{taken} were taken"));
+            accepted += 1;
+            return Err(format!("{accepted} were taken"));
         }
         Ok(text(&output.stderr))
     });
-    assert!(said.contains("full") && said.contains("--store-quota") && said.contains("minictl store status"), "{said}");
-    assert!(taken >= 10, "only {taken} were taken: {said}");
+    assert!(
+        message.contains("full") && message.contains("--store-quota") && message.contains("minictl store status"),
+        "{message}"
+    );
+    assert!(accepted >= 10, "only {accepted} were taken: {message}");
     assert!(server.http("/healthz").starts_with("HTTP/1.1 200"), "it serves");
     // The store may refuse writes before the API server has noticed that it is full.
     until("the server is not ready", || {
         let ready = server.http("/readyz");
         if ready.starts_with("HTTP/1.1 503") && ready.contains("full") { Ok(()) } else { Err(ready) }
     });
-    assert_eq!(server.config_maps().len(), taken, "what is there can be read");
+    assert_eq!(server.config_maps().len(), accepted, "what is there can be read");
 
     // Write directly to the store, past the API server's limit, until the quota is reached. The store must answer with
     // etcd's error text and raise an alarm.
@@ -313,20 +316,20 @@ fn a_full_store_says_so_keeps_room_for_deleting_and_recovers_by_itself() {
     let refusal = (0..40).map(|number| put(&format!("/other/{number}"))).find(|output| !output.status.success());
     let refusal = text(&refusal.expect("the quota is reached").stderr);
     assert!(refusal.contains("etcdserver: mvcc: database space exceeded"), "{refusal}");
-    assert!(etcdctl_told(&endpoint, &["alarm", "list"]).contains("alarm:NOSPACE"));
-    let table = server.told(&["store", "status"]);
+    assert!(etcdctl_stdout(&endpoint, &["alarm", "list"]).contains("alarm:NOSPACE"));
+    let table = server.stdout_of(&["store", "status"]);
     assert!(
         table.contains("alarm NOSPACE of default: the quota is used up") && table.contains("--store-quota"),
         "{table}"
     );
     assert_eq!(server.status()["alarms"][0]["kind"], "NOSPACE");
     assert!(server.http("/metrics").lines().any(|line| line == "minipod_store_alarms_no_space 1"));
-    let said = text(&server.apply(&root, "large-0", "changed").stderr);
-    assert!(said.contains("the store is full") && said.contains("--store-quota"), "{said}");
+    let message = text(&server.apply(&root, "large-0", "changed").stderr);
+    assert!(message.contains("the store is full") && message.contains("--store-quota"), "{message}");
 
     // Deleting must work on a full store. When the deleted history is compacted, all other writes must work again.
-    etcdctl_told(&endpoint, &["del", "/other/", "--prefix"]);
-    server.told(&["delete", "configmap", "large-0", "large-1", "large-2"]);
+    etcdctl_stdout(&endpoint, &["del", "/other/", "--prefix"]);
+    server.stdout_of(&["delete", "configmap", "large-0", "large-1", "large-2"]);
     until("the alarm goes by itself", || {
         let alarms = server.status()["alarms"].to_string();
         if alarms == "[]" { Ok(()) } else { Err(alarms) }
@@ -374,7 +377,7 @@ fn the_store_is_served_beyond_this_machine_with_certificates_alone() {
         "/minipod/configmaps/".to_owned(),
     ];
     let with: Vec<&str> = with.iter().map(String::as_str).collect();
-    let keys = etcdctl_told(&format!("https://{endpoint}"), &with);
+    let keys = etcdctl_stdout(&format!("https://{endpoint}"), &with);
     assert!(keys.contains("/minipod/configmaps/default/one"), "{keys}");
     // Without a certificate of the authority, the store refuses clients, both with and without TLS.
     for (url, arguments) in [
@@ -386,8 +389,8 @@ fn the_store_is_served_beyond_this_machine_with_certificates_alone() {
     let saved = root.path().join("saved.db").to_string_lossy().into_owned();
     let tls = ["--store-cert", &cert, "--store-key", &key, "--store-cacert", &ca];
     let snapshot = ["store", "snapshot", &saved, "--endpoints", &endpoint];
-    server.told(&[&snapshot[..], &tls].concat());
+    server.stdout_of(&[&snapshot[..], &tls].concat());
     server.refused(&snapshot);
-    let said = server.refused(&["store", "status", "--endpoints", &endpoint, "--store-cert", &cert]);
-    assert!(said.contains("--store-key is missing"), "{said}");
+    let message = server.refused(&["store", "status", "--endpoints", &endpoint, "--store-cert", &cert]);
+    assert!(message.contains("--store-key is missing"), "{message}");
 }

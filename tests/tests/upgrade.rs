@@ -1,4 +1,7 @@
 //! Upgrades from version 0.1.0: with data that it has written, and with its real programs.
+//!
+//! Version 0.1.0 stores Secrets as plain text. After an upgrade they stay so until the first *rotation* (`minictl
+//! secrets rotate-key`) encrypts them.
 
 mod support;
 
@@ -23,7 +26,7 @@ fn run(command: &mut Command) -> Result<String, String> {
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
-/// Runs the minictl of a directory. It finds its servers in the file `config.yaml` of `home`.
+/// Runs the minictl in the directory `bin`, with the configuration `config.yaml` in `home`.
 fn minictl(bin: &Path, home: &TempDir, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new(bin.join("minictl"));
     run(command.env_remove("MINIPOD_SERVER").env("MINIPOD_CONFIG", home.path().join("config.yaml")).args(arguments))
@@ -43,33 +46,33 @@ fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
     server.start_embedded(&flags);
     let config = read("config.yaml").replace(":7650", &format!(":{}", server.api));
     fs::write(root.path().join("config.yaml"), config).expect("written");
-    let told = |arguments: &[&str]| minictl(&bin_dir(), &root, arguments).expect("minictl");
+    let stdout_of = |arguments: &[&str]| minictl(&bin_dir(), &root, arguments).expect("minictl");
 
     let objects = json(&read("objects.json"));
     for (kind, old) in objects.as_object().expect("kinds") {
-        let mut new = json(&told(&["get", kind, "-A", "-o", "json"]))["items"].take();
+        let mut new = json(&stdout_of(&["get", kind, "-A", "-o", "json"]))["items"].take();
         new.as_array_mut().expect("items").retain(|item| item["metadata"]["name"] != "kube-root-ca.crt");
         assert_eq!(new, *old, "{kind}");
     }
 
     // Until the rotation, an API server of version 0.1.0 can read all Secrets, new ones too.
-    planted::apply(&planted::secret("new"), told);
+    planted::apply(&planted::secret("new"), stdout_of);
     let stored =
         run(Command::new("etcdctl").args(["--endpoints", &server.endpoint(), "get", "/minipod/secrets/shop/new"]));
     assert!(planted::is_in(&stored.expect("etcdctl")));
-    told(&["delete", "secret", "new"]);
+    stdout_of(&["delete", "secret", "new"]);
     let search = || {
-        told(&["store", "snapshot", &root.path().join("backup.db").to_string_lossy()]);
+        stdout_of(&["store", "snapshot", &root.path().join("backup.db").to_string_lossy()]);
         planted::search(root.path())
     };
     assert_eq!(search().len(), 2, "the log and the snapshot");
 
-    told(&ROTATE);
-    planted::apply(&planted::secret("new"), told);
+    stdout_of(&ROTATE);
+    planted::apply(&planted::secret("new"), stdout_of);
     assert_eq!(search(), NOWHERE);
     drop(server.process.take());
     server.start_embedded(&flags);
-    let (mut secret, old) = (json(&told(&["get", "secret", "old", "-o", "json"])), &objects["secrets"][0]);
+    let (mut secret, old) = (json(&stdout_of(&["get", "secret", "old", "-o", "json"])), &objects["secrets"][0]);
     secret["metadata"]["resourceVersion"] = old["metadata"]["resourceVersion"].clone();
     assert_eq!(secret, *old);
 }
@@ -82,7 +85,7 @@ struct OldCluster {
     /// The process id and the command line of each old daemon, by the name of its log.
     daemons: BTreeMap<String, (String, Vec<String>)>,
     upgraded: BTreeMap<String, Process>,
-    /// What [`OldCluster::state_of`] said when each pod had started.
+    /// The result of [`OldCluster::state_of`] right after each pod's start, by the pod's name.
     pods: BTreeMap<String, String>,
 }
 
@@ -91,8 +94,8 @@ impl OldCluster {
         let old_bin =
             PathBuf::from(std::env::var_os("MINIPOD_FIRST_RELEASE_BIN").expect("run: cargo xtask upgrade-test"));
         let home = temporary();
-        let said = minictl(&old_bin, &home, &["up", "--apiservers=3", "--store", store]).expect("the old cluster");
-        let servers = said.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER=")).expect("addresses");
+        let message = minictl(&old_bin, &home, &["up", "--apiservers=3", "--store", store]).expect("the old cluster");
+        let servers = message.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER=")).expect("addresses");
         // The servers of cluster N are at 172.29.N.1.
         let number = servers.split('.').nth(2).expect("an IP address").to_owned();
         let (daemons, upgraded, pods) = Default::default();
@@ -121,13 +124,13 @@ impl OldCluster {
         until(&format!("minictl {arguments:?}"), || minictl(&self.old_bin, &self.home, arguments))
     }
 
-    /// Runs today's minictl with the old context, which names the first API server first.
-    fn today(&self, arguments: &[&str]) -> Result<String, String> {
+    /// Runs the current minictl with the old version's configuration, which lists `apiserver-0` first.
+    fn current_minictl(&self, arguments: &[&str]) -> Result<String, String> {
         minictl(&bin_dir(), &self.home, arguments)
     }
 
-    /// Replaces a daemon by today's program with the same command line. An agent with a token joins, and then uses only
-    /// the secure ports.
+    /// Replaces a daemon with the current program and the same command line. If `token` is given, the daemon is an
+    /// agent that exchanges this join token for a certificate, and from then on connects only with TLS.
     fn upgrade(&mut self, name: &str, token: Option<&str>) {
         let (pid, mut line) = self.daemons[name].clone();
         match self.upgraded.remove(name) {
@@ -140,7 +143,8 @@ impl OldCluster {
             line.push(format!("--join={}", token.trim()));
         }
         if line.iter().any(|word| word.starts_with("--store=etcd")) {
-            // These servers share their directory, as with the default one, which a test must leave alone.
+            // Without this flag, the servers would share the machine's default data directory, which a test must not
+            // touch. So they share a directory of the test instead.
             line.push(format!("--data-dir={}", self.data().join("shared").display()));
         }
         if let Some(index) = NODES.iter().position(|node| *node == name) {
@@ -154,8 +158,8 @@ impl OldCluster {
         self.check(name);
     }
 
-    /// The start time of a pod's process, and its files with their inodes and times. So a volume that was empty for a
-    /// moment shows too.
+    /// The start time of a pod's process, and the content, inode and time of the files in its volumes. The result
+    /// changes if the container has restarted, or if a volume was empty even for a moment.
     fn state_of(&self, pod: &str) -> String {
         let script = "cut -d' ' -f22 /proc/1/stat; for f in /secret/password /map/colour; do stat -Lc '%i %y' $f; cat $f; done; true";
         self.old(&["exec", pod, "--", "sh", "-c", script])
@@ -176,18 +180,19 @@ impl OldCluster {
     }
 
     fn join(&mut self, node: &str) {
-        let token = until("a token", || self.today(&["token", "create"]));
+        let token = until("a token", || self.current_minictl(&["token", "create"]));
         self.upgrade(node, Some(&token));
     }
 
-    /// Upgrades everything but the first API server. `stores`: the directories that the plain text has to leave.
+    /// Upgrades everything but the first API server, and rotates the key. After the rotation, the directories `stores`
+    /// must contain no Secret as plain text.
     fn upgrade_the_rest(&mut self, stores: &[String]) {
         self.upgrade(NODES[0], None);
         SERVERS[1..].iter().for_each(|server| self.upgrade(server, None));
         self.join(NODES[0]);
         let data = self.data();
         assert!(stores.iter().all(|dir| !planted::search(&data.join(dir)).is_empty()));
-        self.today(&ROTATE).expect("the rotation");
+        self.current_minictl(&ROTATE).expect("the rotation");
         self.check("the rotation");
         for place in stores.iter().chain(&SERVERS.map(|server| format!("{server}.log"))) {
             assert_eq!(planted::search(&data.join(place)), NOWHERE);
@@ -201,10 +206,10 @@ impl OldCluster {
 impl Drop for OldCluster {
     fn drop(&mut self) {
         for (name, process) in std::mem::take(&mut self.upgraded) {
-            // The output of a test is shown only if it fails.
-            eprintln!("--- {name}\n{}", process.said());
+            // Always print the logs: the test runner shows them only if the test fails.
+            eprintln!("--- {name}\n{}", process.log_text());
         }
-        let down = self.today(&["down", &self.number]);
+        let down = self.current_minictl(&["down", &self.number]);
         assert!(down.is_ok() || std::thread::panicking(), "{down:?}");
     }
 }
@@ -226,8 +231,8 @@ fn a_rolling_upgrade_restarts_no_container_and_empties_no_volume() {
         let mut cluster = OldCluster::start(store);
         cluster.check("the start");
         cluster.upgrade(SERVERS[0], None);
-        let said = cluster.today(&ROTATE).expect_err("two old servers run");
-        assert!(said.contains("is of version 0.1.0"), "{store}: {said}");
+        let message = cluster.current_minictl(&ROTATE).expect_err("two old servers run");
+        assert!(message.contains("is of version 0.1.0"), "{store}: {message}");
         cluster.upgrade_the_rest(&dirs);
     }
 }

@@ -1,4 +1,7 @@
 //! Records when each pod was created, and when and on which node it first appeared.
+//!
+//! A pod *appears*, or is *seen*, when a simulated node receives it through its session, the node's stream from the API
+//! server. The table of these records is the [`Board`].
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};

@@ -1,4 +1,8 @@
-//! Creates nodes and pods, through as many connections as several users would have.
+//! Generates the load of the benchmark `schedule-e2e`: simulated nodes and pods, through as many connections as several
+//! users would have.
+//!
+//! Each node receives its pods through a *session*, a stream from the API server. A [`Board`] names a set of pods, and
+//! records when each of them was created and when it reached its node.
 
 use std::convert::identity;
 use std::ops::Range;
@@ -32,7 +36,7 @@ const COLOURS: usize = 4;
 /// Time after which [`churn`] deletes its node and pod in each round.
 const CHURN: std::time::Duration = std::time::Duration::from_millis(200);
 
-/// The resources of a node, as in scheduler_perf.
+/// The resources of a node, as in scheduler_perf, kube-scheduler's own benchmark.
 pub const ALLOCATABLE: [(&str, &str); 3] = [("cpu", "4"), ("memory", "32Gi"), ("pods", "110")];
 
 /// The name of a node.
@@ -93,14 +97,14 @@ pub async fn create(
             let (channel, board) = (channel.clone(), Arc::clone(board));
             let first = (connection * streams + stream) * together;
             // Each task has its own copies, whose names it can change.
-            let mut own: Vec<Object> = colours.iter().cycle().take(together.max(COLOURS)).cloned().collect();
+            let mut templates: Vec<Object> = colours.iter().cycle().take(together.max(COLOURS)).cloned().collect();
             creators.spawn(async move {
                 for from in (first..board.pods()).step_by(workers * together) {
                     let pods = from..board.pods().min(from + together);
                     let called = if together == 1 {
-                        create_one(&channel, &board, &mut own, from).await
+                        create_one(&channel, &board, &mut templates, from).await
                     } else {
-                        create_many(&channel, &board, &mut own, pods.clone()).await
+                        create_many(&channel, &board, &mut templates, pods.clone()).await
                     };
                     called.map_err(|status| format!("create {pods:?}: {status}"))?;
                 }
@@ -114,28 +118,34 @@ pub async fn create(
     Ok(())
 }
 
-/// Takes the object and gives it the name of a pod of the board.
-fn named(object: &mut Object, board: &Board, index: usize) -> Object {
+/// Gives `object` the name of the board's pod `index` and moves it out, which avoids a copy. The caller puts it back.
+fn take_with_name(object: &mut Object, board: &Board, index: usize) -> Object {
     if let Some(meta) = object.meta_mut() {
         meta.name = board.name(index);
     }
     std::mem::take(object)
 }
 
-async fn create_one(channel: &Channel, board: &Board, own: &mut [Object], index: usize) -> Result<(), Status> {
-    let Some(colour) = own.get_mut(index % COLOURS) else { return Ok(()) };
-    let request = CreateRequest { object: Some(named(colour, board, index)), dry_run: false };
+async fn create_one(channel: &Channel, board: &Board, templates: &mut [Object], index: usize) -> Result<(), Status> {
+    let Some(colour) = templates.get_mut(index % COLOURS) else { return Ok(()) };
+    let request = CreateRequest { object: Some(take_with_name(colour, board, index)), dry_run: false };
     let bytes = request.encode_to_vec();
     *colour = request.object.unwrap_or_default();
     board.created(index);
     wire::unary::<Unread>(channel.clone(), "/minipod.v1.Objects/Create", bytes.into()).await.map(drop)
 }
 
-async fn create_many(channel: &Channel, board: &Board, own: &mut [Object], pods: Range<usize>) -> Result<(), Status> {
-    let objects = pods.clone().zip(own.iter_mut()).map(|(index, object)| named(object, board, index)).collect();
+async fn create_many(
+    channel: &Channel,
+    board: &Board,
+    templates: &mut [Object],
+    pods: Range<usize>,
+) -> Result<(), Status> {
+    let objects =
+        pods.clone().zip(templates.iter_mut()).map(|(index, object)| take_with_name(object, board, index)).collect();
     let request = CreateManyRequest { objects, dry_run: false };
     let bytes = request.encode_to_vec();
-    request.objects.into_iter().zip(own).for_each(|(object, place)| *place = object);
+    request.objects.into_iter().zip(templates).for_each(|(object, place)| *place = object);
     pods.clone().for_each(|index| board.created(index));
     let answer =
         wire::unary::<CreateManyResponse>(channel.clone(), "/minipod.v1.Objects/CreateMany", bytes.into()).await?;
@@ -146,7 +156,7 @@ async fn create_many(channel: &Channel, board: &Board, own: &mut [Object], pods:
     }
 }
 
-/// Sets the same connection settings as our client has.
+/// Applies the connection settings that the library `minipod-client` uses.
 fn like_client(endpoint: Endpoint) -> Endpoint {
     endpoint.tcp_nodelay(true).initial_stream_window_size(1 << 20).initial_connection_window_size(4 << 20)
 }

@@ -1,4 +1,5 @@
-//! Runs one workload on a new cluster and measures it.
+//! Runs one workload of the benchmark `schedule-e2e` on a new cluster with simulated nodes. It first creates the
+//! workload's initial pods. Then it measures how fast further pods reach their nodes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use super::workload::Workload;
 use super::{load, verify};
 use crate::plane::{Plane, Port, USER};
 
-/// If no pod appears for this time, the benchmark fails.
+/// The benchmark fails if no pod reaches a node for this time.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The name of the scheduler that binds the benchmark's pods.
 pub const SCHEDULER: &str = "default-scheduler";

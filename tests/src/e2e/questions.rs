@@ -1,6 +1,8 @@
 //! Measures requests under load. Several clients call `Explain` without a pause, for a pod that fits on none of
 //! thousands of nodes, while the scheduler binds other pods. Then pods are evicted under a disruption budget that
 //! covers thousands of pods.
+//!
+//! `Explain` asks the scheduler why a pod is not bound. The answer has an entry for every node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,7 +30,7 @@ const EVICTED: usize = 200;
 /// Number of tasks that write pod statuses concurrently.
 const WRITERS: usize = 64;
 
-/// A budget that covers all pods and allows every eviction. The API server still counts the pods for each one.
+/// A budget that covers all pods and allows every eviction. The API server must still count the pods at each eviction.
 const BUDGET: &str = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata: {name: all, namespace: default}\n\
                       spec: {maxUnavailable: 100%, selector: {matchLabels: {color: none}}}\n";
 
@@ -56,36 +58,36 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
     load::create(plane.admin(), &board, workload.measured.0, SCHEDULER, workload.together).await?;
     let seen = board.all_seen(PATIENCE).await;
     done.store(true, Ordering::Release);
-    let mut asked = Vec::new();
+    let mut explain_ms = Vec::new();
     while let Some(answers) = askers.join_next().await {
-        asked.extend(answers.map_err(|error| error.to_string())??);
+        explain_ms.extend(answers.map_err(|error| error.to_string())??);
     }
     seen?;
-    asked.sort_by(f64::total_cmp);
+    explain_ms.sort_by(f64::total_cmp);
     let stalls = plane.scheduler_count("minipod_scheduler_loop_stall_seconds_count")?;
 
-    let evicted = evictions(&client, divisor).await?;
+    let evict_ms = evictions(&client, divisor).await?;
     let bound = board.latencies_ms();
     let figures = [
         ("pods_s", board.pods() as f64 / board.span_s()),
         ("pods_p99_ms", percentile(&bound, 99)),
-        ("explains", asked.len() as f64),
-        ("explain_p50_ms", percentile(&asked, 50)),
-        ("explain_p99_ms", percentile(&asked, 99)),
+        ("explains", explain_ms.len() as f64),
+        ("explain_p50_ms", percentile(&explain_ms, 50)),
+        ("explain_p99_ms", percentile(&explain_ms, 99)),
         ("loop_stalls", stalls),
-        ("evict_p50_ms", percentile(&evicted, 50)),
-        ("evict_p99_ms", percentile(&evicted, 99)),
+        ("evict_p50_ms", percentile(&evict_ms, 50)),
+        ("evict_p99_ms", percentile(&evict_ms, 99)),
     ];
     Ok(figures.map(|(key, value)| (format!("{NAME}_{key}"), value)).to_vec())
 }
 
 /// Calls `Explain` for the large pod until `done` is set. Returns the milliseconds that each call took.
 async fn ask(client: Client, nodes: usize, done: Arc<AtomicBool>) -> Result<Vec<f64>, String> {
-    let mut took = Vec::new();
+    let mut durations_ms = Vec::new();
     while !done.load(Ordering::Acquire) {
         let start = Instant::now();
         match client.explain("default", "large-0").await {
-            Ok(answer) if answer.nodes.len() == nodes => took.push(start.elapsed().as_secs_f64() * 1e3),
+            Ok(answer) if answer.nodes.len() == nodes => durations_ms.push(start.elapsed().as_secs_f64() * 1e3),
             Ok(answer) => {
                 return Err(format!("{} of {nodes} nodes are explained: {}", answer.nodes.len(), answer.state));
             }
@@ -96,7 +98,7 @@ async fn ask(client: Client, nodes: usize, done: Arc<AtomicBool>) -> Result<Vec<
             Err(error) => return Err(format!("explain: {error}")),
         }
     }
-    Ok(took)
+    Ok(durations_ms)
 }
 
 /// Marks many pods as ready, then evicts some of them. Returns the milliseconds that each eviction took.
@@ -122,15 +124,15 @@ async fn evictions(client: &Client, divisor: usize) -> Result<Vec<f64>, String> 
     while let Some(written) = writers.join_next().await {
         written.map_err(|error| error.to_string())??;
     }
-    let mut took = Vec::new();
+    let mut durations_ms = Vec::new();
     for name in names {
         let start = Instant::now();
         client
             .evict("default", &name, &EvictOptions::default())
             .await
             .map_err(|error| format!("evict {name}: {error}"))?;
-        took.push(start.elapsed().as_secs_f64() * 1e3);
+        durations_ms.push(start.elapsed().as_secs_f64() * 1e3);
     }
-    took.sort_by(f64::total_cmp);
-    Ok(took)
+    durations_ms.sort_by(f64::total_cmp);
+    Ok(durations_ms)
 }

@@ -1,4 +1,5 @@
-//! Checks that must hold after every run. They use the objects that the API server reads from the store.
+//! Checks the cluster after each run of the benchmark `schedule-e2e`. It compares the stored pods with the [`Board`]s,
+//! which have recorded on which simulated node each pod appeared.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! API servers as real processes on loopback, and minictl for them.
+//! Starts API servers as real processes on loopback, and runs minictl against them.
 #![allow(dead_code, reason = "each test program uses a part")]
 
 pub mod planted;
@@ -50,16 +50,17 @@ impl Process {
 
     /// Sends SIGTERM and waits until the process has ended.
     pub fn terminate(mut self) {
-        let told = Command::new("kill").args(["-TERM", &self.child.id().to_string()]).status().expect("kill runs");
-        assert!(told.success());
+        let kill_status =
+            Command::new("kill").args(["-TERM", &self.child.id().to_string()]).status().expect("kill runs");
+        assert!(kill_status.success());
         let deadline = Instant::now() + PATIENCE;
         while self.child.try_wait().expect("it is ours").is_none() {
-            assert!(Instant::now() < deadline, "it does not end; {}", self.said());
+            assert!(Instant::now() < deadline, "it does not end; {}", self.log_text());
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    pub fn said(&self) -> String {
+    pub fn log_text(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 }
@@ -91,7 +92,8 @@ impl Server {
         self.await_health();
     }
 
-    /// Starts the server without waiting until it is healthy: a member of several has no quorum until another one runs.
+    /// Starts the server without waiting until it is healthy. With a replicated store, it becomes healthy only when a
+    /// majority of the servers run.
     pub fn spawn(&mut self, store: &[&str]) {
         let mut arguments =
             vec![format!("--listen=127.0.0.1:{}", self.api), format!("--metrics-listen=127.0.0.1:{}", self.metrics)];
@@ -123,7 +125,7 @@ impl Server {
     }
 
     pub fn log(&self) -> String {
-        self.process.as_ref().map(Process::said).unwrap_or_default()
+        self.process.as_ref().map(Process::log_text).unwrap_or_default()
     }
 
     pub fn http(&self, path: &str) -> String {
@@ -137,7 +139,7 @@ impl Server {
     }
 
     /// Runs minictl and returns its standard output. minictl must succeed.
-    pub fn told(&self, arguments: &[&str]) -> String {
+    pub fn stdout_of(&self, arguments: &[&str]) -> String {
         let output = self.minictl(arguments);
         let (out, errors) = (text(&output.stdout), text(&output.stderr));
         assert!(output.status.success(), "minictl {arguments:?}: {out}{errors}; the server: {}", self.log());

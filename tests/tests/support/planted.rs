@@ -1,11 +1,12 @@
-//! A value that tests put into Secrets, and then search for.
+//! A known value that tests put ("plant") into Secrets. If a search then finds it in a file or log, a Secret was
+//! written there without encryption.
 
 use std::fs;
 use std::path::Path;
 
 use minipod_proto::base64;
 
-/// The value. The data in `testdata/0.1.0` has it too.
+/// The planted value. It must stay the same, because the recorded store in `testdata/0.1.0` contains it.
 pub const VALUE: &str = "Planted-value-4f9c2e71b0";
 
 /// The manifest of a Secret with the value. `minictl apply` puts a second copy into an annotation.
@@ -13,8 +14,9 @@ pub fn secret(name: &str) -> String {
     format!("apiVersion: v1\nkind: Secret\nmetadata: {{name: {name}}}\ndata: {{password: {}}}\n", encoded())
 }
 
-/// The manifest of a pod on a node, with the Secret and the ConfigMap `source` in /secret and /map. They are optional,
-/// because an agent empties such volumes when it takes their objects for missing.
+/// The manifest of a pod on `node` that mounts the Secret named `source` at /secret and the ConfigMap of that name at
+/// /map. Both volumes are optional: the node's agent empties such a volume if it believes that the object is missing,
+/// so a test can see this mistake.
 pub fn pod(name: &str, node: &str, source: &str) -> String {
     format!(
         "apiVersion: v1

@@ -1,4 +1,5 @@
-//! The benchmark `failover`: how long a cluster of three API servers needs to get over a loss, with default settings.
+//! The benchmark `failover`: how long a cluster with default settings needs to recover when it loses a node or one of
+//! its three API servers. Each API server contains one member of the replicated store, and one member is the leader.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +32,8 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
     let mut mover = cluster.until_phase("mover", "Running").await;
     let (mut leader_ms, mut switch_ms, mut node_ms) = (Vec::new(), Vec::new(), Vec::new());
     for loss in 0..flags.losses {
-        // The losses come at different times after a heartbeat. The first one comes right after it, which is the worst.
+        // The recovery time depends on how long ago the node sent its last heartbeat, so each round waits a little
+        // longer before the loss. The first loss comes right after a heartbeat, which is the worst case.
         tokio::time::sleep(HEARTBEAT * loss / flags.losses).await;
         node_ms.push(lose_node(&cluster, &mut mover).await);
     }
@@ -47,7 +49,8 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
     cluster.local.stop().map_err(|error| error.to_string())
 }
 
-/// The time from the cut of a node's link until its pod is ready on another node.
+/// Cuts the network link of the pod's node. Returns the milliseconds until a replacement is ready on another node.
+/// Afterwards the link works again, and `pod` is the replacement.
 async fn lose_node(cluster: &Cluster, pod: &mut Pod) -> f64 {
     let (node, start) = (pod.spec().node_name.clone(), Instant::now());
     cluster.cut_link(&node, true);
@@ -62,11 +65,12 @@ async fn lose_node(cluster: &Cluster, pod: &mut Pod) -> f64 {
 struct Recovery {
     /// Until a write is acknowledged.
     write_ms: f64,
-    /// Until the client has also read a pod's log, which needs the session of the pod's node.
+    /// Until the client has also read a pod's log. For that, the pod's node must be connected to a running API server.
     node_ms: f64,
 }
 
-/// Kills the API server that comes so many places after the store's leader, and starts it again.
+/// Kills an API server, measures the recovery, and starts the server again. `after_leader` chooses the server: 0 is the
+/// store's leader, 1 is the server with the next number, and so on.
 async fn lose_server(cluster: &mut Cluster, after_leader: usize, pod: &Pod) -> Result<Recovery, String> {
     let victim = (leader(cluster.client()).await + after_leader) % SERVERS;
     let mut addresses: Vec<String> = cluster.local.server().split(',').map(str::to_owned).collect();

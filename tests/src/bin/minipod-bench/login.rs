@@ -1,5 +1,7 @@
-//! The benchmark `login`: the cost of TLS, of roles and of the token in each pod. It measures with and without each of
-//! them in turns, because machines change their speed.
+//! The benchmark `login`: the cost of TLS, of authorization by roles, and of the service account token in each pod.
+//!
+//! TLS and the token are measured in pairs: one run without the feature (side 0) and one with it (side 1). The two runs
+//! of a pair follow each other directly, because a machine's speed changes over time.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -14,13 +16,14 @@ use minipod_tests::plane::Port;
 
 use super::{delete, figure, measured_pod, millis, one_node, percentile, settle, start_pod};
 
-/// The workload of `schedule-e2e` with the most calls: each pod has its own.
+/// The workload of the benchmark `schedule-e2e` that makes the most API calls: it creates each pod with a separate
+/// call.
 const WORKLOAD: &str = "basic_5000";
 /// Number of pairs of runs of the workload.
 const RUN_PAIRS: usize = 10;
 /// Number of pairs of pods that start.
 const POD_PAIRS: usize = 50;
-/// Number of bindings of each user. They are all in one namespace, and each has a role of its own.
+/// Number of RoleBindings of each user. They are all in the user's namespace, and each refers to a different Role.
 const BINDINGS: usize = 20;
 /// Number of namespaces, each with one user.
 const NAMESPACES: usize = 100;
@@ -31,11 +34,11 @@ pub async fn run() -> Result<(), String> {
     tls().await
 }
 
-/// The CPU time of all processes for a pod, through the plain port and through the secure port.
+/// Measures the CPU time that all processes together use to schedule one pod, without and with TLS.
 async fn tls() -> Result<(), String> {
     let workload = workload::ALL.iter().find(|workload| workload.name == WORKLOAD).ok_or("no such workload")?;
     let mut cpu_us = [Vec::new(), Vec::new()];
-    for side in in_turns(RUN_PAIRS) {
+    for side in alternating_sides(RUN_PAIRS) {
         let figures =
             measure::run(workload, Store::Embedded, [Port::Plain, Port::Secure][side], Path::new(".")).await?;
         cpu_us[side].push(figures.iter().filter(|(key, _)| key.ends_with("_cpu_us_per_pod")).map(|(_, us)| us).sum());
@@ -46,13 +49,13 @@ async fn tls() -> Result<(), String> {
     Ok(())
 }
 
-/// The start of a pod without and with the token of its service account, and the API server's memory before.
+/// Measures the memory of the idle API server, and then the time to start a pod without and with its token.
 async fn token() -> Result<(), String> {
     let mut cluster = one_node().await;
     let apiserver = cluster.local.daemon("apiserver").ok_or("no API server")?.pid();
     figure("apiserver_idle_mb", kernel::rss_kb(apiserver).ok_or("the API server has ended")? as f64 / 1024.0);
     let mut start_ms = [Vec::new(), Vec::new()];
-    for (index, side) in in_turns(POD_PAIRS).enumerate() {
+    for (index, side) in alternating_sides(POD_PAIRS).enumerate() {
         let name = format!("token-{index}");
         let mut pod = measured_pod(&name);
         pod.spec_mut().automount_service_account_token = [Some(false), None][side];
@@ -66,7 +69,7 @@ async fn token() -> Result<(), String> {
     cluster.local.stop().map_err(|error| error.to_string())
 }
 
-/// The time of one decision about a request.
+/// Measures the time to authorize one request, both for an allowed and for a denied one.
 fn authorization() {
     const CALLS: u32 = 200_000;
     let cluster = defaults();
@@ -89,8 +92,8 @@ fn authorization() {
     }
 }
 
-/// The sides 0 and 1 of so many pairs. Each side comes first in every second pair.
-fn in_turns(pairs: usize) -> impl Iterator<Item = usize> {
+/// The side of each run, for `pairs` pairs. The order within a pair alternates, so that no side always runs first.
+fn alternating_sides(pairs: usize) -> impl Iterator<Item = usize> {
     [0, 1, 1, 0].into_iter().cycle().take(2 * pairs)
 }
 

@@ -20,16 +20,16 @@ use minipod_tests::kernel::{self, Process};
 use minipod_tests::plane::Port;
 use minipod_tests::podman::Podman;
 
-/// Number of pods that minipod starts in a row before podman starts the same number (a block). If they took turns after
-/// every pod, neither would find its own programs in the processor's caches, as it does on a real node.
+/// Number of pods in a block. In `podstart`, minipod and podman take turns, and each starts one block in its turn. With
+/// a turn for every pod, neither would find its programs in the processor's caches, as it does on a real node.
 const BLOCK: usize = 5;
-/// Number of blocks of each of the two. The first block is not measured.
+/// Number of blocks that minipod and podman each start. The first block is a warm-up and is not measured.
 const BLOCKS: usize = 7;
 /// Number of pods that run while the footprint is measured.
 const RESTING_PODS: usize = 20;
 /// The time over which the CPU use of idle daemons is measured.
 const REST: Duration = Duration::from_secs(10);
-/// Number of store revisions between the two measurements of the API server's memory.
+/// Number of writes to the store (revisions) after which `footprint` measures the API server's memory a second time.
 const CHURN: i64 = 20_000;
 /// Clock ticks per second in /proc: sysconf(_SC_CLK_TCK) is 100 on every Linux that we support.
 const TICKS_PER_S: f64 = 100.0;
@@ -217,7 +217,7 @@ async fn delete(cluster: &Cluster, name: &str) {
 async fn podstart() {
     let cluster = one_node().await;
     let podman = Podman::prepare();
-    let (mut end_to_end, mut bound, mut node, mut theirs) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut end_to_end, mut bound, mut node, mut podman_ms) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for block in 0..BLOCKS {
         let names: Vec<String> = (0..BLOCK).map(|pod| format!("bench-{block}-{pod}")).collect();
         for name in &names {
@@ -232,10 +232,10 @@ async fn podstart() {
         }
         for name in &names {
             settle().await;
-            let podmans = podman.start_pod(name);
+            let podman_time = podman.start_pod(name);
             podman.remove_pod(name);
             if block > 0 {
-                theirs.push(millis(podmans));
+                podman_ms.push(millis(podman_time));
             }
         }
     }
@@ -243,12 +243,13 @@ async fn podstart() {
         "podman's pod is infra and two containers, without the init container (podman 4.3 may wait 20 s for its exit)"
     );
     figure("pods", end_to_end.len() as f64);
-    for (key, sample) in [("e2e", &mut end_to_end), ("bound", &mut bound), ("node", &mut node), ("podman", &mut theirs)]
+    for (key, sample) in
+        [("e2e", &mut end_to_end), ("bound", &mut bound), ("node", &mut node), ("podman", &mut podman_ms)]
     {
         figure(&format!("{key}_p50_ms"), percentile(sample, 50));
         figure(&format!("{key}_p99_ms"), percentile(sample, 99));
     }
-    figure("podman_to_e2e_p50_ratio", percentile(&mut theirs, 50) / percentile(&mut end_to_end, 50));
+    figure("podman_to_e2e_p50_ratio", percentile(&mut podman_ms, 50) / percentile(&mut end_to_end, 50));
     podman.clean_up();
     cluster.local.stop().expect("taken down");
 }
@@ -277,8 +278,8 @@ async fn footprint() {
     for (key, pid) in ["apiserver_rss_mb", "scheduler_rss_mb", "nodeagent_rss_mb"].iter().zip(daemons) {
         figure(key, kernel::rss_kb(pid).expect("it lives") as f64 / 1024.0);
     }
-    let mine: f64 = uids.iter().map(|uid| overhead_kb(uid)).sum();
-    figure("per_pod_pss_kb", mine / RESTING_PODS as f64);
+    let minipod_kb: f64 = uids.iter().map(|uid| overhead_kb(uid)).sum();
+    figure("per_pod_pss_kb", minipod_kb / RESTING_PODS as f64);
     let ticks = || daemons.iter().filter_map(|pid| kernel::cpu_ticks(*pid)).sum::<u64>();
     let before = ticks();
     tokio::time::sleep(REST).await;
@@ -292,8 +293,8 @@ async fn footprint() {
     podman.start_pod("footprint");
     let conmons = kernel::processes_with_argument("/usr/bin/conmon").into_iter();
     let pauses = kernel::processes_with_argument("/catatonit -P").into_iter();
-    let theirs: u64 = conmons.chain(pauses).filter_map(|process| kernel::pss_kb(process.pid)).sum();
-    figure("podman_per_pod_pss_kb", theirs as f64);
+    let podman_kb: u64 = conmons.chain(pauses).filter_map(|process| kernel::pss_kb(process.pid)).sum();
+    figure("podman_per_pod_pss_kb", podman_kb as f64);
     podman.remove_pod("footprint");
     podman.clean_up();
     cluster.local.stop().expect("taken down");
@@ -315,7 +316,7 @@ async fn churn(cluster: &Cluster) {
                 client.delete::<Pod>("default", &format!("churn-{index}"), &now).await.expect("deleted");
             }
         };
-        sixteen((0..500).map(one)).await;
+        run_concurrently((0..500).map(one)).await;
     }
 }
 
@@ -359,10 +360,10 @@ async fn density(pods: usize) -> Result<(), String> {
             let client = creator.clone();
             async move { client.create(dense_pod(&format!("dense-{index}"))).await }
         };
-        let made = sixteen((0..pods).map(one)).await;
+        let made = run_concurrently((0..pods).map(one)).await;
         made.into_iter().collect::<Result<Vec<Pod>, _>>().map_err(|error| error.to_string())
     };
-    let see = async {
+    let until_all_run = async {
         let mut running = std::collections::HashSet::new();
         while running.len() < pods {
             let change = watch.next().await.map_err(|error| error.to_string())?.ok_or("the watch has ended")?;
@@ -376,7 +377,7 @@ async fn density(pods: usize) -> Result<(), String> {
         }
         Ok::<f64, String>(began.elapsed().as_secs_f64())
     };
-    let (created, seen) = tokio::join!(create, see);
+    let (created, seen) = tokio::join!(create, until_all_run);
     let (created, start_s) = (created?, seen?);
     figure("pods", pods as f64);
     figure("start_s", start_s);
@@ -390,17 +391,17 @@ async fn density(pods: usize) -> Result<(), String> {
     let before = ticks();
     tokio::time::sleep(2 * REST).await;
     figure("agent_idle_cpu_pct", (ticks() - before) as f64 / TICKS_PER_S / (2 * REST).as_secs_f64() * 100.0);
-    // The agent returns the memory that it needed for the starts when it next measures the machine, so this figure is
-    // taken late.
+    // The agent releases the memory that it needed for the starts only at its next periodic measurement of the machine.
+    // So the benchmark reads the agent's memory after the idle time.
     figure("agent_rss_mb", kernel::rss_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
 
     let began = Instant::now();
-    let soon = DeleteOptions { grace_seconds: None, ..DeleteOptions::default() };
+    let with_grace = DeleteOptions { grace_seconds: None, ..DeleteOptions::default() };
     let one = |pod: &Pod| {
-        let (client, name, soon) = (client.clone(), pod.name().to_owned(), soon.clone());
-        async move { client.delete::<Pod>("default", &name, &soon).await }
+        let (client, name, with_grace) = (client.clone(), pod.name().to_owned(), with_grace.clone());
+        async move { client.delete::<Pod>("default", &name, &with_grace).await }
     };
-    let deleted = sixteen(created.iter().map(one)).await;
+    let deleted = run_concurrently(created.iter().map(one)).await;
     deleted.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
     loop {
         let left =
@@ -419,7 +420,9 @@ async fn density(pods: usize) -> Result<(), String> {
 }
 
 /// Runs all jobs, at most sixteen at a time.
-async fn sixteen<T: Send + 'static>(jobs: impl Iterator<Item = impl Future<Output = T> + Send + 'static>) -> Vec<T> {
+async fn run_concurrently<T: Send + 'static>(
+    jobs: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
+) -> Vec<T> {
     let (mut running, mut done) = (tokio::task::JoinSet::new(), Vec::new());
     for job in jobs {
         if running.len() >= 16 {
@@ -433,7 +436,8 @@ async fn sixteen<T: Send + 'static>(jobs: impl Iterator<Item = impl Future<Outpu
     done
 }
 
-/// The memory of all supervisors and infra containers on this machine, as PSS in kB.
+/// The memory of the helper processes of all pods on this machine, as proportional set size (PSS) in kB. Each pod has
+/// two helpers: the supervisor, which manages its containers, and the infra container, which holds its namespaces.
 fn supervisors_kb() -> f64 {
     let mut processes = kernel::processes_with_argument("minipod-podshim");
     processes.extend(kernel::processes_in_cgroup("/pause"));
