@@ -1,4 +1,4 @@
-//! Objects, bindings and their errors, with a real etcd.
+//! Tests of the API server with a real etcd: requests for objects, bindings of pods to nodes, and their errors.
 
 mod support;
 
@@ -112,9 +112,10 @@ async fn of_many_in_one_call_each_is_made_or_refused_by_itself() {
     assert_eq!(results.len(), 306);
     let stored = objects.list(list("Pod")).await.expect("listed").into_inner().items;
     assert_eq!(stored.len(), 302);
-    let told = |name: &str| stored.iter().find(|object| object.meta().name == name).expect("stored").meta().clone();
+    let stored_meta =
+        |name: &str| stored.iter().find(|object| object.meta().name == name).expect("stored").meta().clone();
     for (index, result) in results.iter().take(300).enumerate() {
-        let (name, meta) = (format!("p-{index}"), told(&result.name));
+        let (name, meta) = (format!("p-{index}"), stored_meta(&result.name));
         assert_eq!((result.code, &result.name, result.namespace.as_str()), (0, &name, "default"));
         assert_eq!((&result.uid, &result.resource_version), (&meta.uid, &meta.resource_version));
     }
@@ -123,7 +124,7 @@ async fn of_many_in_one_call_each_is_made_or_refused_by_itself() {
         assert!(result.message.contains(words) && result.uid.is_empty(), "{result:?}");
     }
     let made = &results[305];
-    assert!(made.code == 0 && made.name.starts_with("made-") && told(&made.name).uid == made.uid, "{made:?}");
+    assert!(made.code == 0 && made.name.starts_with("made-") && stored_meta(&made.name).uid == made.uid, "{made:?}");
 
     let too_many = many(vec![Object::default(); 1_001], false);
     let status = objects.create_many(too_many).await.expect_err("too many");
@@ -203,7 +204,8 @@ async fn bad_input_is_refused_by_name_and_stores_nothing() {
     let status = cluster.server.scheduling().await.bind_batch(batch(vec![walking])).await.expect_err("walks");
     assert!(status.message().starts_with("items[0].node: "), "{status}");
     let after = objects.list(list("Pod")).await.expect("the server is alive").into_inner();
-    // At its start, the server writes its keys' records, the default roles, and the objects of each namespace.
+    // Ignore the writes that the server makes by itself at its start: the records of its cryptographic keys, the
+    // default roles, and the default objects of each namespace.
     let own = ["/ca", "/encryption", "/tokenkey", "/kube-root-ca.crt"];
     let is_own = |key: &str| key.starts_with("/minipod/documents/") || own.iter().any(|end| key.ends_with(end));
     let later = cluster.history().await.into_iter().filter(|(revision, _)| *revision > before);
@@ -282,7 +284,7 @@ async fn a_gated_pod_says_so_until_its_gates_are_open() {
     let mut gated = pod("gated", "1m", "1Mi");
     gated.spec_mut().scheduling_gates = vec![PodSchedulingGate { name: "example.com/wait".into() }];
     let gated = create_pod(&cluster.server, gated).await;
-    let reason = |pod: &Pod| pod.condition("PodScheduled").map(|told| told.reason.clone());
+    let reason = |pod: &Pod| pod.condition("PodScheduled").map(|scheduled| scheduled.reason.clone());
     assert_eq!(reason(&gated).as_deref(), Some("SchedulingGated"));
     let open = patch("gated", r#"{"spec":{"schedulingGates":null}}"#);
     let opened = cluster.server.objects().await.patch(open).await.expect("opened").into_inner();
@@ -484,8 +486,8 @@ async fn gangs_bind_whole_or_not_at_all() {
     let status = scheduling.bind_batch(many).await.expect_err("too many");
     assert!(status.message().contains("the store takes 128"), "{status}");
 
-    // The scheduler reports why the pod waits. This report must not make the revision of a scheduling decision
-    // outdated.
+    // The scheduler reports why the pod waits, which gives the pod a new revision. The server must still accept a
+    // binding that names the earlier revision.
     let report = report_unschedulable_request::Item {
         namespace: "default".into(),
         pod: "p2".into(),
@@ -498,9 +500,10 @@ async fn gangs_bind_whole_or_not_at_all() {
     let mixed = ReportUnschedulableRequest { items: vec![nobodys, report.clone()], scheduler: "t".into() };
     let status = scheduling.report_unschedulable(mixed).await.expect_err("one of them has no namespace");
     assert_eq!(status.code(), Grpc::InvalidArgument, "{status}");
-    let told = server.objects().await.get(get("Pod", "default", "p2")).await.expect("there").into_inner();
-    let told = told.as_pod().and_then(|pod| pod.condition("PodScheduled")).map(|told| told.message.as_str());
-    assert_eq!(told, Some("0/2 nodes are available"), "the other one is told");
+    let waiting_pod = server.objects().await.get(get("Pod", "default", "p2")).await.expect("there").into_inner();
+    let wait_reason =
+        waiting_pod.as_pod().and_then(|pod| pod.condition("PodScheduled")).map(|condition| condition.message.as_str());
+    assert_eq!(wait_reason, Some("0/2 nodes are available"), "the other one is told");
     let report = ReportUnschedulableRequest { items: vec![report], scheduler: "t".into() };
     let mut revisions = Vec::new();
     for _ in 0..2 {
@@ -540,8 +543,8 @@ async fn priorities_are_resolved_and_nodes_go() {
     let later = create_pod(server, pod("later", "1m", "1Mi")).await;
     let results = scheduling.bind_batch(bind(&later)).await.expect("answered").into_inner().results;
     assert_eq!(results[0].code(), Code::NodeGone, "{results:?}");
-    // The ledger stays until the node's last pod is gone. A new node with the same name must get the resources that are
-    // still in use.
+    // The store's record of a node's used resources (its ledger) stays until the node's last pod is gone. So the old
+    // pod must still count on a new node with the same name.
     register(server, node("n1", "1", "1Gi", "10")).await;
     let large = create_pod(server, pod("large", "400m", "1Mi")).await;
     let results = scheduling.bind_batch(bind(&large)).await.expect("answered").into_inner().results;
@@ -570,7 +573,7 @@ async fn many_pods_of_one_node_end_at_once_and_give_everything_back() {
         answer.results.into_iter().map(|result| result.code()).collect::<Vec<Code>>()
     };
     assert_eq!(bind(&pods).await, vec![Code::Bound; 64]);
-    // Each of these deletions changes the same ledger.
+    // Each of these deletions changes the node's record of used resources, so they compete for one key in the store.
     let ends = names.iter().map(|name| {
         let server = &cluster.server;
         async move {

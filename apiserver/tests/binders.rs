@@ -1,5 +1,6 @@
-//! Ten clients bind pods concurrently through a real etcd. Afterwards the tests check the invariants of binding at
-//! every revision.
+//! Ten clients bind pods to nodes concurrently, with a real etcd. Afterwards the tests replay the store's history: at
+//! no revision may a pod be bound twice or a node be overcommitted. A *ledger* is the store's record of a node's
+//! resources and their use.
 
 mod support;
 
@@ -74,7 +75,7 @@ struct World {
     pods: HashMap<String, Pod>,
     ledgers: HashMap<String, Ledger>,
     /// The node to which each pod was first bound, by the pod's uid.
-    homes: HashMap<String, String>,
+    first_nodes: HashMap<String, String>,
 }
 
 impl World {
@@ -85,8 +86,8 @@ impl World {
                 let pod = Pod::try_from(object).expect("a pod");
                 if let Some(node) = pod.node_name() {
                     let uid = pod.metadata.clone().unwrap_or_default().uid;
-                    let home = self.homes.entry(uid).or_insert_with(|| node.to_owned());
-                    assert_eq!(home, node, "{key} is bound a second time at revision {}", event.revision);
+                    let first_node = self.first_nodes.entry(uid).or_insert_with(|| node.to_owned());
+                    assert_eq!(first_node, node, "{key} is bound a second time at revision {}", event.revision);
                 }
                 self.pods.insert(key.to_owned(), pod);
             }
@@ -168,17 +169,18 @@ async fn ten_binders_never_bind_twice_and_never_overcommit() {
     };
     let (mut seen, ()) = tokio::join!(futures_util::future::join_all(binders), deletions);
     let took = began.elapsed();
-    // Some deletions freed resources after all clients had skipped that node as full. One more client uses them.
+    // Some deletions may have freed room on a node that all clients had already skipped as full. One more client fills
+    // it.
     seen.push(bind_all(server, items.clone(), 99).await);
 
-    let told: usize = seen.iter().filter_map(|codes| codes.get(&Code::Bound)).sum();
+    let acked: usize = seen.iter().filter_map(|codes| codes.get(&Code::Bound)).sum();
     let (world, last) = check_history(&cluster).await;
     let living = world.pods.values().filter(|pod| pod.node_name().is_some()).count();
     eprintln!(
-        "{told} bindings, {living} pods bound at the end, {last} revisions checked, binding took {took:?}; {seen:?}"
+        "{acked} bindings, {living} pods bound at the end, {last} revisions checked, binding took {took:?}; {seen:?}"
     );
     assert_eq!(living, NODES * FIT_PER_NODE, "all pods are alike, so that every node is filled to the brim");
-    assert_eq!(told, world.homes.len(), "every binding that was told of is in the store, and no other");
+    assert_eq!(acked, world.first_nodes.len(), "every binding that was told of is in the store, and no other");
 }
 
 /// The store is killed and restarted while ten clients bind pods through two servers.
@@ -203,9 +205,9 @@ async fn a_store_that_dies_loses_no_binding_and_makes_none_twice() {
     };
     let (mut seen, ()) = tokio::join!(futures_util::future::join_all(binders), outages);
     seen.push(bind_all(server, items.clone(), 99).await);
-    let told: usize = seen.iter().filter_map(|codes| codes.get(&Code::Bound)).sum();
+    let acked: usize = seen.iter().filter_map(|codes| codes.get(&Code::Bound)).sum();
     let (world, last) = check_history(&cluster).await;
-    eprintln!("{told} bindings told of, {} in the store, {last} revisions checked; {seen:?}", world.homes.len());
-    assert!(told <= world.homes.len(), "a binding that was told of is not in the store");
-    assert_eq!(world.homes.len(), NODES * 10, "all pods are alike, so that every node is filled to the brim");
+    eprintln!("{acked} bindings told of, {} in the store, {last} revisions checked; {seen:?}", world.first_nodes.len());
+    assert!(acked <= world.first_nodes.len(), "a binding that was told of is not in the store");
+    assert_eq!(world.first_nodes.len(), NODES * 10, "all pods are alike, so that every node is filled to the brim");
 }

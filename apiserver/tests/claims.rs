@@ -1,5 +1,5 @@
-//! Volume claims, with a real etcd. A claim must always be on a single node, whichever nodes the schedulers propose,
-//! and must disappear when no pod uses it.
+//! Tests of PersistentVolumeClaims, with a real etcd. A claim's data lies on one node, so all its pods must be bound
+//! there, whichever nodes the schedulers propose. A deleted claim must disappear only when no pod uses it.
 
 mod support;
 
@@ -149,20 +149,20 @@ async fn a_claim_for_one_pod_has_one_at_a_time_whoever_binds() {
     for round in 0..3 {
         // Try to bind all pods concurrently, to both nodes and through both servers. Once the claim is on a node, the
         // requests for the other node must fail.
-        let tried = waiting.iter().enumerate().flat_map(|(number, pod)| {
+        let attempts = waiting.iter().enumerate().flat_map(|(number, pod)| {
             ["a", "b"]
                 .map(|node| async move { bind(servers[number % 2], vec![item(pod, node)], Mode::Each).await.remove(0) })
         });
-        let results = join_all(tried).await;
+        let results = join_all(attempts).await;
         let bound: Vec<usize> = (0..results.len()).filter(|at| results[*at].0 == Code::Bound).collect();
         assert_eq!(bound.len(), 1, "{round}: {results:?}");
         let user = waiting.remove(bound[0] / 2);
         homes.insert(["a", "b"][bound[0] % 2]);
-        let told = format!("is used by pod {:?}", user.name());
+        let expected_reason = format!("is used by pod {:?}", user.name());
         let next = waiting[0].clone();
         let home = homes.first().copied().expect("a node");
         let (code, why) = bind(servers[1], vec![item(&next, home)], Mode::Each).await.remove(0);
-        assert!(code == Code::NoFit && why.contains(&told), "{code:?}: {why}");
+        assert!(code == Code::NoFit && why.contains(&expected_reason), "{code:?}: {why}");
         // The claim must become free when its pod has ended, and also when the pod is deleted.
         if round == 0 {
             let found = servers[0].objects().await.get(get("Pod", "default", user.name())).await.expect("there");
@@ -195,12 +195,12 @@ async fn a_pod_that_names_its_node_is_there_at_once_and_never_overcommits_it() {
     };
     // Ten concurrent requests for a node that has room for four of the pods. The node is unschedulable, but this
     // applies only to schedulers.
-    let tried = (0..10).map(|number| {
+    let attempts = (0..10).map(|number| {
         let request = on(pod(&format!("p{number}"), "1", "1Mi"), "a");
         async move { server.objects().await.create(request).await }
     });
     let (mut made, mut refused) = (Vec::new(), Vec::new());
-    for result in join_all(tried).await {
+    for result in join_all(attempts).await {
         match result {
             Ok(object) => made.push(Pod::try_from(object.into_inner()).expect("a pod")),
             Err(status) => refused.push(status),
@@ -221,14 +221,15 @@ async fn a_pod_that_names_its_node_is_there_at_once_and_never_overcommits_it() {
     let lost = server.objects().await.create(on(pod("lost", "1", "1Mi"), "c")).await.expect_err("no such node");
     assert_eq!(lost.message(), "spec.nodeName: node \"c\" does not exist");
 
-    // The pod must reserve its claims like a pod that a scheduler binds.
+    // A pod that is created with a node name must reserve its claims like a pod that a scheduler binds.
     server.objects().await.create(create(claim_for_one_pod("data"))).await.expect("created");
     server.objects().await.create(on(user_of("first", &["data".into()]), "b")).await.expect("created");
     assert_eq!(read(server, "data").await.expect("there").node(), Some("b"));
     let second = server.objects().await.create(on(user_of("second", &["data".into()]), "b")).await;
     assert!(second.expect_err("another pod has it").message().contains("is used by pod \"first\""));
 
-    // The pod itself may break affinity rules, but later pods must respect its rules.
+    // A pod that is created with a node name may break affinity rules, but pods that a scheduler binds later must
+    // respect its rules.
     let labelled = |name: &str| {
         let mut pod = pod(name, "1m", "1Mi");
         pod.meta_mut().labels.insert("app".into(), "x".into());

@@ -21,8 +21,8 @@ async fn open(dir: &Path) -> (Store, Storage) {
     (store, storage)
 }
 
-/// Random conditions and changes for a few keys. Many conditions hold, because they use the revisions that were last
-/// read.
+/// Makes one part of a transaction: random conditions (guards) and writes for `keys`. Most guards expect the key's last
+/// read revision from `seen`, so that many of them hold.
 fn part(test_rng: &mut TestRng, keys: std::ops::Range<usize>, seen: &[i64]) -> Part {
     let key = |number: usize| format!("/minipod/{number}").into_bytes();
     let mut part = Part::default();

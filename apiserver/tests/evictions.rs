@@ -120,10 +120,10 @@ async fn evictions_at_once_never_overdraw_a_budget() {
     }
     allowed(server, "web", 0).await;
 
-    // A later report from the node must not remove the condition.
+    // A later status report from the node must not remove the evicted pod's condition `DisruptionTarget`.
     let ending = evicted[0].meta().name.clone();
-    let told = set_ready(server, &ending, false).await;
-    assert!(told.condition_true("DisruptionTarget"));
+    let updated = set_ready(server, &ending, false).await;
+    assert!(updated.condition_true("DisruptionTarget"));
     // A pod that is already ending may be evicted again. This must not count against the budget again.
     server.objects().await.evict(evict(&ending)).await.expect("it goes anyway");
     second.stop().await;
@@ -208,8 +208,8 @@ async fn preemption_marks_with_grace_and_says_why() {
         high.as_pod().expect("a pod").status().nominated_node_name.clone()
     };
     assert_eq!(nominated().await, "n");
-    // Another scheduler has decided on the same pod but does not know this nomination. The server must refuse its
-    // request and must not end the victim.
+    // The preemption has nominated the node `n` for the waiting pod. Another scheduler does not know this, and preempts
+    // for the same pod on `m`. The server must refuse this request and must not end its victim.
     let other = running(server, "other").await;
     let victims = vec![Victim { namespace: "default".into(), pod: "other".into(), uid: other.uid().into() }];
     let late = PreemptRequest { victims: victims.clone(), nominees: vec![nominee("m", "")], ..request.clone() };
@@ -239,12 +239,12 @@ async fn preemption_marks_with_grace_and_says_why() {
     eventually("an event says so", || async {
         let events =
             server.objects().await.list(list("Event")).await.map_err(|status| status.to_string())?.into_inner();
-        let told = events.items.iter().filter_map(|object| match &object.kind {
+        let pod_events = events.items.iter().filter_map(|object| match &object.kind {
             Some(object::Kind::Event(event)) => Some(event),
             _ => None,
         });
-        let told: Vec<_> = told.filter(|event| event.reason == "Preempted").collect();
-        match told.as_slice() {
+        let pod_events: Vec<_> = pod_events.filter(|event| event.reason == "Preempted").collect();
+        match pod_events.as_slice() {
             [one] if one.count == 1 && one.r#type == "Normal" => Ok(()),
             other => Err(format!("{other:?}")),
         }

@@ -25,12 +25,12 @@ async fn create_all(servers: &[&Server], names: &[(String, String)]) -> Vec<Resu
         pod.metadata.get_or_insert_default().namespace.clone_from(namespace);
         calls.spawn(async move { (index, api.create(create(pod)).await.map(tonic::Response::into_inner)) });
     }
-    let mut ends: Vec<Option<Result<Object, Status>>> = names.iter().map(|_| None).collect();
+    let mut outcomes: Vec<Option<Result<Object, Status>>> = names.iter().map(|_| None).collect();
     while let Some(call) = calls.join_next().await {
-        let (index, end) = call.expect("the call ends");
-        assert!(ends[index].replace(end).is_none(), "call {index} ended twice");
+        let (index, outcome) = call.expect("the call ends");
+        assert!(outcomes[index].replace(outcome).is_none(), "call {index} ended twice");
     }
-    ends.into_iter().map(|end| end.expect("every call has an end")).collect()
+    outcomes.into_iter().map(|outcome| outcome.expect("every call has an end")).collect()
 }
 
 fn in_default(names: impl IntoIterator<Item = String>) -> Vec<(String, String)> {
@@ -38,36 +38,40 @@ fn in_default(names: impl IntoIterator<Item = String>) -> Vec<(String, String)> 
 }
 
 /// The creation revision and uid of every pod in the store, by name. Panics if a pod was written twice.
-async fn made(cluster: &Cluster) -> BTreeMap<String, (i64, String)> {
-    let mut made = BTreeMap::new();
+async fn stored_pods(cluster: &Cluster) -> BTreeMap<String, (i64, String)> {
+    let mut stored_pods = BTreeMap::new();
     for (revision, events) in cluster.history().await {
         for event in events {
             let key = String::from_utf8(event.key).expect("text");
             let (Some(name), Some(value)) = (key.strip_prefix("/minipod/pods/"), event.value) else { continue };
             let pod = <Pod as prost::Message>::decode(value.as_slice()).expect("a pod");
             let uid = pod.metadata.expect("metadata").uid;
-            assert!(made.insert(name.to_owned(), (revision, uid)).is_none(), "{name} was written twice");
+            assert!(stored_pods.insert(name.to_owned(), (revision, uid)).is_none(), "{name} was written twice");
         }
     }
-    made
+    stored_pods
 }
 
 /// Compares the servers' answers with the store. Every pod that a server has acknowledged must be there, with the same
 /// uid and revision.
-fn hold_against(made: &BTreeMap<String, (i64, String)>, names: &[(String, String)], ends: &[Result<Object, Status>]) {
-    for ((namespace, name), end) in names.iter().zip(ends) {
-        let Ok(object) = end else { continue };
-        let (revision, uid) = &made[&format!("{namespace}/{name}")];
+fn assert_stored(
+    stored_pods: &BTreeMap<String, (i64, String)>,
+    names: &[(String, String)],
+    outcomes: &[Result<Object, Status>],
+) {
+    for ((namespace, name), outcome) in names.iter().zip(outcomes) {
+        let Ok(object) = outcome else { continue };
+        let (revision, uid) = &stored_pods[&format!("{namespace}/{name}")];
         assert_eq!(&object.meta().uid, uid, "{name}: the answer is of another one");
         assert_eq!(object.meta().name, *name);
         assert_eq!(object.meta().resource_version, revision.to_string(), "{name}");
     }
 }
 
-fn codes(ends: &[Result<Object, Status>]) -> HashMap<Code, usize> {
+fn codes(outcomes: &[Result<Object, Status>]) -> HashMap<Code, usize> {
     let mut codes = HashMap::new();
-    for end in ends {
-        *codes.entry(end.as_ref().map_or_else(Status::code, |_| Code::Ok)).or_insert(0) += 1;
+    for outcome in outcomes {
+        *codes.entry(outcome.as_ref().map_or_else(Status::code, |_| Code::Ok)).or_insert(0) += 1;
     }
     codes
 }
@@ -85,11 +89,11 @@ async fn a_name_that_is_taken_costs_the_others_nothing() {
         1 => format!("twice-{}", index / 40),
         _ => format!("new-{index}"),
     }));
-    let ends = create_all(&[&cluster.server], &names).await;
-    let made = made(&cluster).await;
-    hold_against(&made, &names, &ends);
-    for ((_, name), end) in names.iter().zip(&ends) {
-        match end {
+    let outcomes = create_all(&[&cluster.server], &names).await;
+    let stored_pods = stored_pods(&cluster).await;
+    assert_stored(&stored_pods, &names, &outcomes);
+    for ((_, name), outcome) in names.iter().zip(&outcomes) {
+        match outcome {
             Ok(_) => assert!(!name.starts_with("taken"), "{name} was made twice"),
             Err(status) => {
                 assert_eq!(status.code(), Code::AlreadyExists, "{name}: {status}");
@@ -98,20 +102,21 @@ async fn a_name_that_is_taken_costs_the_others_nothing() {
             }
         }
     }
-    // 40 calls use 10 names, so one call for each name succeeds.
-    assert_eq!(codes(&ends), [(Code::Ok, 320 + 10), (Code::AlreadyExists, 40 + 30)].into());
-    let revisions: BTreeSet<i64> = made.values().map(|(revision, _)| *revision).collect();
+    // The 320 new names succeed, and the 40 calls with existing names fail. The other 40 calls share 10 names, each of
+    // which succeeds once.
+    assert_eq!(codes(&outcomes), [(Code::Ok, 320 + 10), (Code::AlreadyExists, 40 + 30)].into());
+    let revisions: BTreeSet<i64> = stored_pods.values().map(|(revision, _)| *revision).collect();
     assert!(
-        revisions.len() < made.len() / 2,
+        revisions.len() < stored_pods.len() / 2,
         "{} pods at {} revisions: nothing was gathered",
-        made.len(),
+        stored_pods.len(),
         revisions.len()
     );
 
     // A watcher must see each pod once and in the order of revisions. It may resume at a revision only after it has
     // received all changes of that revision.
     let (mut seen, mut last) = (BTreeMap::new(), 0);
-    while seen.len() < made.len() {
+    while seen.len() < stored_pods.len() {
         let next = tokio::time::timeout(Duration::from_secs(10), watch.message()).await;
         let event = next.expect("the next event comes").expect("the watch lives").expect("it goes on");
         if event.r#type() != Type::Added {
@@ -124,7 +129,7 @@ async fn a_name_that_is_taken_costs_the_others_nothing() {
         assert!(event.revision == 0 || event.revision == revision || event.revision == revision - 1);
         assert!(seen.insert(object.key(), (revision, object.meta().uid.clone())).is_none(), "{} twice", object.key());
     }
-    assert_eq!(seen, made);
+    assert_eq!(seen, stored_pods);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,11 +138,11 @@ async fn of_two_servers_that_make_the_same_names_at_once_one_makes_each() {
     let other = Server::start(config(&cluster.etcd)).await;
     // Each server gets each name once and in the same order, so that their transactions conflict.
     let names = in_default((0..300).map(|index| format!("pod-{}", index / 2)));
-    let ends = create_all(&[&cluster.server, &other], &names).await;
-    hold_against(&made(&cluster).await, &names, &ends);
-    assert_eq!(codes(&ends), [(Code::Ok, 150), (Code::AlreadyExists, 150)].into());
-    for pair in ends.chunks(2) {
-        assert_eq!(pair.iter().filter(|end| end.is_ok()).count(), 1);
+    let outcomes = create_all(&[&cluster.server, &other], &names).await;
+    assert_stored(&stored_pods(&cluster).await, &names, &outcomes);
+    assert_eq!(codes(&outcomes), [(Code::Ok, 150), (Code::AlreadyExists, 150)].into());
+    for pair in outcomes.chunks(2) {
+        assert_eq!(pair.iter().filter(|outcome| outcome.is_ok()).count(), 1);
     }
     other.stop().await;
 }
@@ -158,11 +163,11 @@ async fn a_namespace_that_goes_takes_nobody_elses_creates_with_it() {
     };
     let servers = [&cluster.server];
     let (early, late) = names.split_at(200);
-    let (mut ends, _) = tokio::join!(create_all(&servers, early), deleting);
+    let (mut outcomes, _) = tokio::join!(create_all(&servers, early), deleting);
     // These requests come after the namespace was marked for deletion, so the server must refuse them.
-    ends.extend(create_all(&servers, late).await);
-    for ((namespace, name), end) in names.iter().zip(&ends) {
-        match end {
+    outcomes.extend(create_all(&servers, late).await);
+    for ((namespace, name), outcome) in names.iter().zip(&outcomes) {
+        match outcome {
             Ok(_) => {}
             Err(status) => {
                 assert_eq!(namespace, "going", "{name}: {status}");
@@ -170,8 +175,8 @@ async fn a_namespace_that_goes_takes_nobody_elses_creates_with_it() {
             }
         }
     }
-    assert!(ends.iter().any(Result::is_err), "the namespace went after all creates: nothing was tried");
-    // Pods that were created just before the mark must be deleted with the namespace.
+    assert!(outcomes.iter().any(Result::is_err), "the namespace went after all creates: nothing was tried");
+    // Pods that were created just before the namespace was marked for deletion must be deleted with it.
     eventually("the namespace is gone", || async {
         let mut api = cluster.server.objects().await;
         match api.get(get("Namespace", "", "going")).await {
@@ -200,29 +205,29 @@ async fn when_the_store_goes_away_every_call_has_one_end() {
         let (mut api, pod) = (channels[index % channels.len()].clone(), pod(name, "1m", "1Mi"));
         calls.spawn(async move { (index, api.create(create(pod)).await.map(tonic::Response::into_inner)) });
     }
-    let mut ends: Vec<Option<Result<Object, Status>>> = names.iter().map(|_| None).collect();
+    let mut outcomes: Vec<Option<Result<Object, Status>>> = names.iter().map(|_| None).collect();
     let begun = Instant::now();
     while let Some(call) = calls.join_next().await {
-        let (index, end) = call.expect("the call ends");
-        if end.is_ok() && cluster.etcd.is_running() {
+        let (index, outcome) = call.expect("the call ends");
+        if outcome.is_ok() && cluster.etcd.is_running() {
             cluster.etcd.kill();
         }
-        assert!(ends[index].replace(end).is_none(), "call {index} ended twice");
+        assert!(outcomes[index].replace(outcome).is_none(), "call {index} ended twice");
     }
     // In the worst case, a request waits for two transactions, one after the other, until each one times out.
     assert!(begun.elapsed() < Duration::from_secs(40), "the last answer came after {:?}", begun.elapsed());
-    let ends: Vec<Result<Object, Status>> = ends.into_iter().map(|end| end.expect("an end")).collect();
-    let codes = codes(&ends);
+    let outcomes: Vec<Result<Object, Status>> = outcomes.into_iter().map(|outcome| outcome.expect("an end")).collect();
+    let codes = codes(&outcomes);
     assert!(codes.keys().all(|code| matches!(code, Code::Ok | Code::Unavailable)), "{codes:?}");
     assert!(codes.contains_key(&Code::Unavailable), "{codes:?}: the store was not away in time");
 
     cluster.etcd.run();
-    let made = made(&cluster).await;
-    hold_against(&made, &names, &ends);
+    let stored_pods = stored_pods(&cluster).await;
+    assert_stored(&stored_pods, &names, &outcomes);
     // The server continues to work. A client that got an uncertain answer learns the result by trying again.
     let mut api = cluster.server.objects().await;
-    for ((namespace, name), _) in names.iter().zip(&ends).filter(|(_, end)| end.is_err()).take(20) {
-        let there = made.contains_key(&format!("{namespace}/{name}"));
+    for ((namespace, name), _) in names.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_err()).take(20) {
+        let there = stored_pods.contains_key(&format!("{namespace}/{name}"));
         let mut unsure = false;
         let deadline = Instant::now() + Duration::from_secs(30);
         loop {

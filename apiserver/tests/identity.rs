@@ -1,4 +1,5 @@
-//! The secure port: who gets in, with which login, and what they may do there.
+//! Tests of the API server's secure port, which demands TLS and a login: which clients it accepts, and what they may
+//! do.
 
 mod access;
 mod support;
@@ -69,7 +70,7 @@ impl Secure {
         Trust::Authorities(self.authority.certificate().to_owned())
     }
 
-    /// A connection with a certificate of `authority` for this user.
+    /// A connection with a client certificate that `authority` issues at the time `now` for this user and group.
     fn with(&self, authority: &Authority, (name, group): (&str, &str), now: SystemTime) -> Channel {
         let subject = Subject { name: name.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime: MONTH };
         self.show(&authority.issue(&subject, now).expect("a certificate"))
@@ -95,7 +96,7 @@ impl Secure {
         created.token.parse().expect("a join token")
     }
 
-    /// Joins as `name` on the machine with this id. Returns the certificate and its key.
+    /// Exchanges a join token for a certificate and its key, as the daemon `name` on the machine with the id `machine`.
     async fn join(&self, token: &JoinToken, name: &str, machine: &str) -> Result<KeyAndCertificate, Status> {
         let (key, signing_request) = signing_request().expect("a key");
         let request = JoinRequest {
@@ -146,7 +147,7 @@ async fn a_connection_without_tls_learns_what_to_do() {
     let plain = Channel::from_shared(format!("http://{}", secure.address)).expect("an address").connect().await;
     let refused = list_pods(plain.expect("a connection")).await.expect_err("no TLS");
     assert!(refused.message().contains("use https://"), "{refused}");
-    // And a client with TLS at the plain port.
+    // The opposite mistake, TLS at the plain port, must give a helpful error too.
     let plain = format!("https://{}", secure.cluster.server.address);
     let channel = Credentials::none(secure.trust()).channel(&plain, |endpoint| endpoint).expect("a channel");
     let refused = list_pods(channel).await.expect_err("no TLS there");
@@ -156,7 +157,7 @@ async fn a_connection_without_tls_learns_what_to_do() {
 #[tokio::test]
 async fn requests_that_are_not_grpc_need_a_login_too() {
     let secure = Secure::start().await;
-    // The server is ready when it can answer a list.
+    // Wait until the server can answer a list request, so that `/readyz` below reports it as ready.
     list_pods(secure.user("admin", MASTERS)).await.expect("an administrator");
     let config = minipod_identity::tls::client(&secure.trust(), None).expect("TLS");
     let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new({
@@ -194,7 +195,7 @@ async fn a_user_without_roles_learns_which_role_would_help() {
     let question = CanIRequest { verb: "delete".into(), resource: "pods".into(), ..CanIRequest::default() };
     let answer = IdentitiesClient::new(eve()).can_i(question.clone()).await.expect("an answer").into_inner();
     assert!(!answer.allowed && answer.reason.contains("cannot delete pods"), "{answer:?}");
-    // Only those who may ask for others get an answer about them.
+    // Asking about another user's rights needs a right of its own, which eve lacks.
     let about = CanIRequest { user: "admin".into(), groups: vec![MASTERS.into()], ..question };
     let refused = IdentitiesClient::new(eve()).can_i(about.clone()).await.expect_err("not for eve");
     assert_eq!(refused.code(), Code::PermissionDenied);
@@ -233,7 +234,7 @@ async fn a_node_joins_once_and_acts_only_for_itself() {
     let refused = objects.create(create(pod("p", "1", "1Gi"))).await.expect_err("a node creates nothing");
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
 
-    // The certificate ends with the Node object.
+    // Deleting the Node object must revoke the node's certificate.
     let mut admin = ObjectsClient::new(secure.user("admin", MASTERS));
     admin.delete(delete("Node", "", "a")).await.expect("the node is deleted");
     eventually("the certificate is revoked", || async {

@@ -1,4 +1,8 @@
-//! Leases and moves as the store sees them, also with data and agents of version 0.1.0. The test plays the agents.
+//! Tests how the API server moves a pod off a lost node. The test plays the node agents.
+//!
+//! A pod that may move runs only while its node has a *lease* for it, a permission with a time limit. When the node is
+//! silent and the lease is over, the server *moves* the pod: it replaces it with a new pod of the same name. Version
+//! 0.1.0 had no leases, so pods that it has stored or that its agents run must not move.
 
 mod support;
 
@@ -29,14 +33,15 @@ async fn read(server: &Server, kind: &str, namespace: &str, name: &str) -> Objec
     server.objects().await.get(get(kind, namespace, name)).await.expect("it exists").into_inner()
 }
 
-/// Writes an object past the API server, in the form in which version 0.1.0 has left it.
+/// Writes an object directly to the store. The API server adds no fields, so the object looks like one of version
+/// 0.1.0.
 async fn store_old(cluster: &Cluster, kind: Kind, mut object: Object) {
     object.meta_mut().expect("an object").resource_version.clear();
     let storage = Storage::connect(&[cluster.etcd.address()], 128).await.expect("the store");
     storage.put(vec![Write::Put(keys::object(kind, &object.key()), object.encode_inner())]).await.expect("written");
 }
 
-/// Asks for a lease of the node `new`, in a session that ends with the answer.
+/// Connects as the agent of the node `new`, requests a lease for `pods`, and disconnects after the answer.
 async fn lease(server: &Server, boot_id: &str, pods: &[&Pod]) -> LeaseGrant {
     let hello = Message::Hello(AgentHello { node: "new".into(), boot_id: boot_id.into(), ..AgentHello::default() });
     let request = LeaseRequest { sent_ms: 100, pods: pods.iter().map(|pod| pod.uid().to_owned()).collect() };
@@ -51,7 +56,8 @@ async fn lease(server: &Server, boot_id: &str, pods: &[&Pod]) -> LeaseGrant {
     }
 }
 
-/// Keeps two nodes heard, which are half of the test's four.
+/// Registers two more nodes again and again. The server moves pods only while it hears from at least half of all nodes,
+/// and the test's other two nodes are silent.
 async fn keep_half_heard(server: &Server) {
     loop {
         for name in ["heard-1", "heard-2"] {

@@ -74,8 +74,11 @@ fn bad_flags_are_refused_by_name() {
         ),
     ] {
         let output = run(flags);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains(words), "{flags:?}: {words} is not in: {said}");
+        let error_output = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && error_output.contains(words),
+            "{flags:?}: {words} is not in: {error_output}"
+        );
     }
 }
 
@@ -154,7 +157,7 @@ async fn it_starts_before_its_store_and_without_a_collector_and_ends_on_term() {
     })
     .await;
     assert!(status.success(), "{status}");
-    let mut said = String::new();
-    process.0.stdout.take().expect("piped").read_to_string(&mut said).expect("readable");
-    assert_eq!(said, format!("minipod-apiserver listens on 127.0.0.1:{port}\n"));
+    let mut stdout_text = String::new();
+    process.0.stdout.take().expect("piped").read_to_string(&mut stdout_text).expect("readable");
+    assert_eq!(stdout_text, format!("minipod-apiserver listens on 127.0.0.1:{port}\n"));
 }

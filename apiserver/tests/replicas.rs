@@ -42,7 +42,7 @@ impl Servers {
         let peers = peers.join(",");
         certs::make(&root.path().join("certs"), &parse_members(&peers).expect("members"), 1).expect("certificates");
         let mut servers = Servers { root, peers, members };
-        (0..3).for_each(|place| servers.run(place));
+        (0..3).for_each(|index| servers.run(index));
         servers
     }
 
@@ -50,8 +50,8 @@ impl Servers {
         self.root.path().join(name)
     }
 
-    fn run(&mut self, place: usize) {
-        let (name, api) = (self.members[place].name, self.members[place].api);
+    fn run(&mut self, index: usize) {
+        let (name, api) = (self.members[index].name, self.members[index].api);
         let log = std::fs::File::options().create(true).append(true).open(self.file(&format!("{name}.log")));
         let child = Command::new(env!("CARGO_BIN_EXE_minipod-apiserver"))
             .env_clear()
@@ -68,20 +68,20 @@ impl Servers {
             .stdout(Stdio::null())
             .stderr(log.expect("the log file"))
             .spawn();
-        self.members[place].child = Some(child.expect("the binary runs"));
+        self.members[index].child = Some(child.expect("the binary runs"));
     }
 
-    fn kill(&mut self, place: usize) {
-        let mut child = self.members[place].child.take().expect("it runs");
+    fn kill(&mut self, index: usize) {
+        let mut child = self.members[index].child.take().expect("it runs");
         child.kill().expect("killed");
         child.wait().expect("ended");
     }
 
     /// Sends SIGTERM and waits until the process has ended.
-    async fn terminate(&mut self, place: usize) {
-        let mut child = self.members[place].child.take().expect("it runs");
-        let told = Command::new("kill").args(["-TERM", &child.id().to_string()]).status().expect("kill runs");
-        assert!(told.success());
+    async fn terminate(&mut self, index: usize) {
+        let mut child = self.members[index].child.take().expect("it runs");
+        let kill_status = Command::new("kill").args(["-TERM", &child.id().to_string()]).status().expect("kill runs");
+        assert!(kill_status.success());
         let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             if let Some(status) = child.try_wait().expect("it is ours") {
@@ -90,20 +90,20 @@ impl Servers {
             }
             if Instant::now() > deadline {
                 let _ = child.kill();
-                panic!("{} does not end", self.members[place].name);
+                panic!("{} does not end", self.members[index].name);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    fn objects(&self, place: usize) -> ObjectsClient<Channel> {
-        let url = format!("http://127.0.0.1:{}", self.members[place].api);
+    fn objects(&self, index: usize) -> ObjectsClient<Channel> {
+        let url = format!("http://127.0.0.1:{}", self.members[index].api);
         ObjectsClient::new(Channel::from_shared(url).expect("an address").connect_lazy())
     }
 
-    /// Creates a pod through one server. Repeats the request as long as the error says that this makes sense.
-    async fn create(&self, place: usize, name: &str) {
-        let client = self.objects(place);
+    /// Creates a pod through one server. Repeats the request while the server is unavailable or times out.
+    async fn create(&self, index: usize, name: &str) {
+        let client = self.objects(index);
         eventually(&format!("{name} is created"), || {
             let mut client = client.clone();
             async move {
@@ -121,9 +121,10 @@ impl Servers {
         .await;
     }
 
-    /// Waits until a server reports this health. Clients with several servers leave one that does not serve.
-    async fn says_of_itself(&self, place: usize, expected: ServingStatus) {
-        let url = format!("http://127.0.0.1:{}", self.members[place].api);
+    /// Waits until a server's health check gives `expected`. Clients use this check to switch away from a server that
+    /// cannot serve.
+    async fn until_health_is(&self, index: usize, expected: ServingStatus) {
+        let url = format!("http://127.0.0.1:{}", self.members[index].api);
         let client = HealthClient::new(Channel::from_shared(url).expect("an address").connect_lazy());
         eventually(&format!("its health is {expected:?}"), || {
             let mut client = client.clone();
@@ -137,8 +138,8 @@ impl Servers {
     }
 
     /// Waits until a server lists exactly these pods.
-    async fn lists(&self, place: usize, pods: &BTreeSet<String>) {
-        let client = self.objects(place);
+    async fn lists(&self, index: usize, pods: &BTreeSet<String>) {
+        let client = self.objects(index);
         eventually("all acknowledged pods are listed", || {
             let mut client = client.clone();
             async move {
@@ -190,31 +191,31 @@ async fn follow(clients: Vec<ObjectsClient<Channel>>, mut revision: i64, added: 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
     let mut servers = Servers::start();
-    for place in 0..3 {
-        let client = servers.objects(place);
+    for index in 0..3 {
+        let client = servers.objects(index);
         eventually("the default namespace is there", || {
             let mut client = client.clone();
             async move { client.get(get("Namespace", "", "default")).await.map_err(|status| status.to_string()) }
         })
         .await;
     }
-    // No node has a session, so the servers must learn each other's addresses from the store's members.
-    for place in 0..3 {
-        let url = format!("http://127.0.0.1:{}", servers.members[place].api);
+    // No node is connected, so the servers can learn each other's addresses only from the store's list of members.
+    for index in 0..3 {
+        let url = format!("http://127.0.0.1:{}", servers.members[index].api);
         let mut stores = StoresClient::new(Channel::from_shared(url).expect("an address").connect_lazy());
-        let told = stores.status(StoreStatusRequest {}).await.expect("answered").into_inner();
-        let living = told.members.iter().filter(|member| member.status.is_some() && member.problem.is_empty());
-        assert_eq!((living.count(), told.servers), (3, Vec::<String>::new()), "{:?}", told.members);
+        let store_status = stores.status(StoreStatusRequest {}).await.expect("answered").into_inner();
+        let living = store_status.members.iter().filter(|member| member.status.is_some() && member.problem.is_empty());
+        assert_eq!((living.count(), store_status.servers), (3, Vec::<String>::new()), "{:?}", store_status.members);
     }
     servers.create(0, "first").await;
     let mut pods: BTreeSet<String> = ["first".to_owned()].into();
     servers.lists(1, &pods).await;
     let from = servers.objects(1).list(list("Pod")).await.expect("listed").into_inner().revision;
-    let (sender, mut told) = mpsc::unbounded_channel();
-    let follower = tokio::spawn(follow((0..3).map(|place| servers.objects(place)).collect(), from, sender));
+    let (sender, mut added_names) = mpsc::unbounded_channel();
+    let follower = tokio::spawn(follow((0..3).map(|index| servers.objects(index)).collect(), from, sender));
 
-    // Kill each server once, so that one of them is the store's leader. The others must accept writes in the meantime,
-    // and the restarted server must have them.
+    // Kill each server once, so that the store's leader is killed too. The other servers must accept writes in the
+    // meantime, and the restarted server must have these writes.
     for dead in 0..3 {
         servers.kill(dead);
         for number in 0..6 {
@@ -236,15 +237,15 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
         servers.run(ended);
         servers.lists(ended, &pods).await;
     }
-    for place in 0..3 {
-        servers.lists(place, &pods).await;
+    for index in 0..3 {
+        servers.lists(index, &pods).await;
     }
 
     let mut seen: BTreeSet<String> = ["first".to_owned()].into();
     let deadline = Instant::now() + Duration::from_secs(30);
     while seen != pods {
         let left = deadline.saturating_duration_since(Instant::now());
-        match tokio::time::timeout(left, told.recv()).await {
+        match tokio::time::timeout(left, added_names.recv()).await {
             Ok(Some(name)) => _ = seen.insert(name),
             _ => panic!("the watch has a gap: {:?} were never told", pods.difference(&seen).collect::<Vec<_>>()),
         }
@@ -252,10 +253,10 @@ async fn any_server_may_die_and_nothing_acknowledged_is_lost() {
     follower.abort();
 
     // A server without a majority must report that it does not serve, even when nothing is written.
-    servers.says_of_itself(0, ServingStatus::Serving).await;
+    servers.until_health_is(0, ServingStatus::Serving).await;
     servers.kill(1);
     servers.kill(2);
-    servers.says_of_itself(0, ServingStatus::NotServing).await;
+    servers.until_health_is(0, ServingStatus::NotServing).await;
     servers.run(1);
-    servers.says_of_itself(0, ServingStatus::Serving).await;
+    servers.until_health_is(0, ServingStatus::Serving).await;
 }

@@ -1,5 +1,6 @@
-//! Changing CPU and memory of a running pod: which requests the API server grants, which must wait, and what the node's
-//! ledger contains. With a real etcd.
+//! Tests of resizing a running pod, with a real etcd. A request (a *wish*) changes the CPU or memory in the pod's spec.
+//! If the node has room, the API server *grants* it: it allocates the new amounts in the node's *ledger*, the store's
+//! record of used resources. Otherwise the request stays pending.
 
 mod support;
 
@@ -45,8 +46,9 @@ async fn resize(server: &Server, name: &str, cpu: &str) -> Pod {
     Pod::try_from(resized).expect("a pod")
 }
 
-/// The reason of the condition that the request is pending, the CPU in the spec, and the allocated CPU.
-fn told(pod: &Pod) -> (String, String, String) {
+/// Three texts about a pod's resize: why it is pending (empty if it is not), the CPU in the spec, and the allocated
+/// CPU.
+fn resize_state(pod: &Pod) -> (String, String, String) {
     let reason = pod.condition(PENDING).map(|condition| condition.reason.clone()).unwrap_or_default();
     let wanted = pod.spec().containers[0].resources.as_ref().map(|all| all.requests["cpu"].clone());
     let status = pod.status().container_statuses.first();
@@ -54,7 +56,7 @@ fn told(pod: &Pod) -> (String, String, String) {
     (reason, wanted.unwrap_or_default(), allocated.unwrap_or_default())
 }
 
-fn words(a: &str, b: &str, c: &str) -> (String, String, String) {
+fn strings(a: &str, b: &str, c: &str) -> (String, String, String) {
     (a.to_owned(), b.to_owned(), c.to_owned())
 }
 
@@ -69,8 +71,8 @@ async fn fits(server: &Server, name: &str, cpu: &str) -> bool {
     code == Code::Bound
 }
 
-/// Reports the resources in force, as the node's agent does.
-async fn carried_out(server: &Server, name: &str, cpu: &str) {
+/// Reports that the container now runs with this much CPU, as the node's agent does after a resize.
+async fn report_applied(server: &Server, name: &str, cpu: &str) {
     let mut objects = server.objects().await;
     let object = objects.get(get("Pod", "default", name)).await.expect("there").into_inner();
     let mut pod = Pod::try_from(object).expect("a pod");
@@ -96,7 +98,7 @@ async fn a_wish_is_granted_waits_or_is_never_possible() {
 
     // Before the pod is bound, a resize changes only the spec.
     let a2 = resize(server, "a", "500m").await;
-    assert_eq!(told(&a2), words("", "500m", ""));
+    assert_eq!(resize_state(&a2), strings("", "500m", ""));
     assert_eq!((a2.meta().generation, bind(server, &a, "n").await.0), (2, Code::PodChanged), "decided on another spec");
     let a = resize(server, "a", "1").await;
     for pod in [&a, &b] {
@@ -104,32 +106,32 @@ async fn a_wish_is_granted_waits_or_is_never_possible() {
     }
     // The pods now use 2.5 of 4 CPUs.
     let grown = resize(server, "a", "2").await;
-    assert_eq!(told(&grown), words("", "2", "2"));
+    assert_eq!(resize_state(&grown), strings("", "2", "2"));
     assert_eq!(grown.meta().generation, a.meta().generation + 1);
     assert!(!fits(server, "x1", "600m").await && fits(server, "x2", "500m").await);
 
     // When the resources shrink, the server must not free them until the node reports that it has reduced the
     // container's limits.
-    carried_out(server, "a", "2").await;
-    assert_eq!(told(&resize(server, "a", "1").await), words("", "1", "1"));
+    report_applied(server, "a", "2").await;
+    assert_eq!(resize_state(&resize(server, "a", "1").await), strings("", "1", "1"));
     assert!(!fits(server, "x3", "600m").await);
-    carried_out(server, "a", "1").await;
+    report_applied(server, "a", "1").await;
     assert!(fits(server, "x4", "1500m").await && !fits(server, "x5", "1600m").await);
 
     // The first request must wait, and the second can never be granted. The ledger must keep the old value, whatever
     // the agent reports.
     let waits = resize(server, "a", "3").await;
-    assert_eq!(told(&waits), words(DEFERRED, "3", "1"));
+    assert_eq!(resize_state(&waits), strings(DEFERRED, "3", "1"));
     let condition = waits.condition(PENDING).expect("pending");
     assert_eq!(condition.message, "node n has no room now: cpu short by 500m");
     assert_eq!(condition.observed_generation, waits.meta().generation);
-    carried_out(server, "a", "1").await;
+    report_applied(server, "a", "1").await;
     let object = server.objects().await.get(get("Pod", "default", "a")).await.expect("there").into_inner();
-    assert_eq!(told(&Pod::try_from(object).expect("a pod")), words(DEFERRED, "3", "1"));
+    assert_eq!(resize_state(&Pod::try_from(object).expect("a pod")), strings(DEFERRED, "3", "1"));
     assert!(fits(server, "x6", "1500m").await);
-    assert_eq!(told(&resize(server, "a", "5").await), words(INFEASIBLE, "5", "1"));
+    assert_eq!(resize_state(&resize(server, "a", "5").await), strings(INFEASIBLE, "5", "1"));
     // Return to the allocated value.
-    assert_eq!(told(&resize(server, "a", "1").await), words("", "1", "1"));
+    assert_eq!(resize_state(&resize(server, "a", "1").await), strings("", "1", "1"));
     assert!(fits(server, "x7", "1500m").await && !fits(server, "x8", "1600m").await);
 }
 
@@ -145,13 +147,13 @@ async fn a_wish_of_a_container_without_requests_takes_no_room() {
     two.spec_mut().containers.push(idle);
     let two = create_pod(server, two).await;
     assert_eq!(bind(server, &two, "n").await.0, Code::Bound);
-    assert_eq!(told(&resize(server, "two", "9").await), words(INFEASIBLE, "9", "1"));
+    assert_eq!(resize_state(&resize(server, "two", "9").await), strings(INFEASIBLE, "9", "1"));
     let mut second = wish("two", "3");
     second.containers[0].name = "idle".into();
     let wished = server.objects().await.resize(second).await.expect("resized").into_inner();
-    assert_eq!(told(&Pod::try_from(wished).expect("a pod")), words(INFEASIBLE, "9", "1"));
+    assert_eq!(resize_state(&Pod::try_from(wished).expect("a pod")), strings(INFEASIBLE, "9", "1"));
     assert!(fits(server, "x1", "3").await);
-    carried_out(server, "two", "1").await;
+    report_applied(server, "two", "1").await;
     assert!(fits(server, "x2", "3").await && !fits(server, "x3", "3100m").await);
     // Replace the impossible request with one that can be granted.
     resize(server, "two", "1").await;
@@ -175,7 +177,7 @@ async fn a_wish_that_waits_is_granted_when_room_comes() {
         assert_eq!(bind(server, &pod, "n").await.0, Code::Bound);
         pods.push(pod);
     }
-    assert_eq!(told(&resize(server, "low", "3").await), words(DEFERRED, "3", "1"));
+    assert_eq!(resize_state(&resize(server, "low", "3").await), strings(DEFERRED, "3", "1"));
     let mut objects = server.objects().await;
     let force = minipod_proto::v1::DeleteRequest { grace_period_seconds: Some(0), ..delete("Pod", "default", "other") };
     objects.delete(force).await.expect("deleted");
@@ -183,8 +185,8 @@ async fn a_wish_that_waits_is_granted_when_room_comes() {
         let mut objects = objects.clone();
         async move {
             let object = objects.get(get("Pod", "default", "low")).await.expect("there").into_inner();
-            let told = told(&Pod::try_from(object).expect("a pod"));
-            if told == words("", "3", "3") { Ok(()) } else { Err(format!("{told:?}")) }
+            let resize_state = resize_state(&Pod::try_from(object).expect("a pod"));
+            if resize_state == strings("", "3", "3") { Ok(()) } else { Err(format!("{resize_state:?}")) }
         }
     })
     .await;
@@ -213,7 +215,7 @@ async fn wishes_that_make_no_sense_are_refused() {
     }
     let dry = ResizeRequest { dry_run: true, ..wish("a", "2") };
     let answer = Pod::try_from(objects.resize(dry).await.expect("fine").into_inner()).expect("a pod");
-    assert_eq!(told(&answer).1, "2");
+    assert_eq!(resize_state(&answer).1, "2");
     let object = objects.get(get("Pod", "default", "a")).await.expect("there").into_inner();
     assert_eq!(object.meta().resource_version, made.meta().resource_version, "nothing was stored");
     // A normal update cannot change the resources, and the error names the command that can.

@@ -1,6 +1,10 @@
 //! Affinity and spread rules between pods, which the binding transaction enforces. Two API servers use one etcd, and
 //! one of them sees all changes late. The test acts as the schedulers and proposes bindings that would break rules, so
 //! only the servers can prevent them.
+//!
+//! A *spread* is a topology spread constraint. A *gang* is a set of pods that are bound all together or not at all. A
+//! *conflict key* is a key in the store that bindings under the same rule compare and write, so that only one of two
+//! concurrent bindings succeeds.
 
 mod support;
 
@@ -41,7 +45,7 @@ mod ruled_pods;
 const LATE: Duration = Duration::from_millis(150);
 
 /// Starts a proxy to the store. It passes requests on at once but delays all answers, and so all changes.
-async fn late_way(target: String, late: Duration) -> String {
+async fn start_delaying_proxy(target: String, late: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("its address").to_string();
     tokio::spawn(async move {
@@ -84,7 +88,7 @@ impl Pair {
     async fn start(late: Duration, nodes: &[(&str, &str)]) -> Pair {
         let cluster = Cluster::start().await;
         let mut config = config(&cluster.etcd);
-        config.store = StoreAt::Etcd(vec![late_way(cluster.etcd.address(), late).await]);
+        config.store = StoreAt::Etcd(vec![start_delaying_proxy(cluster.etcd.address(), late).await]);
         let second = Server::start(config).await;
         let mut made = Vec::new();
         for (name, zone) in nodes {
@@ -120,7 +124,7 @@ impl Pair {
         let mut history = History::new(&self.nodes);
         for (revision, events) in self.cluster.history().await {
             events.iter().for_each(|event| history.apply(event));
-            history.settle(revision);
+            history.check_transaction(revision);
         }
         history.bindings
     }
@@ -131,14 +135,14 @@ struct History {
     world: reference::World,
     bound: HashSet<String>,
     /// Pods that the current revision binds, with their nodes.
-    news: Vec<(Pod, String)>,
+    new_bindings: Vec<(Pod, String)>,
     bindings: usize,
 }
 
 impl History {
     fn new(nodes: &[Node]) -> History {
         let world = reference::World { nodes: nodes.to_vec(), ..Default::default() };
-        History { world, bound: HashSet::new(), news: Vec::new(), bindings: 0 }
+        History { world, bound: HashSet::new(), new_bindings: Vec::new(), bindings: 0 }
     }
 
     fn apply(&mut self, event: &RawEvent) {
@@ -148,13 +152,13 @@ impl History {
         let Some(node) = pod.node_name().map(str::to_owned) else { return };
         if self.bound.insert(key.to_owned()) {
             self.bindings += 1;
-            self.news.push((pod, node));
+            self.new_bindings.push((pod, node));
         }
     }
 
     /// Checks the bindings of one transaction. There must be an order in which none of them breaks a rule.
-    fn settle(&mut self, revision: i64) {
-        if let Err(broken) = self.world.bind_in_some_order(&std::mem::take(&mut self.news)) {
+    fn check_transaction(&mut self, revision: i64) {
+        if let Err(broken) = self.world.bind_in_some_order(&std::mem::take(&mut self.new_bindings)) {
             panic!("revision {revision} breaks a rule: {broken}");
         }
     }
@@ -232,8 +236,8 @@ async fn each_rule_holds_in_either_order_at_a_server_that_is_behind() {
     let pair = Pair::start(LATE, &NODES).await;
     let mut servers = pair.schedulings().await;
     let mut n = 0;
-    // Bind each pod of the pair first, and use each server first. Then immediately ask the other server to bind the
-    // other pod.
+    // Try all four combinations of the pod that is bound first and the server that binds it. Then immediately ask the
+    // other server to bind the other pod.
     for (first, server) in [(0, 0), (1, 0), (0, 1), (1, 1)] {
         n += 1;
         for (name, pods) in pairs(n) {
@@ -243,13 +247,13 @@ async fn each_rule_holds_in_either_order_at_a_server_that_is_behind() {
             // Wait until both servers know the pods. Otherwise the late server would read them from the store, and so
             // get up to date.
             tokio::time::sleep(LATE * 2).await;
-            let told = bind_one(&mut servers[server], &early.0, early.1).await;
-            assert_eq!(told.code(), Code::Bound, "{name}, first {first}, server {server}: {}", told.message);
-            let told = bind_one(&mut servers[1 - server], &late.0, late.1).await;
+            let binding = bind_one(&mut servers[server], &early.0, early.1).await;
+            assert_eq!(binding.code(), Code::Bound, "{name}, first {first}, server {server}: {}", binding.message);
+            let binding = bind_one(&mut servers[1 - server], &late.0, late.1).await;
             let want = if may_follow(name, first) { Code::Bound } else { Code::RuleBroken };
-            assert_eq!(told.code(), want, "{name}, first {first}, server {server}: {}", told.message);
+            assert_eq!(binding.code(), want, "{name}, first {first}, server {server}: {}", binding.message);
             if want == Code::RuleBroken {
-                assert!(told.message.starts_with(&format!("{}: ", late.1)), "{name}: {}", told.message);
+                assert!(binding.message.starts_with(&format!("{}: ", late.1)), "{name}: {}", binding.message);
             }
         }
     }
@@ -277,7 +281,7 @@ async fn of_two_that_race_one_is_bound() {
                     bind_one(&mut two, &second, there).await
                 }
             );
-            let bound = [&a, &b].map(|told| usize::from(told.code() == Code::Bound));
+            let bound = [&a, &b].map(|binding| usize::from(binding.code() == Code::Bound));
             let most = if name.starts_with("spread over hosts") { 2 } else { 1 };
             assert!((1..=most).contains(&(bound[0] + bound[1])), "{name}, round {n}: {a:?} and {b:?}");
             won = [won[0] + bound[0], won[1] + bound[1]];
@@ -294,15 +298,15 @@ async fn a_gang_breaks_no_rule_and_its_own_order_counts() {
     let mut servers = pair.schedulings().await;
     let flock = |n: usize| near(labelled(&format!("g{n}"), "gang"), "gang", "zone");
     let gang = [pair.create(flock(0)).await, pair.create(flock(1)).await, pair.create(flock(2)).await];
-    // The gang is spread over two zones, so it must not be bound, although each pod alone could be the first of its
-    // kind.
+    // The gang's affinity demands one zone, but this proposal uses two. The server must refuse it, although it could
+    // bind each pod alone.
     let items = vec![item(&gang[0], "a1"), item(&gang[1], "a2"), item(&gang[2], "b1")];
     let codes: Vec<Code> = bind(&mut servers[0], items, 1).await.iter().map(BindResult::code).collect();
     assert_eq!(codes, [Code::Gang, Code::Gang, Code::RuleBroken]);
     // Another pod is bound first, in the other zone. The server that then binds the gang sees this late.
     let other = pair.create(labelled("other", "gang")).await;
-    let told = bind_one(&mut servers[0], &other, "b1").await;
-    assert_eq!(told.code(), Code::Bound, "{}", told.message);
+    let binding = bind_one(&mut servers[0], &other, "b1").await;
+    assert_eq!(binding.code(), Code::Bound, "{}", binding.message);
     let items = vec![item(&gang[0], "a1"), item(&gang[1], "a2"), item(&gang[2], "a1")];
     let results = bind(&mut servers[1], items, 1).await;
     assert!(results.iter().all(|result| matches!(result.code(), Code::Gang | Code::RuleBroken)), "{results:?}");
@@ -399,8 +403,8 @@ async fn announcements_come_and_go_and_no_rule_is_forgotten() {
     for n in 0..150 {
         let name = format!("passing{n}");
         let pod = pair.create(away(labelled(&name, &name), &name, HOST)).await;
-        let told = bind_one(&mut servers[0], &pod, "b1").await;
-        assert_eq!(told.code(), Code::Bound, "{name}: {}", told.message);
+        let binding = bind_one(&mut servers[0], &pod, "b1").await;
+        assert_eq!(binding.code(), Code::Bound, "{name}: {}", binding.message);
         let mut request = delete("Pod", "default", &name);
         request.grace_period_seconds = Some(0);
         objects.delete(request).await.expect("deleted");
@@ -412,13 +416,14 @@ async fn announcements_come_and_go_and_no_rule_is_forgotten() {
     let left = registered_rules.expect("readable").len();
     assert!((1..=70).contains(&left), "{left} announcements, but one rule is left");
     let victim = pair.create(labelled("victim", "victim")).await;
-    let told = bind_one(&mut servers[1], &victim, "a2").await;
-    assert_eq!(told.code(), Code::RuleBroken, "{}", told.message);
-    let told = bind_one(&mut servers[1], &victim, "b2").await;
-    assert_eq!(told.code(), Code::Bound, "{}", told.message);
+    let binding = bind_one(&mut servers[1], &victim, "a2").await;
+    assert_eq!(binding.code(), Code::RuleBroken, "{}", binding.message);
+    let binding = bind_one(&mut servers[1], &victim, "b2").await;
+    assert_eq!(binding.code(), Code::Bound, "{}", binding.message);
 }
 
-/// The late server sees each change of a conflict key only after the next one. It must still be able to bind its pod.
+/// The other server binds pods without a pause, so the late server always knows an outdated revision of the conflict
+/// key. The late server must still be able to bind its pod.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_far_behind_is_not_starved() {
     /// More pods than the other server can bind while the late one makes all its attempts.
@@ -434,35 +439,35 @@ async fn a_server_that_is_far_behind_is_not_starved() {
     assert_eq!(bind_one(&mut prompt, &first, "a1").await.code(), Code::Bound);
     let slow = pair.create(flock("slow".into())).await;
     let objects = pair.cluster.server.objects().await;
-    let make = |n: usize| {
+    let create_other = |n: usize| {
         let mut objects = objects.clone();
         let pod = flock(format!("other{n}"));
         async move { Pod::try_from(objects.create(create(pod)).await.expect("created").into_inner()).expect("a pod") }
     };
     let others: Vec<Pod> = futures_util::StreamExt::collect(futures_util::StreamExt::buffered(
-        futures_util::stream::iter((0..OTHERS).map(make)),
+        futures_util::stream::iter((0..OTHERS).map(create_other)),
         64,
     ))
     .await;
     // Wait until both servers know the pods and the announcement of their rule.
     tokio::time::sleep(LATE * 3).await;
-    let (told, mut taken) = tokio::sync::watch::channel(false);
-    let taking = tokio::spawn(async move {
+    let (stop_sender, mut stop_receiver) = tokio::sync::watch::channel(false);
+    let other_binder = tokio::spawn(async move {
         // Bind one pod after the other without a pause. Each binding changes the conflict key.
         let mut bound = 0;
         for pod in &others {
             let result = bind_one(&mut prompt, pod, "a2").await;
             assert_eq!(result.code(), Code::Bound, "{}: {}", pod.name(), result.message);
             bound += 1;
-            if *taken.borrow_and_update() {
+            if *stop_receiver.borrow_and_update() {
                 break;
             }
         }
         bound
     });
     let result = bind_one(&mut late, &slow, "a1").await;
-    let _ = told.send(true);
-    let bound = taking.await.expect("the others go on");
+    let _ = stop_sender.send(true);
+    let bound = other_binder.await.expect("the others go on");
     assert_eq!(result.code(), Code::Bound, "{} while others took {bound} turns", result.message);
     assert!((4..OTHERS).contains(&bound), "{bound} turns were taken meanwhile: this proves nothing");
     assert_eq!(pair.check_history().await, 2 + bound);

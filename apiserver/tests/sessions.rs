@@ -1,4 +1,8 @@
-//! Node sessions and tunnels, with a real etcd. The test plays the agent.
+//! Tests of the API server's connections to nodes, with a real etcd. The test plays the node's agent.
+//!
+//! A *session* is the stream on which an agent receives its pods and sends reports. A *tunnel* is a further stream that
+//! the agent opens to serve one request of a user, such as for logs. A server that does not have the node's session
+//! *relays* such a request to the server that has it.
 
 mod support;
 
@@ -36,12 +40,12 @@ impl Agent {
         Agent { node: node.into(), send, receive: session.expect("the session begins").into_inner(), gone: Vec::new() }
     }
 
-    async fn say(&self, message: agent_message::Message) {
+    async fn send_message(&self, message: agent_message::Message) {
         self.send.send(AgentMessage { message: Some(message) }).await.expect("the session is open");
     }
 
     /// The next message, except route tables.
-    async fn hear(&mut self) -> server_message::Message {
+    async fn next_message(&mut self) -> server_message::Message {
         loop {
             let message = tokio::time::timeout(Duration::from_secs(20), self.receive.message()).await;
             let message = message.expect("a message within 20 s").expect("the session goes on").expect("a message");
@@ -64,7 +68,7 @@ impl Agent {
     }
 
     async fn snapshot(&mut self) -> Vec<String> {
-        match self.hear().await {
+        match self.next_message().await {
             server_message::Message::Snapshot(pods) => {
                 pods.items.into_iter().map(|pod| pod.metadata.unwrap_or_default().name).collect()
             }
@@ -73,7 +77,7 @@ impl Agent {
     }
 
     async fn upsert(&mut self) -> Pod {
-        match self.hear().await {
+        match self.next_message().await {
             server_message::Message::PodUpsert(pod) => pod,
             other => panic!("{} hears {other:?} instead of a pod", self.node),
         }
@@ -98,9 +102,9 @@ impl Agent {
             sequence,
             finished,
         };
-        self.say(agent_message::Message::PodStatus(report)).await;
+        self.send_message(agent_message::Message::PodStatus(report)).await;
         loop {
-            match self.hear().await {
+            match self.next_message().await {
                 server_message::Message::PodStatusAck(ack) => {
                     assert_eq!(ack.sequence, sequence);
                     return ack.error;
@@ -124,9 +128,9 @@ impl Agent {
     }
 
     /// Waits until the server has reported that a pod is gone. This message may have arrived before an acknowledgement.
-    async fn told_gone(&mut self, name: &str) {
+    async fn until_pod_gone(&mut self, name: &str) {
         while !self.gone.iter().any(|gone| gone == name) {
-            if let server_message::Message::PodGone(gone) = self.hear().await {
+            if let server_message::Message::PodGone(gone) = self.next_message().await {
                 self.gone.push(gone.name);
             }
         }
@@ -173,7 +177,8 @@ async fn events_of(server: &Server, name: &str) -> Vec<(String, i32, String)> {
 async fn until_event(server: &Server, name: &str, reason: &str) -> String {
     eventually(&format!("event {reason} of node {name}"), || async {
         let events = events_of(server, name).await;
-        let found = events.iter().find(|(told, ..)| told == reason).map(|(_, _, message)| message.clone());
+        let found =
+            events.iter().find(|(event_reason, ..)| event_reason == reason).map(|(_, _, message)| message.clone());
         found.ok_or_else(|| format!("{events:?}"))
     })
     .await
@@ -197,8 +202,8 @@ async fn a_pod_lives_and_goes_through_a_session() {
     let mut agent = Agent::connect(server, "n1").await;
     assert_eq!(agent.snapshot().await, ["early"]);
 
-    agent.say(agent_message::Message::Heartbeat(Heartbeat { sequence: 7 })).await;
-    assert_eq!(agent.hear().await, server_message::Message::Heartbeat(Heartbeat { sequence: 7 }));
+    agent.send_message(agent_message::Message::Heartbeat(Heartbeat { sequence: 7 })).await;
+    assert_eq!(agent.next_message().await, server_message::Message::Heartbeat(Heartbeat { sequence: 7 }));
 
     let made = bound_pod(server, "late", "n1").await;
     let late = agent.upsert().await;
@@ -224,7 +229,7 @@ async fn a_pod_lives_and_goes_through_a_session() {
     assert_eq!(stored_pod(server, "late").await.expect("there").status().phase, "Failed", "an ended pod stays so");
     assert_eq!(agent.report(&late, "Failed", 4, true).await, "");
     assert_eq!(stored_pod(server, "late").await.expect_err("gone"), Grpc::NotFound);
-    agent.told_gone("late").await;
+    agent.until_pod_gone("late").await;
     assert_eq!(used_pods(&cluster, "n1").await, 1, "nothing is given back twice");
 
     // After a forced deletion, the server informs the agent and refuses later reports about the pod.
@@ -232,7 +237,7 @@ async fn a_pod_lives_and_goes_through_a_session() {
     force.grace_period_seconds = Some(0);
     assert!(server.objects().await.delete(force).await.expect("deleted").into_inner().gone);
     assert_eq!(used_pods(&cluster, "n1").await, 0);
-    agent.told_gone("early").await;
+    agent.until_pod_gone("early").await;
     let refused = agent.report(&early, "Running", 1, false).await;
     assert!(refused.contains("does not exist"), "{refused}");
 }
@@ -259,7 +264,7 @@ async fn a_session_tells_what_its_pods_refer_to_and_nothing_else() {
         bound(server, pod, node).await;
     }
     let update = |map: ConfigMap| UpdateRequest { object: Some(map.into()), dry_run: false };
-    let told = |message: server_message::Message| match message {
+    let describe = |message: server_message::Message| match message {
         server_message::Message::ConfigMap(map) => {
             format!("{}={}", map.metadata.unwrap_or_default().name, map.data["k"])
         }
@@ -269,21 +274,21 @@ async fn a_session_tells_what_its_pods_refer_to_and_nothing_else() {
         other => panic!("{other:?}"),
     };
     let mut agent = Agent::connect(server, "n1").await;
-    assert_eq!(told(agent.hear().await), "used=1", "before the pod that needs it");
+    assert_eq!(describe(agent.next_message().await), "used=1", "before the pod that needs it");
     assert_eq!(agent.snapshot().await, ["p1", "p3"]);
     server.objects().await.update(update(map("foreign", "2"))).await.expect("updated");
     server.objects().await.update(update(map("nobodys", "2"))).await.expect("updated");
     server.objects().await.update(update(map("used", "2"))).await.expect("updated");
-    assert_eq!(told(agent.hear().await), "used=2", "the others are not this node's");
+    assert_eq!(describe(agent.next_message().await), "used=2", "the others are not this node's");
     server.objects().await.create(create(map("late", "1"))).await.expect("created");
-    assert_eq!(told(agent.hear().await), "late=1");
+    assert_eq!(describe(agent.next_message().await), "late=1");
     server.objects().await.delete(delete("ConfigMap", "default", "late")).await.expect("deleted");
-    assert_eq!(told(agent.hear().await), "ConfigMap default/late gone");
+    assert_eq!(describe(agent.next_message().await), "ConfigMap default/late gone");
     let mut force = delete("Pod", "default", "p1");
     force.grace_period_seconds = Some(0);
     server.objects().await.delete(force).await.expect("deleted");
-    assert_eq!(told(agent.hear().await), "pod p1 gone");
-    assert_eq!(told(agent.hear().await), "ConfigMap default/used gone", "nobody here needs it any more");
+    assert_eq!(describe(agent.next_message().await), "pod p1 gone");
+    assert_eq!(describe(agent.next_message().await), "ConfigMap default/used gone", "nobody here needs it any more");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -326,7 +331,7 @@ async fn a_second_session_ends_the_first_and_foreign_reports_are_refused() {
         let mut third = Agent::connect(server, "n2").await;
         loop {
             let message = third.receive.message().await.expect("open").expect("a message").message;
-            // The first table may be older than the nodes.
+            // The server may send a first, empty table before it knows the nodes. Skip that one.
             if let Some(server_message::Message::Routes(routes)) = message
                 && !routes.routes.is_empty()
             {
@@ -400,7 +405,7 @@ async fn a_silent_node_is_marked_and_comes_back() {
     let mut own = node("n1", "4", "4Gi", "10").status().clone();
     own.set_condition("Ready", "True", "AgentReady", "", minipod_proto::v1::Time::from_unix(1, 0));
     own.capacity.insert("example.com/new".into(), "1".into());
-    agent.say(agent_message::Message::NodeStatus(own)).await;
+    agent.send_message(agent_message::Message::NodeStatus(own)).await;
     eventually("the report is stored", || async {
         let stored = stored_node(server, "n1").await;
         stored.status().capacity.contains_key("example.com/new").then_some(()).ok_or_else(|| format!("{stored:?}"))
@@ -412,7 +417,7 @@ async fn a_silent_node_is_marked_and_comes_back() {
     server.objects().await.delete(delete("Node", "", "n1")).await.expect("deleted");
     until_event(server, "n1", "NodeDeleted").await;
     loop {
-        if let server_message::Message::NodeDeleted(deleted) = agent.hear().await {
+        if let server_message::Message::NodeDeleted(deleted) = agent.next_message().await {
             assert_eq!(deleted.pods_removed_after_seconds, 40);
             break;
         }
@@ -426,7 +431,7 @@ async fn a_node_that_speaks_is_ready_whoever_takes_it_for_silent() {
     register(server, node("n1", "4", "4Gi", "10")).await;
     let mut agent = Agent::connect(server, "n1").await;
     agent.snapshot().await;
-    // Another server writes this if it has not heard from the node in time.
+    // Mark the node as silent, as another server does when it has not heard from the node in time.
     let mut marked = stored_node(server, "n1").await;
     marked.metadata.get_or_insert_default().resource_version.clear();
     marked.status_mut().set_condition("Ready", "Unknown", "NodeSilent", "", minipod_proto::v1::Time::default());
@@ -474,7 +479,7 @@ async fn ranges_stay_and_differ_and_events_are_counted() {
             message: "restarting".into(),
             field_path: "spec.containers{app}".into(),
         };
-        agent.say(agent_message::Message::Event(event)).await;
+        agent.send_message(agent_message::Message::Event(event)).await;
     }
     eventually("one event counted three times", || async {
         let events = server.objects().await.list(list("Event")).await.expect("listed").into_inner().items;
@@ -501,9 +506,9 @@ async fn put(send: &mpsc::Sender<TunnelFrame>, frame: Frame) {
     send.send(TunnelFrame { frame: Some(frame) }).await.expect("the tunnel is open");
 }
 
-async fn asked(agent: &mut Agent) -> (String, String, open_stream::Request) {
+async fn next_tunnel_request(agent: &mut Agent) -> (String, String, open_stream::Request) {
     loop {
-        if let server_message::Message::OpenStream(open) = agent.hear().await {
+        if let server_message::Message::OpenStream(open) = agent.next_message().await {
             return (open.stream_id, open.pod_uid, open.request.expect("a request"));
         }
     }
@@ -532,7 +537,7 @@ async fn logs_exec_and_images_ride_on_tunnels() {
     let mut agent = Agent::connect(server, "n1").await;
     agent.snapshot().await;
     let reading = tokio::spawn(async move { (access.logs(logs).await.expect("logs").into_inner(), access) });
-    let (id, uid, request) = asked(&mut agent).await;
+    let (id, uid, request) = next_tunnel_request(&mut agent).await;
     assert_eq!(uid, made.metadata.clone().unwrap_or_default().uid);
     assert!(matches!(request, open_stream::Request::Logs(logs) if logs.container == "app"));
     let (send, _inbound) = answer(server, id).await;
@@ -554,7 +559,7 @@ async fn logs_exec_and_images_ride_on_tunnels() {
     input.send(ExecFrame { frame: Some(exec_frame::Frame::Start(start)) }).await.expect("room");
     let running =
         tokio::spawn(async move { access.exec(ReceiverStream::new(frames)).await.expect("exec").into_inner() });
-    let (id, _, _) = asked(&mut agent).await;
+    let (id, _, _) = next_tunnel_request(&mut agent).await;
     let (send, mut inbound) = answer(server, id).await;
     let mut output = running.await.expect("the user goes on");
     input.send(ExecFrame { frame: Some(exec_frame::Frame::Stdin("hi".into())) }).await.expect("room");
@@ -580,7 +585,7 @@ async fn logs_exec_and_images_ride_on_tunnels() {
     );
 }
 
-/// If an upload breaks off, the agent must not get the same end as for a complete image.
+/// Breaks off the upload of an image. The agent must be able to tell this from the end of a complete image.
 async fn break_a_load_off(server: &Server, agent: &mut Agent) {
     let mut images = ImagesClient::new(server.channel().await);
     let (upload, pieces) = mpsc::channel(4);
@@ -588,7 +593,7 @@ async fn break_a_load_off(server: &Server, agent: &mut Agent) {
     let message = |message| ImageLoadRequest { message: Some(message) };
     upload.send(message(image_load_request::Message::Start(ImageLoadStart::default()))).await.expect("room");
     upload.send(message(image_load_request::Message::Data("half".into()))).await.expect("room");
-    let (id, _, _) = asked(agent).await;
+    let (id, _, _) = next_tunnel_request(agent).await;
     let (_send, mut inbound) = answer(server, id).await;
     drop(upload);
     while let Ok(Some(frame)) = inbound.message().await {
@@ -606,7 +611,7 @@ async fn load_an_image(server: &Server, agent: &mut Agent) {
     let message = |message| ImageLoadRequest { message: Some(message) };
     upload.send(message(image_load_request::Message::Start(ImageLoadStart::default()))).await.expect("room");
     upload.send(message(image_load_request::Message::Data("half".into()))).await.expect("room");
-    let (id, _, request) = asked(agent).await;
+    let (id, _, request) = next_tunnel_request(agent).await;
     assert!(matches!(request, open_stream::Request::ImageLoad(_)));
     let (send, mut inbound) = answer(server, id).await;
     upload.send(message(image_load_request::Message::Data("rest".into()))).await.expect("room");
@@ -649,8 +654,8 @@ async fn a_session_elsewhere_counts_and_is_reached() {
     let mut sequence = 0;
     while begun.elapsed() < grace * 3 / 2 {
         sequence += 1;
-        agent.say(agent_message::Message::Heartbeat(Heartbeat { sequence })).await;
-        agent.hear().await;
+        agent.send_message(agent_message::Message::Heartbeat(Heartbeat { sequence })).await;
+        agent.next_message().await;
         assert!(
             stored_node(first, "n1").await.is_ready(),
             "marked after {:?}, but it speaks to the other server",
@@ -663,7 +668,7 @@ async fn a_session_elsewhere_counts_and_is_reached() {
     let mut access = PodAccessClient::new(first.channel().await);
     let asking = logs.clone();
     let reading = tokio::spawn(async move { (access.logs(asking).await.expect("logs").into_inner(), access) });
-    let (id, _, _) = asked(&mut agent).await;
+    let (id, _, _) = next_tunnel_request(&mut agent).await;
     let (send, mut inbound) = answer(&second, id).await;
     put(&send, Frame::Data("line 1\n".into())).await;
     let (mut chunks, access) = reading.await.expect("the reader goes on");
@@ -685,7 +690,7 @@ async fn a_session_elsewhere_counts_and_is_reached() {
     input.send(ExecFrame { frame: Some(exec_frame::Frame::Start(start)) }).await.expect("room");
     let mut user = access.clone();
     let running = tokio::spawn(async move { user.exec(ReceiverStream::new(frames)).await.expect("exec").into_inner() });
-    let (id, _, _) = asked(&mut agent).await;
+    let (id, _, _) = next_tunnel_request(&mut agent).await;
     let (send, mut inbound) = answer(&second, id).await;
     let mut output = running.await.expect("the user goes on");
     input.send(ExecFrame { frame: Some(exec_frame::Frame::Stdin("hi".into())) }).await.expect("room");
@@ -715,13 +720,13 @@ async fn a_session_elsewhere_counts_and_is_reached() {
             finished: false,
         })
     };
-    moved.say(report("Running", 1)).await;
+    moved.send_message(report("Running", 1)).await;
     eventually("what is said in the new session is written", || async {
         let phase = stored_pod(first, "p").await.expect("it is there").status().phase.clone();
         if phase == "Running" { Ok(()) } else { Err(phase) }
     })
     .await;
-    agent.say(report("Failed", 2)).await;
+    agent.send_message(report("Failed", 2)).await;
     let end = agent.end().await;
     assert!(end.contains("another session of node n1 has begun"), "{end}");
     assert_eq!(stored_pod(first, "p").await.expect("it is there").status().phase, "Running");
@@ -731,7 +736,7 @@ async fn a_session_elsewhere_counts_and_is_reached() {
     let mut access = PodAccessClient::new(second.channel().await);
     let asking = logs.clone();
     let reading = tokio::spawn(async move { (access.logs(asking).await.expect("logs").into_inner(), access) });
-    let (id, _, _) = asked(&mut moved).await;
+    let (id, _, _) = next_tunnel_request(&mut moved).await;
     let (send, _inbound) = answer(first, id).await;
     put(&send, Frame::Data("line 2\n".into())).await;
     let (mut chunks, access) = reading.await.expect("the reader goes on");
@@ -754,7 +759,7 @@ async fn a_session_elsewhere_counts_and_is_reached() {
     .await;
 }
 
-/// A caller who cannot read the relay key from the store is refused, for every node.
+/// Checks that the server refuses a relayed request that does not name this server, or that lacks its start frame.
 async fn relays_are_for_servers_alone(server: &Server) {
     let mut relays = RelaysClient::new(server.channel().await);
     let mut ask = async |frame| {
@@ -855,13 +860,14 @@ async fn copies_of_a_machine_do_not_take_the_node_from_each_other() {
     nodes.register(agent("a1", &["old"], "192.0.2.1")).await.expect("the first one has the node");
     let refused = nodes.register(agent("b1", &["old"], "192.0.2.2")).await.expect_err("a copy");
     assert_eq!(refused.code(), Grpc::FailedPrecondition, "{refused}");
-    let told = until_event(server, "n1", "NameTaken").await;
-    for text in [refused.message(), &told] {
+    let event_message = until_event(server, "n1", "NameTaken").await;
+    for text in [refused.message(), &event_message] {
         assert!(text.contains("192.0.2.1") && text.contains("192.0.2.2") && text.contains("--name"), "{text}");
     }
     nodes.register(agent("a2", &["a1", "old"], "192.0.2.1")).await.expect("the first one starts again");
 
-    // The copy was made from the disk of a running machine, so it knows the ids of the connected agent.
+    // A machine that is cloned from the disk of a running one knows the ids of the connected agent. The server must
+    // still refuse the clone.
     let mut session = Agent::connect(server, "n1").await;
     session.snapshot().await;
     nodes.register(agent("b2", &["a2", "a1"], "192.0.2.2")).await.expect_err("the first one is connected");

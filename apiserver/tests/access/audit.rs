@@ -1,4 +1,4 @@
-//! The audit log.
+//! Tests of the audit log, in which the API server records who made each request and with which result.
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
@@ -15,11 +15,12 @@ use crate::{
     support::{self, eventually},
 };
 
-/// The directory of a log.
+/// A temporary directory with the files of an audit log.
 struct Log(TempDir);
 
 impl Log {
-    /// A log with files of 1 MiB, and with these fields in its policy. Empty: without a policy.
+    /// Makes the directory, and the server's flags for log files of 1 MiB in it. `policy` has the fields of the audit
+    /// policy in YAML's flow style. If it is empty, the server gets no policy file.
     fn new(policy: &str) -> (Log, AuditArgs) {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("policy");
@@ -38,7 +39,7 @@ impl Log {
         text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
     }
 
-    /// A line for each event, with the values of these fields.
+    /// Formats each logged event as a line with the values of `fields`, which are JSON pointers separated by spaces.
     fn lines(&self, fields: &str) -> Vec<String> {
         let line = |event: &Json| {
             let values = fields.split(' ').filter_map(|field| event.pointer(field)).map(ToString::to_string);
@@ -155,8 +156,8 @@ async fn violations_of_the_audited_standard_are_noted() {
     };
     secure.add(pod(true)).await;
     secure.admin().create_many(vec![pod(false), pod(true)], false).await;
-    let noted = log.lines("/annotations/pod-security.kubernetes.io~1audit-violations");
-    assert_eq!(Vec::from_iter(noted.iter().map(|text| text.contains("hostNetwork"))), [false, true, false, true]);
+    let violations = log.lines("/annotations/pod-security.kubernetes.io~1audit-violations");
+    assert_eq!(Vec::from_iter(violations.iter().map(|text| text.contains("hostNetwork"))), [false, true, false, true]);
 }
 
 #[tokio::test]

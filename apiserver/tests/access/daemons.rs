@@ -1,4 +1,5 @@
-//! The narrow rights of nodes, and the certificates of daemons.
+//! Tests that a node has rights only for itself and its own pods, and tests of the certificates with which daemons log
+//! in.
 
 use std::time::{Duration, SystemTime};
 
@@ -22,7 +23,7 @@ use crate::{
     support::{eventually, node, register},
 };
 
-/// The nodes a and b. Each has a pod of its name, which uses a Secret of that name.
+/// Starts a server with the nodes `a` and `b`. Node `a` has a pod `a`, which uses a Secret `a`; the same holds for `b`.
 async fn two_nodes() -> Secure {
     let secure = Secure::start().await;
     for name in ["a", "b"] {
@@ -41,7 +42,8 @@ fn agent(secure: &Secure, name: &str) -> NodesClient<Channel> {
     NodesClient::new(secure.user(&format!("system:node:{name}"), NODES))
 }
 
-/// Opens a session of node a, which sends this report.
+/// Opens the stream between node `a` and the server (its session), and sends `report` if there is one. Returns the
+/// server's messages.
 async fn session(secure: &Secure, report: Option<PodStatusReport>) -> Streaming<ServerMessage> {
     let hello = agent_message::Message::Hello(AgentHello { node: "a".into(), ..AgentHello::default() });
     let messages = [Some(hello), report.map(agent_message::Message::PodStatus)].map(|message| AgentMessage { message });

@@ -1,4 +1,4 @@
-//! Tests of rights, of the audit log and of tokens, with the server of identity.rs.
+//! Tests of rights, of the audit log and of tokens. They use [`Secure`] from `identity.rs`, an API server with TLS.
 
 mod audit;
 mod daemons;
@@ -11,7 +11,7 @@ use minipod_client::{Client, ClientError, Options};
 use minipod_identity::{
     authority::{MONTH, Subject},
     credentials::{Credentials, Secret},
-    rbac::{ClusterRoleBinding, RoleBinding, RoleRef, Subject as Who},
+    rbac::{ClusterRoleBinding, RoleBinding, RoleRef, Subject as RbacSubject},
     tls::OwnCertificate,
     user::MASTERS,
 };
@@ -57,16 +57,17 @@ impl Secure {
     }
 }
 
-/// An object with these fields of the metadata and these other fields, in YAML's flow style.
+/// Parses an object of this kind. `metadata` and the other top-level `fields` are YAML in flow style, without braces.
 fn object(kind: &str, metadata: &str, fields: &str) -> Object {
     let version = minipod_proto::Kind::from_name(kind).expect("a kind").api_version();
     let text = format!("{{apiVersion: {version}, kind: {kind}, metadata: {{{metadata}}}, {fields}}}");
     manifest::parse(&text).unwrap_or_else(|problems| panic!("{text}: {problems}")).remove(0)
 }
 
-/// A binding with the name of its user. Without a namespace it is for the whole cluster.
+/// A RoleBinding that gives `user` the ClusterRole `role`, or a ClusterRoleBinding if `namespace` is empty. The binding
+/// is named after the user.
 fn binding(namespace: &str, user: &str, role: &str) -> Object {
-    let subjects = vec![Who::user(user)];
+    let subjects = vec![RbacSubject::user(user)];
     let document = match namespace {
         "" => Document::of(&ClusterRoleBinding::new(user, role, subjects)),
         _ => Document::of(&RoleBinding::new(namespace, user, RoleRef::cluster_role(role), subjects)),

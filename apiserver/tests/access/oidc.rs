@@ -31,7 +31,7 @@ use crate::{
     support::{TestRng, eventually},
 };
 
-/// A provider with a key for each algorithm. The id of a key is its algorithm.
+/// A provider with two signing keys. The id of each key is the name of its algorithm, such as `RS256`.
 struct Provider {
     issuer: String,
     ca_file: NamedTempFile,
@@ -54,7 +54,8 @@ impl Provider {
             issuer: format!("https://{}/realm", listener.local_addr().expect("an address")),
             ca_file: NamedTempFile::new().expect("a file"),
             published: Arc::default(),
-            // ring makes no RSA keys. This one protects nothing.
+            // The library ring cannot generate RSA keys, so the key comes from a file. It is only for tests and not a
+            // secret.
             rsa: RsaKeyPair::from_pkcs8(include_bytes!("../../testdata/test-provider-rsa.der")).expect("a key"),
             p256: EcdsaKeyPair::from_pkcs8(curve, p256.as_ref(), &random).expect("a key"),
         };
@@ -69,7 +70,7 @@ impl Provider {
         OidcArgs { oidc_issuer, oidc_ca_file, oidc_client_id: Some("minipod".into()), ..OidcArgs::default() }
     }
 
-    /// Publishes this key alone.
+    /// Makes the key `id` the only one that the provider publishes.
     fn publish(&self, id: &str) {
         let RsaPublicKeyComponents::<Vec<u8>> { n, e } = self.rsa.public().into();
         let (x, y) = self.p256.public_key().as_ref()[1..].split_at(32);
@@ -79,7 +80,7 @@ impl Provider {
         };
     }
 
-    /// A good token with these changes of its claims.
+    /// Makes a token with valid claims, except that the fields of `changes` replace or extend them.
     fn token(&self, algorithm: &str, changes: Json) -> String {
         let end = Time::from(SystemTime::now()).seconds + 600;
         let mut claims =
@@ -148,7 +149,8 @@ async fn the_claims_decide() {
     }
     refused(secure.bearer(&provider.token("none", json!({}))).who_am_i().await, "no key of");
 
-    // No token with a changed character is a login. The last character has bits without a meaning.
+    // The server must refuse a token in which any character is changed. The test leaves the last character alone,
+    // because base64 does not use all of its bits.
     for seed in 1..=60 {
         let (mut rng, mut changed) = (TestRng(seed), good.clone());
         let at = rng.roll(good.len() - 1);

@@ -1,4 +1,5 @@
-//! Kubernetes' reviews as JSON over HTTPS.
+//! Tests of Kubernetes' review requests, sent as JSON over HTTPS. A TokenReview asks whose token this is. A
+//! SubjectAccessReview asks whether a user may do something.
 
 use http_body_util::BodyExt;
 use minipod_identity::credentials::Credentials;
@@ -13,7 +14,8 @@ pub const TOKEN: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 const ACCESS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 const OWN_ACCESS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 
-/// The code of the answer, and its field `status`. An empty token is no login.
+/// Posts a review. Returns the HTTP status code and the answer's field `status`. If `token` is empty, the request has
+/// no login.
 pub async fn post(secure: &Secure, token: &str, path: &str, spec: Json) -> (u16, Json) {
     let request = http::Request::post(path).header("content-type", "application/json");
     let request = if token.is_empty() { request } else { request.header("authorization", format!("Bearer {token}")) };
@@ -23,7 +25,7 @@ pub async fn post(secure: &Secure, token: &str, path: &str, spec: Json) -> (u16,
     (code, serde_json::from_slice::<Json>(&body).expect("JSON")["status"].take())
 }
 
-/// The token of a service that may ask for others.
+/// Creates a service account that may review the tokens and rights of other users, and returns its token.
 pub async fn delegator(secure: &Secure) -> String {
     secure.add(binding("", "system:serviceaccount:default:service", "system:auth-delegator")).await;
     secure.account("service").await

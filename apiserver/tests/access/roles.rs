@@ -35,7 +35,7 @@ async fn a_binding_counts_from_its_creation_to_its_deletion() {
         admin.delete_object(Kind::RoleBinding, "default", "eve", &DeleteOptions::default()).await.expect("deleted");
         refused(eve.list_objects(Kind::Pod, &query).await, "cannot list pods");
     }
-    // Default bindings end too.
+    // Deleting a binding that the server has created by default must take its rights away too.
     admin.delete_object(Kind::ClusterRoleBinding, "", SCHEDULER, &DeleteOptions::default()).await.expect("deleted");
     refused(secure.client(SCHEDULER, "").list_objects(Kind::Pod, &query).await, "cannot list pods");
 }
@@ -81,7 +81,8 @@ async fn nobody_grants_more_than_they_have() {
     let herself = r#"{"subjects": [{"kind": "User", "name": "eve"}]}"#;
     refused(eve.patch_object(Kind::RoleBinding, "default", "boss", herself).await, "cannot grant");
 
-    // The check must read the object that the store would get.
+    // The check of rights must see the same object that the store would get. So a second namespace inside the content,
+    // or an unreadable time, must not get a role past the check.
     let mut document = Document::try_from(object("Role", "name: s", EVERYTHING)).expect("a document");
     let content = format!(r#"{{"metadata": {{"namespace": "own"}}, {EVERYTHING}}}"#);
     refused(eve.create_object(Document { content, ..document.clone() }.into(), false).await, "content: found");

@@ -1,4 +1,5 @@
-//! Makes every call as every caller, in the caller's own namespace and in another one. table.txt says who may.
+//! Makes every API call as every kind of caller, in the caller's own namespace and in another one. `table.txt` has a
+//! row for each call with the callers that the server must allow. Its header explains the notation.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +17,12 @@ use tower::ServiceExt;
 use super::{binding, object};
 use crate::Secure;
 
-/// A message with these fields.
+/// Builds a protobuf message with the given fields, and defaults for all others.
 macro_rules! with {
     ($($name:ident)::+ { $($fields:tt)* }) => { $($name)::+ { $($fields)*, ..Default::default() } };
 }
 
-/// The first message of a call. `place` is its namespace, and the name of its object or node.
+/// Encodes the first request of a call. `place` (`own` or `other`) serves as namespace, object name and node name.
 fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
     let [namespace, name, node] = [place; 3].map(str::to_owned);
     let metadata = with!(ObjectMeta { namespace: namespace.clone(), name: name.clone() });
@@ -81,7 +82,8 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
     }
 }
 
-/// The server's refusal. Any other error shows that the call got through to its service.
+/// Makes a call, and returns the error if the server refuses the caller's login or rights. Any other error gives
+/// `None`, because the call has then passed authorization.
 async fn refusal(channel: Channel, call: &str, message: &[u8]) -> Option<Status> {
     let framed = [&[0][..], &u32::try_from(message.len()).expect("short").to_be_bytes(), message].concat();
     let body = Body::new(http_body_util::Full::new(bytes::Bytes::from(framed)));
@@ -91,23 +93,23 @@ async fn refusal(channel: Channel, call: &str, message: &[u8]) -> Option<Status>
     matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated).then_some(status)
 }
 
-/// Whether the words of a row allow a call.
-fn allows(words: &[&str], caller: &str, place: &str) -> bool {
+/// Whether `caller` may make a call in `place`, according to the allowed callers in the call's row.
+fn allows(entries: &[&str], caller: &str, place: &str) -> bool {
     const RANKS: [&str; 4] = ["view", "edit", "admin", "owner"];
     let rank = |role: &str| RANKS.iter().position(|known| known.eq_ignore_ascii_case(role));
     let is_at_home = place == "own" || !(RANKS.contains(&caller) || caller == "node");
     if matches!(caller, "root" | "masters") {
-        return !words.iter().any(|word| word.strip_prefix('-') == Some(caller));
+        return !entries.iter().any(|entry| entry.strip_prefix('-') == Some(caller));
     }
-    words.iter().any(|word| match (*word, word.strip_suffix('+')) {
+    entries.iter().any(|entry| match (*entry, entry.strip_suffix('+')) {
         ("login", _) => caller != "anonymous",
         ("NODE", _) => caller == "node",
         (_, Some(lowest)) => is_at_home && rank(caller) >= rank(lowest),
-        (word, None) => is_at_home && word == caller,
+        (entry, None) => is_at_home && entry == caller,
     })
 }
 
-/// The callers by their names in the table.
+/// A connection for each caller, with the caller's name in `table.txt`.
 async fn callers(secure: &Secure) -> Vec<(String, Channel)> {
     let mut callers = vec![
         ("anonymous".to_owned(), secure.channel(&Credentials::none(secure.trust()))),
@@ -132,13 +134,13 @@ async fn callers(secure: &Secure) -> Vec<(String, Channel)> {
     callers
 }
 
-/// The call, the kind and the words of each row.
+/// Parses each row of `table.txt` into the call, the kind of its object, and the allowed callers.
 fn rows() -> impl Iterator<Item = (&'static str, &'static str, Vec<&'static str>)> {
     include_str!("table.txt").lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
-        let mut words = line.split_whitespace();
-        let first = words.next()?;
+        let mut entries = line.split_whitespace();
+        let first = entries.next()?;
         let (call, kind) = first.split_once(':').unwrap_or((first, ""));
-        Some((call, kind, words.collect()))
+        Some((call, kind, entries.collect()))
     })
 }
 
@@ -159,12 +161,12 @@ async fn every_call_by_every_role() {
     secure.add(object("Namespace", "name: other", "")).await;
     let callers = callers(&secure).await;
     let mut wrong = Vec::new();
-    for (call, kind, words) in rows() {
+    for (call, kind, entries) in rows() {
         for place in ["own", "other"] {
             let message = message(call, kind, place);
             let refusals = join_all(callers.iter().map(|(_, channel)| refusal(channel.clone(), call, &message))).await;
             for ((caller, _), refusal) in callers.iter().zip(refusals) {
-                if refusal.is_none() != allows(&words, caller, place) {
+                if refusal.is_none() != allows(&entries, caller, place) {
                     wrong.push(format!(
                         "{call} {kind} by {caller} in {place}: {}",
                         refusal.as_ref().map_or("allowed", Status::message)
@@ -180,7 +182,7 @@ async fn every_call_by_every_role() {
 async fn an_empty_message_gets_a_stranger_nowhere() {
     let secure = Secure::start().await;
     let stranger = secure.user("stranger", "");
-    for (call, _, words) in rows() {
-        assert_eq!(refusal(stranger.clone(), call, &[]).await.is_none(), allows(&words, "stranger", ""), "{call}");
+    for (call, _, entries) in rows() {
+        assert_eq!(refusal(stranger.clone(), call, &[]).await.is_none(), allows(&entries, "stranger", ""), "{call}");
     }
 }

@@ -1,9 +1,11 @@
 //! Pods with rules about other pods. The unit tests of these rules use this file too.
+//!
+//! Each rule has a node label `key`. The nodes with the same value of this label form a *domain*, such as a zone.
 #![allow(dead_code)]
 
 use minipod_proto::v1::{LabelSelector, Pod, PodAffinityTerm, TopologySpreadConstraint};
 
-/// Selects pods with the label `app`.
+/// Selects the pods whose label `app` has this value.
 pub fn selector(app: &str) -> Option<LabelSelector> {
     let match_labels = [("app".to_owned(), app.to_owned())].into();
     Some(LabelSelector { match_labels, ..LabelSelector::default() })
@@ -28,7 +30,8 @@ pub fn near(mut pod: Pod, app: &str, key: &str) -> Pod {
     pod
 }
 
-/// Adds a required spread to a pod: the domains of `key` may differ by one pod of `app`.
+/// Adds a required topology spread constraint: the numbers of `app`'s pods in any two domains may differ by at most
+/// one.
 pub fn spread(mut pod: Pod, app: &str, key: &str) -> Pod {
     pod.spec_mut().topology_spread_constraints.push(TopologySpreadConstraint {
         max_skew: 1,
