@@ -1,5 +1,8 @@
-//! Answers about a waiting pod and about pods that do not exist: reasons, remedies and places. A question changes
-//! nothing in the cluster.
+//! Tests of two questions that users ask the scheduler's planner: why a pod waits, and where new pods would fit. A
+//! question changes nothing in the cluster.
+//!
+//! For each node, the answer about a waiting pod has the *reason* why it does not fit, a *remedy*, and the *victims*:
+//! pods whose end would make room. The planner computes a long answer in *slices*, and binds other pods between them.
 
 use std::collections::BTreeMap;
 
@@ -94,8 +97,8 @@ fn every_node_has_its_first_reason_and_what_would_help() {
     assert_eq!(
         lines(&planner, "uid-big"),
         [
-            // The trial puts the pods back in the order of their priorities: `high` leaves too little room, `mid` may
-            // stay, and `low` leaves too little room again.
+            // To find the victims, the planner imagines the node empty and puts its pods back by priority: `high`
+            // leaves too little room, `mid` may stay, and `low` leaves too little room again.
             "a-full: cpu short by 1500m | free 1500m cpu | high low",
             "b-small: cpu short by 500m | no end of pods helps: all of the node is 1 cpu, the pod asks for 1500m | ",
             "c-cordoned: marked unschedulable | minictl uncordon c-cordoned | ",
@@ -255,7 +258,7 @@ fn full((nodes, node_cpu): (usize, &str), (pods, pod_cpu): (usize, &str)) -> Pla
 
 #[test]
 fn a_question_thinks_away_no_more_pods_than_it_may() {
-    // A question tries at most 20,000 pods, which are those of 200 nodes.
+    // The search for victims examines at most 20,000 pods. With 100 pods on each node, it covers 200 nodes.
     let mut all = full((300, "10"), (100, "100m"));
     all.observe(seen(&pod("web", "1", "")));
     all.plan(0, 10);
@@ -279,10 +282,10 @@ fn large() -> Planner {
 #[test]
 fn decisions_are_made_between_the_slices_of_answers() {
     let mut all = large();
-    let mut asked: Vec<_> = (0..8).map(|_| all.inquire("uid-big")).collect();
+    let mut inquiries: Vec<_> = (0..8).map(|_| all.inquire("uid-big")).collect();
     let (mut slices, mut answers) = (0, Vec::new());
-    while !asked.is_empty() {
-        for inquiry in std::mem::take(&mut asked) {
+    while !inquiries.is_empty() {
+        for inquiry in std::mem::take(&mut inquiries) {
             // The planner decides on a pod that comes during an answer before it does the answer's next slice.
             slices += 1;
             let name = format!("p{slices}");
@@ -291,7 +294,7 @@ fn decisions_are_made_between_the_slices_of_answers() {
             let bound = |step: &Step| matches!(step, Step::Bind(all) if all.iter().any(|one| *one.pod == *name));
             assert!(steps.iter().any(bound), "{name}: {steps:?}");
             match all.continue_inquiry(inquiry) {
-                Progress::More(more) => asked.push(more),
+                Progress::More(more) => inquiries.push(more),
                 Progress::Done(answer) => answers.push(answer.expect("it is known")),
             }
         }
@@ -302,7 +305,8 @@ fn decisions_are_made_between_the_slices_of_answers() {
     for answer in answers {
         let PodState::Waits { why, remedies, tried, .. } = answer else { panic!("{answer:?}") };
         assert_eq!((why.nodes.len(), remedies.len()), (5_000, 5_000));
-        // A question tries at most 20,000 pods. These are on 1,000 nodes, or on fewer if new pods have come.
+        // The search for victims examines at most 20,000 pods. These are on 1,000 nodes, or on fewer if new pods have
+        // come.
         assert!((900..=1_000).contains(&tried), "{tried}");
         assert!(why.nodes.is_sorted_by(|left, right| left.node < right.node));
         assert!(why.nodes.iter().all(|node| node.reason.is_some()));
@@ -347,21 +351,22 @@ fn reasons_of_many_kinds_of_pods_are_told_over_several_turns() {
     for cpu in 2..22 {
         all.observe(seen(&pod(&format!("p{cpu}"), &cpu.to_string(), "")));
     }
-    let (mut told, mut turns) = (BTreeMap::<String, usize>::new(), 0);
+    let (mut report_counts, mut turns) = (BTreeMap::<String, usize>::new(), 0);
     while all.due_ms(1).is_some_and(|due| due <= 1) {
         turns += 1;
-        assert!(turns < 100, "it comes to no end: {told:?}");
+        assert!(turns < 100, "it comes to no end: {report_counts:?}");
         let mut now = 0;
         for step in all.plan(1, 100) {
             let Step::Report(reports) = step else { panic!("{step:?}") };
             now += reports.len();
-            reports.iter().for_each(|report| *told.entry(report.pod.to_string()).or_default() += 1);
+            reports.iter().for_each(|report| *report_counts.entry(report.pod.to_string()).or_default() += 1);
         }
-        // One turn judges at most 10,000 nodes. That is enough for two kinds of pods on 5,000 nodes.
+        // One call of `plan` examines at most 10,000 nodes for its reports. With 5,000 nodes, it reports on two of
+        // these pods.
         assert!(now <= 2, "{now} in one turn");
     }
-    assert_eq!(told.len(), 20, "{told:?}");
-    assert!(told.values().all(|times| *times == 1), "{told:?}");
+    assert_eq!(report_counts.len(), 20, "{report_counts:?}");
+    assert!(report_counts.values().all(|times| *times == 1), "{report_counts:?}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! Runs all cases of `testdata`. The scheduler must agree with each of them, except those that `differences.txt` lists.
-//! These must differ.
+//! Runs the scheduling cases in `testdata`, whose expected results come from Kubernetes. The scheduler must give the
+//! same result, except in the cases that `differences.txt` lists. In those it must differ, so that the list stays
+//! current.
 
 use std::collections::BTreeSet;
 use std::path::Path;

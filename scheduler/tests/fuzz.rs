@@ -1,5 +1,8 @@
 //! Compares the scheduler's core with the slow reference (`reference/mod.rs`) on random clusters with all features.
 //! Both get the same events, and all their decisions must be equal.
+//!
+//! The *core* is the fast part of the scheduler that chooses a node for a pod. The *reference* is a simple, independent
+//! implementation of the same rules.
 
 mod reference;
 
@@ -29,7 +32,7 @@ impl TestRng {
         self.next() % limit
     }
 
-    /// True once in `n`.
+    /// Returns true with a probability of 1 in `n`.
     fn once_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }

@@ -1,4 +1,11 @@
 //! Tests of the planner, step by step: with pods that fit, pods that wait, and pods whose bindings are refused.
+//!
+//! The planner is the part of the scheduler that decides. `observe` gives it an event from the watch of the cluster.
+//! `plan` takes the time in milliseconds and returns steps: proposed bindings, evictions, and *reports* of why pods
+//! wait. `resolve` gives it the API server's answer to a binding.
+//!
+//! Pods with equal needs form a *class*. The members of a *gang* must be bound together. For a pod or gang that has
+//! waited long, the planner *holds* nodes: it keeps other pods off them.
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, Node, Pod, PodSchedulingGate, ResourceRequirements, Time};
@@ -45,7 +52,7 @@ fn bound(pod: &Pod, node: &str) -> Event {
 }
 
 /// Formats steps: `pod->node` for each binding, and `pod: message` for each report.
-fn told(steps: Vec<Step>) -> Vec<String> {
+fn describe(steps: Vec<Step>) -> Vec<String> {
     let mut lines = Vec::new();
     for step in steps {
         match step {
@@ -76,17 +83,17 @@ fn the_whole_pod_goes_to_the_node_that_has_room_for_all_of_it() {
     second.resources.as_mut().unwrap().requests.insert("memory".into(), "512Mi".into());
     both.spec_mut().containers.push(second);
     planner.observe(seen(&both));
-    assert_eq!(told(planner.plan(0, 100)), ["app->node-b"]);
+    assert_eq!(describe(planner.plan(0, 100)), ["app->node-b"]);
     planner.observe(bound(&both, "node-b"));
     let mut next = both.clone();
     (next.meta_mut().name, next.meta_mut().uid) = ("next".into(), "uid-next".into());
     planner.observe(seen(&next));
     assert_eq!(
-        told(planner.plan(1, 100)),
+        describe(planner.plan(1, 100)),
         ["next: 0/2 nodes are available: node-a: memory short by 256Mi; node-b: memory short by 1Gi"]
     );
     planner.observe(Event::PodGone("uid-app".into()));
-    assert_eq!(told(planner.plan(2, 100)), ["next->node-b"]);
+    assert_eq!(describe(planner.plan(2, 100)), ["next->node-b"]);
 }
 
 #[test]
@@ -96,16 +103,16 @@ fn a_conflict_concerns_one_pod_and_is_tried_again_after_a_delay() {
     let (one, two) = (pod("one", "1", "1Gi"), pod("two", "1", "1Gi"));
     planner.observe(seen(&one));
     planner.observe(seen(&two));
-    assert_eq!(told(planner.plan(0, 100)), ["one->a", "two->a"]);
+    assert_eq!(describe(planner.plan(0, 100)), ["one->a", "two->a"]);
     planner.resolve("uid-one", Outcome::Bound, 1);
     planner.resolve("uid-two", Outcome::Refused, 1);
-    assert_eq!(told(planner.plan(2, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(2, 100)), [""; 0]);
     assert_eq!(planner.due_ms(2), Some(11));
-    assert_eq!(told(planner.plan(11, 100)), ["two->a"]);
+    assert_eq!(describe(planner.plan(11, 100)), ["two->a"]);
     planner.resolve("uid-two", Outcome::Refused, 12);
     assert_eq!(planner.due_ms(12), Some(32), "the delay doubles");
     planner.observe(bound(&two, "a"));
-    assert_eq!(told(planner.plan(1000, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(1000, 100)), [""; 0]);
 }
 
 #[test]
@@ -115,22 +122,22 @@ fn a_pod_that_others_pods_stand_against_is_told_and_decided_on_anew() {
     planner.observe(node("b", "1", "4Gi"));
     let one = pod("one", "1", "1Gi");
     planner.observe(seen(&one));
-    assert_eq!(told(planner.plan(0, 100)), ["one->a"]);
+    assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
     planner.resolve("uid-one", Outcome::Refused, 1);
     planner.report_broken_rule("uid-one", "a: the anti-affinity of a pod in zone=z keeps it away");
     let why = "one: pods that were bound meanwhile stand against the decision, it is made anew: \
                a: the anti-affinity of a pod in zone=z keeps it away";
-    assert_eq!(told(planner.plan(2, 100)), [why]);
+    assert_eq!(describe(planner.plan(2, 100)), [why]);
     // Now the watch shows the other pod, which the API server had bound before.
     planner.observe(bound(&pod("other", "4", "1Gi"), "a"));
-    assert_eq!(told(planner.plan(11, 100)), ["one->b"]);
+    assert_eq!(describe(planner.plan(11, 100)), ["one->b"]);
     // The planner does not report the same refusal again, and reports none on a pod that is bound.
     planner.resolve("uid-one", Outcome::Refused, 12);
     planner.report_broken_rule("uid-one", "a: the anti-affinity of a pod in zone=z keeps it away");
-    assert_eq!(told(planner.plan(13, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(13, 100)), [""; 0]);
     planner.observe(bound(&one, "b"));
     planner.report_broken_rule("uid-one", "b: whatever");
-    assert_eq!(told(planner.plan(100, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(100, 100)), [""; 0]);
 }
 
 #[test]
@@ -140,10 +147,10 @@ fn who_is_refused_again_and_again_is_told() {
     planner.observe(seen(&pod("one", "1", "1Gi")));
     for attempt in 1..=8 {
         let now_ms = attempt * 10_000;
-        assert_eq!(told(planner.plan(now_ms, 100)), ["one->a"]);
+        assert_eq!(describe(planner.plan(now_ms, 100)), ["one->a"]);
         planner.resolve("uid-one", Outcome::Refused, now_ms);
         planner.report_failures("uid-one", "the request is too large");
-        let lines = told(planner.plan(now_ms + 1, 100));
+        let lines = describe(planner.plan(now_ms + 1, 100));
         let why = "one: the API server refuses the binding again and again: the request is too large";
         assert_eq!(lines.iter().any(|line| line == why), attempt == 8, "{attempt}: {lines:?}");
     }
@@ -155,17 +162,18 @@ fn what_nobody_confirms_is_proposed_again() {
     planner.observe(node("a", "1", "4Gi"));
     let one = pod("one", "1", "1Gi");
     planner.observe(seen(&one));
-    assert_eq!(told(planner.plan(0, 100)), ["one->a"]);
+    assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
     planner.resolve("uid-one", Outcome::Unknown, 10);
-    assert_eq!(told(planner.plan(100, 100)), [""; 0]);
-    // After five seconds the planner gives the proposal up. Then the usual delay follows.
-    assert_eq!(told(planner.plan(5010, 100)), [""; 0]);
-    assert_eq!(told(planner.plan(5020, 100)), ["one->a"]);
+    assert_eq!(describe(planner.plan(100, 100)), [""; 0]);
+    // After five seconds the planner gives up the proposed binding. It proposes the binding again after a short
+    // back-off.
+    assert_eq!(describe(planner.plan(5010, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(5020, 100)), ["one->a"]);
     // After a successful binding, the planner waits thirty seconds for the event of the watch.
     planner.resolve("uid-one", Outcome::Bound, 5021);
-    assert_eq!(told(planner.plan(35_019, 100)), [""; 0]);
-    assert_eq!(told(planner.plan(35_020, 100)), [""; 0]);
-    assert_eq!(told(planner.plan(35_040, 100)), ["one->a"]);
+    assert_eq!(describe(planner.plan(35_019, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(35_020, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(35_040, 100)), ["one->a"]);
 }
 
 #[test]
@@ -175,16 +183,16 @@ fn a_thousand_waiting_pods_of_a_class_wake_one_by_one() {
     for number in 0..1000 {
         planner.observe(seen(&pod(&format!("p{number:04}"), "600m", "1Gi")));
     }
-    let first = told(planner.plan(0, 10_000));
+    let first = describe(planner.plan(0, 10_000));
     assert_eq!(first.iter().filter(|line| line.contains("->")).collect::<Vec<_>>(), ["p0000->a"]);
     assert_eq!(planner.counts().1, 999);
     planner.observe(bound(&pod("p0000", "600m", "1Gi"), "a"));
-    assert!(!told(planner.plan(1, 10_000)).iter().any(|line| line.contains("->")));
+    assert!(!describe(planner.plan(1, 10_000)).iter().any(|line| line.contains("->")));
     planner.observe(Event::PodGone("uid-p0000".into()));
-    let next = told(planner.plan(2, 10_000));
+    let next = describe(planner.plan(2, 10_000));
     assert_eq!(next.iter().filter(|line| line.contains("->")).collect::<Vec<_>>(), ["p0001->a"]);
     planner.observe(node("b", "10", "1000Gi"));
-    let next = told(planner.plan(3, 10_000));
+    let next = describe(planner.plan(3, 10_000));
     assert_eq!(next.iter().filter(|line| line.contains("->")).count(), 16);
 }
 
@@ -196,7 +204,7 @@ fn reports_say_a_thing_once_and_name_counts_in_large_clusters() {
     }
     planner.observe(seen(&pod("big", "2", "2Gi")));
     assert_eq!(
-        told(planner.plan(0, 100)),
+        describe(planner.plan(0, 100)),
         [
             "big: 0/20 nodes are available: 17: too little cpu (cpu short by 1 at the best); 3: too little cpu and memory \
           (cpu short by 1 at the best)"
@@ -204,11 +212,11 @@ fn reports_say_a_thing_once_and_name_counts_in_large_clusters() {
     );
     for now in [1, 5_000, 10_000, 20_000] {
         planner.observe(seen(&pod("big", "2", "2Gi")));
-        assert_eq!(told(planner.plan(now, 100)), [""; 0]);
+        assert_eq!(describe(planner.plan(now, 100)), [""; 0]);
     }
     // The planner reports on the other pod of the class too.
     planner.observe(seen(&pod("big2", "2", "2Gi")));
-    assert_eq!(told(planner.plan(20_001, 100)).len(), 1);
+    assert_eq!(describe(planner.plan(20_001, 100)).len(), 1);
 }
 
 #[test]
@@ -218,8 +226,9 @@ fn many_that_wait_are_told_new_figures_less_often() {
     for number in 0..1000 {
         planner.observe(seen(&pod(&format!("p{number:04}"), "2", "1Gi")));
     }
-    let count =
-        |planner: &mut Planner, now_ms| -> usize { (0..10).map(|_| told(planner.plan(now_ms, 10_000)).len()).sum() };
+    let count = |planner: &mut Planner, now_ms| -> usize {
+        (0..10).map(|_| describe(planner.plan(now_ms, 10_000)).len()).sum()
+    };
     assert_eq!(count(&mut planner, 0), 1000);
     // The free amounts change all the time. The planner reports on at most a hundred pods a second.
     for (cpu, now_ms, news) in [("100m", 5_000, 1000), ("200m", 10_000, 0), ("300m", 15_000, 1000)] {
@@ -228,7 +237,7 @@ fn many_that_wait_are_told_new_figures_less_often() {
     }
 }
 
-/// The planner tries preemption for the pod once a second. That must not bring more reports.
+/// The planner tries preemption for the waiting pod once a second, but must still report on it only every five seconds.
 #[test]
 fn who_may_preempt_is_told_new_figures_no_more_often() {
     let mut planner = planner();
@@ -237,7 +246,7 @@ fn who_may_preempt_is_told_new_figures_no_more_often() {
     let mut told_at = Vec::new();
     for now_ms in (0..10_000).step_by(1_000) {
         planner.observe(bound(&with_priority(&format!("low-{now_ms}"), "10m", 0), "a"));
-        if !told(planner.plan(now_ms, 100)).is_empty() {
+        if !describe(planner.plan(now_ms, 100)).is_empty() {
             told_at.push(now_ms);
         }
     }
@@ -250,11 +259,11 @@ fn what_did_not_arrive_is_told_again() {
     planner.observe(node("a", "1", "4Gi"));
     planner.observe(seen(&pod("big", "2", "1Gi")));
     let why = ["big: 0/1 nodes are available: a: cpu short by 1"];
-    assert_eq!(told(planner.plan(0, 100)), why);
-    assert_eq!(told(planner.plan(1, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(0, 100)), why);
+    assert_eq!(describe(planner.plan(1, 100)), [""; 0]);
     planner.repeat_report("uid-big");
-    assert_eq!(told(planner.plan(2, 100)), why);
-    assert_eq!(told(planner.plan(3, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(2, 100)), why);
+    assert_eq!(describe(planner.plan(3, 100)), [""; 0]);
 }
 
 #[test]
@@ -270,10 +279,10 @@ fn gates_other_schedulers_and_terminating_pods_are_left_alone() {
     for one in [&gated, &other, &ending] {
         planner.observe(seen(one));
     }
-    assert_eq!(told(planner.plan(0, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(0, 100)), [""; 0]);
     gated.spec_mut().scheduling_gates.clear();
     planner.observe(seen(&gated));
-    assert_eq!(told(planner.plan(1, 100)), ["gated->a"]);
+    assert_eq!(describe(planner.plan(1, 100)), ["gated->a"]);
 }
 
 #[test]
@@ -282,19 +291,20 @@ fn a_pod_that_is_deleted_before_it_is_bound_takes_no_room() {
     planner.observe(node("a", "1", "4Gi"));
     let mut one = pod("one", "1", "1Gi");
     planner.observe(seen(&one));
-    assert_eq!(told(planner.plan(0, 100)), ["one->a"]);
+    assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
     // The pod is marked for deletion, and a finalizer keeps it.
     one.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0));
     planner.observe(seen(&one));
     planner.resolve("uid-one", Outcome::Overtaken, 1);
     planner.observe(seen(&pod("two", "1", "1Gi")));
-    assert_eq!(told(planner.plan(2, 100)), ["two->a"]);
+    assert_eq!(describe(planner.plan(2, 100)), ["two->a"]);
 }
 
-/// This happens when the volume claim of a pod is deleted while the pod's binding is under way.
+/// A pod gets a scheduling gate after the planner has proposed its binding. This happens when the pod's volume claim is
+/// deleted at that moment.
 #[test]
 fn a_gate_that_closes_behind_a_proposal_holds_up_nobody() {
-    let bindings = |steps| -> Vec<String> { told(steps).into_iter().filter(|line| line.contains("->")).collect() };
+    let bindings = |steps| -> Vec<String> { describe(steps).into_iter().filter(|line| line.contains("->")).collect() };
     for policy in ["PreemptLowerPriority", "Never"] {
         let mut planner = planner();
         planner.observe(node("a", "1", "4Gi"));
@@ -304,13 +314,13 @@ fn a_gate_that_closes_behind_a_proposal_holds_up_nobody() {
             pod
         });
         planner.observe(seen(&one));
-        assert_eq!(told(planner.plan(0, 100)), ["one->a"]);
+        assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
         let mut gated = one.clone();
         gated.spec_mut().scheduling_gates = vec![PodSchedulingGate { name: "a claim".into() }];
         planner.observe(seen(&gated));
         planner.resolve("uid-one", Outcome::Refused, 1);
         planner.observe(bound(&with_priority("low", "1", 1), "a"));
-        assert_eq!(told(planner.plan(11, 100)), [""; 0], "nobody is ended for it");
+        assert_eq!(describe(planner.plan(11, 100)), [""; 0], "nobody is ended for it");
         // Another pod with the same needs does not wait for the gated one.
         planner.observe(seen(&twin));
         assert_eq!(bindings(planner.plan(12, 100)), [""; 0]);
@@ -332,9 +342,9 @@ fn priority_goes_first_then_age() {
         pod.meta_mut().creation_timestamp = Some(Time::from_unix(created, 0));
         planner.observe(seen(&pod));
     }
-    let told = told(planner.plan(0, 100));
-    assert_eq!(told.first().map(String::as_str), Some("high->a"));
-    assert_eq!(told.iter().filter(|line| line.contains("->")).count(), 1);
+    let lines = describe(planner.plan(0, 100));
+    assert_eq!(lines.first().map(String::as_str), Some("high->a"));
+    assert_eq!(lines.iter().filter(|line| line.contains("->")).count(), 1);
 }
 
 #[test]
@@ -355,7 +365,7 @@ fn shards_share_all_pods_and_none_twice() {
         for number in 0..60 {
             planner.observe(seen(&pod(&format!("p{number}"), "1", "1Gi")));
         }
-        let bound = told(planner.plan(0, 100));
+        let bound = describe(planner.plan(0, 100));
         assert!(bound.len() > 5, "{bound:?}");
         all.extend(bound);
     }
@@ -383,20 +393,20 @@ fn preemption_ends_the_cheapest_pods_and_waits_for_them_to_leave() {
     let high = with_priority("high", "2", 10);
     planner.observe(seen(&high));
     assert_eq!(
-        told(planner.plan(0, 100)),
+        describe(planner.plan(0, 100)),
         ["end a2 on a for default/high", "high: 1 pods of lower priority are ended on a to make room"]
     );
     // The room belongs to the preempting pod: a small pod does not get it when the victim ends.
     planner.observe(seen(&with_priority("small", "2", 1)));
-    assert!(!told(planner.plan(1, 100)).iter().any(|line| line.contains("->")));
+    assert!(!describe(planner.plan(1, 100)).iter().any(|line| line.contains("->")));
     planner.observe(Event::PodGone("uid-a2".into()));
-    let lines = told(planner.plan(2, 100));
+    let lines = describe(planner.plan(2, 100));
     assert_eq!(lines.iter().filter(|line| line.contains("->")).collect::<Vec<_>>(), ["high->a"]);
     // A pod that may not preempt waits.
     let mut meek = with_priority("meek", "2", 10);
     meek.spec_mut().preemption_policy = "Never".into();
     planner.observe(seen(&meek));
-    assert!(!told(planner.plan(3, 100)).iter().any(|line| line.starts_with("end")));
+    assert!(!describe(planner.plan(3, 100)).iter().any(|line| line.starts_with("end")));
 }
 
 #[test]
@@ -411,7 +421,7 @@ fn newcomers_do_not_put_a_preemption_off() {
             planner.observe(Event::PodGone("uid-same".into()));
             planner.observe(bound(&with_priority("low", "2", 1), "a"));
         }
-        lines.extend(told(planner.plan(at * 500, 100)));
+        lines.extend(describe(planner.plan(at * 500, 100)));
     }
     assert!(lines.iter().any(|line| line == "end low on a for default/high-0"), "{lines:?}");
 }
@@ -422,11 +432,11 @@ fn a_preemption_that_fails_is_decided_anew() {
     planner.observe(node("a", "2", "40Gi"));
     planner.observe(bound(&with_priority("low", "2", 1), "a"));
     planner.observe(seen(&with_priority("high", "2", 10)));
-    assert_eq!(told(planner.plan(0, 100)).first().map(String::as_str), Some("end low on a for default/high"));
+    assert_eq!(describe(planner.plan(0, 100)).first().map(String::as_str), Some("end low on a for default/high"));
     planner.eviction_failed("uid-high", 1);
-    assert_eq!(told(planner.plan(11, 100)).first().map(String::as_str), Some("end low on a for default/high"));
+    assert_eq!(describe(planner.plan(11, 100)).first().map(String::as_str), Some("end low on a for default/high"));
     planner.observe(Event::PodGone("uid-low".into()));
-    assert_eq!(told(planner.plan(12, 100)), ["high->a"]);
+    assert_eq!(describe(planner.plan(12, 100)), ["high->a"]);
 }
 
 fn member(group: &str, name: &str, cpu: &str, min: u32) -> Pod {
@@ -451,12 +461,12 @@ fn members_that_share_a_claim_go_to_one_node() {
             let open_claims = claims.split(' ').map(str::to_owned).collect();
             planner.observe(Event::Pod(PodInfo { open_claims, ..info }));
         }
-        assert_eq!(told(planner.plan(0, 100)), [expected]);
+        assert_eq!(describe(planner.plan(0, 100)), [expected]);
     }
 }
 
-/// The first member chooses the node for all. So it takes one with room for all, even if another node is better for it
-/// alone.
+/// The first member of a gang decides the node of a shared claim. So the planner must give it a node with room for all
+/// members, even if another node is better for this member alone.
 #[test]
 fn a_claim_that_members_share_goes_where_all_have_room() {
     let mut planner = planner();
@@ -467,7 +477,7 @@ fn a_claim_that_members_share_goes_where_all_have_room() {
         let info = PodInfo::new(&member("g", name, "2", 3)).unwrap();
         planner.observe(Event::Pod(PodInfo { open_claims: vec!["data".into()], ..info }));
     }
-    assert_eq!(told(planner.plan(0, 100)), ["together g1->b g2->b g3->b"]);
+    assert_eq!(describe(planner.plan(0, 100)), ["together g1->b g2->b g3->b"]);
 }
 
 #[test]
@@ -478,11 +488,11 @@ fn a_gang_goes_together_or_not_at_all() {
         planner.observe(seen(&member("g", name, "1", 3)));
     }
     assert_eq!(
-        told(planner.plan(0, 100)),
+        describe(planner.plan(0, 100)),
         ["g1: group g needs 3 more pods, 2 exist", "g2: group g needs 3 more pods, 2 exist"]
     );
     planner.observe(seen(&member("g", "g3", "1", 3)));
-    let mut lines = told(planner.plan(10_000, 100));
+    let mut lines = describe(planner.plan(10_000, 100));
     lines.sort();
     assert_eq!(lines.len(), 3, "{lines:?}");
     assert_eq!(
@@ -491,20 +501,20 @@ fn a_gang_goes_together_or_not_at_all() {
     );
     // The gang keeps no room, so a single pod takes it.
     planner.observe(seen(&pod("single", "2", "1Gi")));
-    assert_eq!(told(planner.plan(10_001, 100)), ["single->a"]);
+    assert_eq!(describe(planner.plan(10_001, 100)), ["single->a"]);
     planner.observe(node("b", "4", "40Gi"));
-    assert_eq!(told(planner.plan(20_000, 100)), ["together g1->b g2->b g3->b"]);
+    assert_eq!(describe(planner.plan(20_000, 100)), ["together g1->b g2->b g3->b"]);
     // The API server refuses the whole gang, and the planner tries the whole gang again.
     for uid in ["uid-g1", "uid-g2", "uid-g3"] {
         planner.resolve(uid, Outcome::Refused, 20_001);
     }
-    assert_eq!(told(planner.plan(20_200, 100)), ["together g1->b g2->b g3->b"]);
+    assert_eq!(describe(planner.plan(20_200, 100)), ["together g1->b g2->b g3->b"]);
     for name in ["g1", "g2", "g3"] {
         planner.observe(bound(&member("g", name, "1", 3), "b"));
     }
     // A member that comes later is bound alone.
     planner.observe(seen(&member("g", "g4", "1", 3)));
-    assert_eq!(told(planner.plan(30_000, 100)), ["g4->b"]);
+    assert_eq!(describe(planner.plan(30_000, 100)), ["g4->b"]);
 }
 
 #[test]
@@ -515,19 +525,19 @@ fn whoever_comes_late_waits_until_its_gang_is_bound() {
         names.iter().for_each(|name| planner.observe(seen(&member("g", name, "1", 2))));
     };
     see(&mut planner, &["g1", "g2"]);
-    assert_eq!(told(planner.plan(0, 100)), ["together g1->a g2->a"]);
+    assert_eq!(describe(planner.plan(0, 100)), ["together g1->a g2->a"]);
     see(&mut planner, &["g3"]);
-    assert_eq!(told(planner.plan(10, 100)), [""; 0]);
-    // If the planner had bound g3 before that, g3 would now run without its gang.
+    assert_eq!(describe(planner.plan(10, 100)), [""; 0]);
+    // The API server refuses the first two members. Had the planner bound g3 meanwhile, g3 would run without its gang.
     planner.resolve("uid-g1", Outcome::Refused, 11);
     planner.resolve("uid-g2", Outcome::Refused, 11);
-    assert_eq!(told(planner.plan(200, 100)), ["together g1->a g2->a g3->a"]);
+    assert_eq!(describe(planner.plan(200, 100)), ["together g1->a g2->a g3->a"]);
     see(&mut planner, &["g4"]);
-    assert_eq!(told(planner.plan(210, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(210, 100)), [""; 0]);
     for name in ["g1", "g2", "g3"] {
         planner.observe(bound(&member("g", name, "1", 2), "a"));
     }
-    assert_eq!(told(planner.plan(400, 100)), ["g4->a"]);
+    assert_eq!(describe(planner.plan(400, 100)), ["g4->a"]);
 }
 
 #[test]
@@ -540,18 +550,18 @@ fn a_gang_that_is_more_than_a_transaction_takes_goes_in_parts_or_is_told() {
         for name in ["g1", "g2", "g3"] {
             planner.observe(seen(&member("g", name, "1", min)));
         }
-        assert_eq!(told(planner.plan(0, 100)), ["together g1->a g2->a g3->a"]);
+        assert_eq!(describe(planner.plan(0, 100)), ["together g1->a g2->a g3->a"]);
         planner.gang_too_large(&uids, "too many keys", 1);
         if needs_all {
             let why = ["g1", "g2", "g3"].map(|name| format!("{name}: group g cannot be bound: too many keys"));
-            assert_eq!(told(planner.plan(2, 100)), why);
+            assert_eq!(describe(planner.plan(2, 100)), why);
             continue;
         }
-        assert_eq!(told(planner.plan(200, 100)), ["together g1->a g2->a"]);
+        assert_eq!(describe(planner.plan(200, 100)), ["together g1->a g2->a"]);
         for name in ["g1", "g2"] {
             planner.observe(bound(&member("g", name, "1", min), "a"));
         }
-        assert_eq!(told(planner.plan(400, 100)), ["g3->a"]);
+        assert_eq!(describe(planner.plan(400, 100)), ["g3->a"]);
     }
 }
 
@@ -564,7 +574,7 @@ fn a_gang_that_asks_for_fewer_goes_with_those_that_there_are() {
         for name in ["g1", "g2"] {
             planner.observe(seen(&member("g", name, "1", min)));
         }
-        assert_eq!(told(planner.plan(now_ms, 100)), expected);
+        assert_eq!(describe(planner.plan(now_ms, 100)), expected);
     }
 }
 
@@ -575,10 +585,10 @@ fn a_gang_whose_waiting_pods_are_gone_has_nothing_to_do() {
     let first = member("g", "g1", "1", 1);
     planner.observe(seen(&first));
     planner.observe(seen(&member("g", "g2", "1", 1)));
-    assert_eq!(told(planner.plan(0, 100)).first().map(String::as_str), Some("together g1->a"));
+    assert_eq!(describe(planner.plan(0, 100)).first().map(String::as_str), Some("together g1->a"));
     planner.observe(bound(&first, "a"));
     planner.observe(Event::PodGone("uid-g2".into()));
-    assert_eq!(told(planner.plan(10_000, 100)), [""; 0]);
+    assert_eq!(describe(planner.plan(10_000, 100)), [""; 0]);
     assert_eq!(planner.due_ms(10_000), None, "else the loop never rests");
 }
 

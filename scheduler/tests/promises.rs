@@ -1,5 +1,7 @@
-//! Tests of promises: preemption makes room on a node, and only the right pod may take that room. A gang may need room
-//! on several nodes.
+//! Tests that the room which preemption makes on a node goes to the right pod.
+//!
+//! The scheduler's planner ends pods of lower priority (*victims*) for a waiting pod, and records the node in that
+//! pod's status (the *nomination*). A *gang*, whose pods must be bound together, may need room on several nodes.
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, Node, Pod, ResourceRequirements, Time};
@@ -68,7 +70,8 @@ fn see(planner: &mut Planner, pod: &Pod) {
     planner.observe(Event::Pod(PodInfo::new(pod).unwrap()));
 }
 
-/// Calls `plan`, and formats the bindings and evictions without the reports.
+/// Calls `plan`, and formats its bindings as `pod->node` and its preemptions as `end VICTIMS for NAME: pod@node`.
+/// Leaves out the reports of why pods wait.
 fn steps(planner: &mut Planner, now_ms: i64) -> Vec<String> {
     let shown = planner.plan(now_ms, 100).into_iter().filter_map(|step| match step {
         Step::Bind(all) => {
@@ -136,12 +139,12 @@ fn whoever_is_more_important_takes_over_a_place_that_is_being_cleared() {
         let reports = reports.flatten().filter(|report| !report.outdated.is_empty());
         reports.map(|report| format!("{} {}", report.pod, report.outdated)).collect::<Vec<_>>()
     };
-    let mut told = outdated(&mut all, 30);
-    told.extend(outdated(&mut all, 6_000));
+    let mut removals = outdated(&mut all, 30);
+    removals.extend(outdated(&mut all, 6_000));
     see(&mut all, &pod("mid", "2", 5));
-    told.extend(outdated(&mut all, 12_000));
-    told.dedup();
-    assert_eq!(told, ["mid a"]);
+    removals.extend(outdated(&mut all, 12_000));
+    removals.dedup();
+    assert_eq!(removals, ["mid a"]);
 }
 
 #[test]
@@ -221,7 +224,8 @@ fn room_that_comes_elsewhere_is_taken_before_the_victims_have_left() {
     assert_eq!(steps(&mut all, 6_000), ["high->b"]);
 }
 
-/// The pods of a silent node are marked for deletion, but never end.
+/// Victims on a node that no longer answers are marked for deletion but never end. So the planner must preempt
+/// elsewhere.
 #[test]
 fn nobody_waits_for_victims_on_a_node_that_has_fallen_silent() {
     let mut all = planner(&[("a", "2"), ("b", "2")]);

@@ -1,4 +1,4 @@
-//! Tests of the scheduler's loop with an API server that is made for them. It binds the pods that fit, refuses some
+//! Tests of the scheduler's main loop against a fake API server. The fake binds the pods that fit, refuses some
 //! bindings without a reason, and records every change.
 
 use std::collections::BTreeMap;
@@ -38,12 +38,12 @@ struct State {
     messages: BTreeMap<String, String>,
     attempts: u64,
     refused: u64,
-    /// Sizes of the ALL batches that were bound.
+    /// The size of each gang that was bound. A gang is a batch of bindings that succeed or fail together.
     gangs: Vec<usize>,
     /// For each pod, how many of its next bindings are refused because of a rule between pods.
-    against: BTreeMap<String, usize>,
-    /// Number of the next reports that fail.
-    deaf: usize,
+    rule_refusals: BTreeMap<String, usize>,
+    /// Number of further `ReportUnschedulable` calls that the server will fail.
+    failing_reports: usize,
 }
 
 impl State {
@@ -84,7 +84,7 @@ impl State {
         if pod.node_name().is_some() {
             return Code::AlreadyBound;
         }
-        if let Some(left) = self.against.get_mut(&item.pod).filter(|left| **left > 0) {
+        if let Some(left) = self.rule_refusals.get_mut(&item.pod).filter(|left| **left > 0) {
             *left -= 1;
             return Code::RuleBroken;
         }
@@ -269,8 +269,8 @@ impl Scheduling for Server {
         request: Request<ReportUnschedulableRequest>,
     ) -> Result<Response<ReportUnschedulableResponse>, Status> {
         let mut state = self.state();
-        if let Some(left) = state.deaf.checked_sub(1) {
-            state.deaf = left;
+        if let Some(left) = state.failing_reports.checked_sub(1) {
+            state.failing_reports = left;
             return Err(Status::unavailable("not now"));
         }
         for item in request.into_inner().items {
@@ -477,23 +477,23 @@ async fn a_pod_whose_selector_is_none_is_told_so_and_holds_up_nobody() {
         cluster.pod(pod(&format!("p{at}"), "1"));
     }
     cluster.until("the others are bound", |all| all.bound() == 3).await;
-    let told =
+    let has_message =
         |all: &Cluster| all.server.state().messages.get("wrong").is_some_and(|text| text.contains("\"Resembles\""));
-    cluster.until("the wrong one is told why", told).await;
+    cluster.until("the wrong one is told why", has_message).await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_that_a_rule_stands_against_is_told_counted_and_tried_again() {
     let cluster = Cluster::start(1).await;
-    cluster.server.state().against.insert("late".into(), 2);
+    cluster.server.state().rule_refusals.insert("late".into(), 2);
     cluster.node("n0", "4");
     cluster.pod(pod("late", "1"));
     cluster.until("it is bound in the end", |all| all.bound() == 1).await;
-    let told = "pods that were bound meanwhile stand against the decision, it is made anew: n0: a rule";
+    let expected_message = "pods that were bound meanwhile stand against the decision, it is made anew: n0: a rule";
     cluster
         .until("it was told why not at once", |all| {
-            all.server.state().messages.get("late").is_some_and(|text| text == told)
+            all.server.state().messages.get("late").is_some_and(|text| text == expected_message)
         })
         .await;
     let metrics = cluster.metrics.render();
@@ -504,8 +504,8 @@ async fn a_pod_that_a_rule_stands_against_is_told_counted_and_tried_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_are_told_why_they_wait_also_when_nobody_listens_at_first() {
     let cluster = Cluster::start(1).await;
-    // With a single server, the client tries each report twice.
-    cluster.server.state().deaf = 4;
+    // The client tries each report twice when it has a single server, so four failed calls lose two reports.
+    cluster.server.state().failing_reports = 4;
     cluster.node("n0", "4");
     cluster.pod(pod("large", "5"));
     let mut lacks = pod("lacks", "1");
@@ -513,11 +513,11 @@ async fn pods_are_told_why_they_wait_also_when_nobody_listens_at_first() {
     lacks.spec_mut().volumes =
         vec![Volume { name: "data".into(), persistent_volume_claim: Some(source), ..Default::default() }];
     cluster.pod(lacks);
-    let told = |name: &'static str, text: &'static str| {
+    let has_message = |name: &'static str, text: &'static str| {
         move |all: &Cluster| all.server.state().messages.get(name).is_some_and(|message| message.contains(text))
     };
-    cluster.until("the large one is told", told("large", "cpu short by 1")).await;
-    cluster.until("so is the one without its claim", told("lacks", "\"data\" not found")).await;
+    cluster.until("the large one is told", has_message("large", "cpu short by 1")).await;
+    cluster.until("so is the one without its claim", has_message("lacks", "\"data\" not found")).await;
     cluster.stop().await;
 }
 

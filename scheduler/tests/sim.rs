@@ -1,5 +1,12 @@
-//! Tests of the simulator: each strategy with small workloads made by hand, the account of capacity, and the effect of
-//! the seed.
+//! Tests of the simulator that compares scheduling strategies: each strategy with small workloads made by hand, the
+//! accounting of capacity, and the effect of the seed.
+//!
+//! A *job* consists of *units*, and is a *gang* if they must start together. The `hoard` strategies offer free nodes to
+//! jobs, which hold them until they have enough. The `atomic` strategies place a whole gang in one step.
+//!
+//! In the optimistic (`opt`) strategies, several schedulers decide on their own copies of the cluster and then commit.
+//! A commit conflicts if the node has no room (`fit`) or has changed at all (`seq`). The scheduler then loses its whole
+//! decision (`all`) or only the conflicting units (`inc`).
 
 use minipod_scheduler::sim::engine::{self, DecisionTime, Span, Strategy};
 use minipod_scheduler::sim::job::{Amounts, Job, SECOND_US, Workload};
@@ -66,8 +73,8 @@ fn two_hoarders_with_half_of_what_they_need_wait_for_each_other() {
 
 #[test]
 fn a_gang_committed_bit_by_bit_is_hoarding() {
-    // Two of the four nodes are busy until 20 s and 30 s. The gang of the slow scheduler takes the other two. The gang
-    // of the fast scheduler takes those two when they become free. So no gang gets all four.
+    // Two of the four nodes are busy until 20 s and 30 s. The slow scheduler's gang takes the two idle nodes. The fast
+    // scheduler's gang takes the busy nodes when they become free. So no gang gets all four.
     let slow = Job { service: true, ..job(1, 10, 4, 4) };
     let workload = case(4, vec![job(0, 20, 1, 1), job(0, 30, 1, 1), slow, job(9, 10, 4, 4)]);
     let time = DecisionTime { service_us: 5 * SECOND_US, ..deciding(100, 0) };
@@ -161,7 +168,8 @@ fn a_large_gang_gets_its_turn_with_minipod_and_starves_without_a_hold() {
         world.complete_us(large as u32).map(|at| at / SECOND_US)
     };
     assert_eq!(started("atomic-backfill"), None);
-    // The planner holds nodes after 30 s, and the simulation calls it every 30 s. Then the last small job must end.
+    // The gang arrives at 12 s. After it has waited 30 s, minipod reserves nodes for it, but the simulation may call
+    // minipod up to 30 s later. Then the last small job must end.
     assert!(started("minipod").is_some_and(|at| at < 12 + 30 + 30 + 15), "{:?}", started("minipod"));
 }
 
@@ -177,7 +185,8 @@ fn the_two_node_case_is_stuck_only_for_those_who_place_the_parts_alone() {
         });
         stuck.count()
     };
-    // With one pair, Node_A is offered first in half of the runs.
+    // A pair is two containers that must share a node, and only one of the two nodes has room for both. A single pair
+    // gets stuck when the smaller node is offered first, which happens in half of the runs.
     assert!((30..70).contains(&share("hoard", 1)), "{}", share("hoard", 1));
     assert!(share("hoard", 3) > 80);
     assert!(share("hoard-oldest", 3) > 30);

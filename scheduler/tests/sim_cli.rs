@@ -131,12 +131,12 @@ fn traces_are_read_from_files() {
     assert!(table.starts_with("2 pods of pods.csv, 2 nodes") && table.contains("minipod pack"), "{table}");
 
     let bad = file("bad.swf", "1 0 -1 sixty 2 -1 -1 2 -1 -1 1 1 1 1 0 -1 -1 -1\n");
-    let told = complaint(&["swf", &bad]);
-    assert!(told.contains("bad.swf:\nline 1: field 4 (run time): \"sixty\": want a number"), "{told}");
-    let told = complaint(&["trace", "--node-list", &nodes, "--pod-list", &nodes]);
-    assert!(told.contains("line 1: header:") && told.contains("num_gpu"), "{told}");
-    let told = complaint(&["swf", "/no/such/file"]);
-    assert!(told.contains("read /no/such/file: No such file"), "{told}");
+    let error_text = complaint(&["swf", &bad]);
+    assert!(error_text.contains("bad.swf:\nline 1: field 4 (run time): \"sixty\": want a number"), "{error_text}");
+    let error_text = complaint(&["trace", "--node-list", &nodes, "--pod-list", &nodes]);
+    assert!(error_text.contains("line 1: header:") && error_text.contains("num_gpu"), "{error_text}");
+    let error_text = complaint(&["swf", "/no/such/file"]);
+    assert!(error_text.contains("read /no/such/file: No such file"), "{error_text}");
     let empty = file("empty.swf", "; nothing\n");
     assert!(complaint(&["swf", &empty]).contains("no job is left"));
 }
@@ -153,7 +153,7 @@ fn bad_flags_are_answered_with_what_would_be_right() {
         (&["sideways"], "unrecognized subcommand 'sideways'"),
     ];
     for (flags, want) in table {
-        let told = complaint(flags);
-        assert!(told.contains(want), "{flags:?}: {told}");
+        let error_text = complaint(flags);
+        assert!(error_text.contains(want), "{flags:?}: {error_text}");
     }
 }

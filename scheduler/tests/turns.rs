@@ -1,5 +1,10 @@
 //! Tests in virtual time that no pod starves and that the planner never stalls: with streams of small pods, and with
 //! pods that fit nowhere.
+//!
+//! The planner is the part of the scheduler that decides. A stream of small pods could take all room as soon as it is
+//! free. So when a large pod has waited for [`HOLD_AFTER_MS`], the planner *holds* a node for it: it keeps other pods
+//! off that node. It does the same for a *gang*, whose pods must be bound together. The planner's *core* keeps the
+//! indexes of nodes and pods.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -75,7 +80,7 @@ impl World {
     }
 
     /// Adds small pods until twenty wait. So there is always one for any free room.
-    fn pour(&mut self) {
+    fn add_small_pods(&mut self) {
         let (ready, waiting, _) = self.planner.counts();
         for _ in ready + waiting..20 {
             self.made += 1;
@@ -90,11 +95,11 @@ impl World {
             self.pods.remove(&uid);
             self.planner.observe(Event::PodGone(uid.as_str().into()));
         }
-        self.pour();
+        self.add_small_pods();
         self.bind();
     }
 
-    /// Lets time pass without the stream.
+    /// Lets time pass while no small pod arrives or ends.
     fn idle(&mut self, time_ms: i64) {
         for _ in 0..time_ms / TICK_MS {
             self.now_ms += TICK_MS;
@@ -143,14 +148,14 @@ impl World {
 
 /// Maximum wait of a large pod: until a node is held for it, and then until the small pods there have ended. Two
 /// seconds are for the checks in between.
-const BOUND_MS: i64 = HOLD_AFTER_MS + RUN_MS + 2_000;
+const MAX_WAIT_MS: i64 = HOLD_AFTER_MS + RUN_MS + 2_000;
 
 #[test]
 fn a_large_pod_gets_its_turn_under_a_stream_of_small_ones() {
     let mut world = World::new();
     world.warm_up();
     world.add(pod("large", "4", world.now_ms + 3_600_000));
-    let took = world.until_bound(&["large".to_owned()], BOUND_MS);
+    let took = world.until_bound(&["large".to_owned()], MAX_WAIT_MS);
     assert!(took > TICK_MS, "it had to wait: the test is one of waiting");
     let before = world.bound.len();
     (0..200).for_each(|_| world.tick());
@@ -170,7 +175,7 @@ fn a_large_gang_gets_its_turn_whole_under_a_stream_of_small_ones() {
         annotations.insert("minipod.dev/pod-group-min-count".into(), names.len().to_string());
         world.add(member);
     }
-    world.until_bound(&names, BOUND_MS);
+    world.until_bound(&names, MAX_WAIT_MS);
     let times: std::collections::BTreeSet<i64> = names.iter().map(|name| world.bound[name]).collect();
     assert_eq!(times.len(), 1, "all in one transaction");
 }
@@ -181,14 +186,14 @@ fn one_large_pod_after_the_other_gets_its_turn() {
     world.warm_up();
     let names: Vec<String> = (0..3).map(|at| format!("large-{at}")).collect();
     for name in &names {
-        // The labels differ, so that each pod has its own class.
+        // The labels differ, so that the planner does not treat these pods as one group with equal needs.
         let mut large = pod(name, "4", world.now_ms + 3_600_000);
         large.meta_mut().labels.insert("which".into(), name.clone());
         world.add(large);
     }
-    // There is one holder at a time, so the waits add up. The planner may first hold a node on which another large pod
-    // runs, because that node has had the most changes.
-    world.until_bound(&names, names.len() as i64 * BOUND_MS);
+    // The planner holds nodes for one pod at a time, so the waits add up. It prefers the node with the most changes, so
+    // it may first hold a node on which another large pod runs.
+    world.until_bound(&names, names.len() as i64 * MAX_WAIT_MS);
 }
 
 #[test]
@@ -202,7 +207,7 @@ fn a_node_that_never_gets_empty_is_not_held_for_ever() {
     world.warm_up();
     world.add(pod("large", "4", world.now_ms + 3_600_000));
     // The planner first holds that node, which does not help, and then another one.
-    world.until_bound(&["large".to_owned()], BOUND_MS + HOLD_AFTER_MS + RUN_MS);
+    world.until_bound(&["large".to_owned()], MAX_WAIT_MS + HOLD_AFTER_MS + RUN_MS);
     assert_ne!(world.pods["uid-large"].node_name(), Some("stuck"));
 }
 
@@ -288,8 +293,8 @@ fn whoever_waits_for_another_pod_does_not_keep_it_out() {
 
 #[test]
 fn room_that_never_comes_is_not_waited_for() {
-    // Only if the running pod ends by itself, the planner holds the node for the large pod, which needs more than the
-    // free room.
+    // The large pod fits only after the running pod has ended. So the planner must hold the node only if the running
+    // pod can end by itself, which depends on its restart policy.
     for (restart_policy, is_held) in [("Never", true), ("Always", false)] {
         let mut world = World::of(1);
         let mut running = pod("running", "2", 0);
@@ -359,8 +364,8 @@ fn a_hold_outlives_the_indexes() {
         pod
     };
     let mut world = World::of(0);
-    // The core learns this resource before the one that the node has, and later forgets it. That changes the index of
-    // the node's resource.
+    // The core numbers resources in the order in which it meets them. It meets this misspelt one first and later
+    // forgets it, so the number of `example.com/gpu` changes while the node is held.
     world.add(asking("misspelt", "example.com/gpv"));
     let Event::Node(mut info) = node("n0", "4") else { panic!("a node") };
     info.allocatable.push(("example.com/gpu".into(), 1));
@@ -419,7 +424,8 @@ fn what_cannot_be_helped_waits_with_its_reason_and_holds_up_nobody() {
     let message = |pod: &str| reports.iter().find(|(name, _)| name == pod).map(|(_, message)| message.as_str());
     assert!(message("many").unwrap().contains("labels do not match"), "{reports:?}");
     assert!(message("unknown").unwrap().contains("has no label no/such-key"), "{reports:?}");
-    // This does not measure speed. After thirty seconds without a turn `/healthz` fails, whatever the machine.
+    // This limit is no measure of speed: the scheduler's `/healthz` fails on any machine if planning blocks for thirty
+    // seconds.
     assert!(longest < std::time::Duration::from_secs(30), "{longest:?}");
 }
 

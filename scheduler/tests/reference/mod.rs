@@ -1,4 +1,5 @@
-//! The reference: a slow and simple scheduler, with which the tests compare the fast core.
+//! The reference: a slow and simple scheduler. Tests compare it with the *core*, the real scheduler's fast code for
+//! choosing nodes.
 //!
 //! It only has lists of nodes and pods, and goes through all of them for each question. It shares no code with the
 //! core: selectors, tolerations, requests and ranks are written again here, as directly as possible.
@@ -16,7 +17,9 @@ use minipod_proto::v1::{
 };
 
 pub type Labels = BTreeMap<String, String>;
-/// The cost of ending pods on a node; see `preempt`.
+/// The cost of preempting pods (the victims) on a node. The fields, most important first: violations of disruption
+/// budgets, the victims' highest priority, the sum of their priorities, their number, the negated earliest start time
+/// among the victims of highest priority, and the node's index.
 type Cost = (usize, i32, i64, usize, i64, usize);
 
 /// The cluster as lists.
@@ -29,7 +32,9 @@ pub struct World {
     pub pack: bool,
 }
 
-/// The core's score, without the choice between equal nodes.
+/// How good a node is for a pod; greater is better. It equals the core's score without the tie-break between equal
+/// nodes. The fields, most important first, come from `PreferNoSchedule` taints, preferred node affinity, affinity
+/// between pods, `ScheduleAnyway` spread constraints, and free resources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Score {
     pub untolerated: Reverse<u32>,
@@ -151,8 +156,8 @@ impl World {
         self.nodes.iter().find(|node| node.name() == name)
     }
 
-    /// Whether a term of `holder` selects `other`.
-    fn speaks_of(&self, holder: &Pod, term: &PodAffinityTerm, other: &Pod) -> bool {
+    /// Whether `term`, an affinity or anti-affinity term of the pod `holder`, selects the pod `other`.
+    fn term_selects(&self, holder: &Pod, term: &PodAffinityTerm, other: &Pod) -> bool {
         let namespace = other.namespace();
         let none = Labels::new();
         let by_name = if term.namespaces.is_empty() && term.namespace_selector.is_none() {
@@ -218,8 +223,8 @@ impl World {
         let clash = |a: &(String, i32, String), b: &(String, i32, String)| {
             a.0 == b.0 && a.1 == b.1 && (a.2 == b.2 || a.2 == any || b.2 == any)
         };
-        let taken: Vec<_> = self.on(node.name()).flat_map(ports).collect();
-        if ports(pod).iter().any(|port| taken.iter().any(|other| clash(port, other))) {
+        let used_ports: Vec<_> = self.on(node.name()).flat_map(ports).collect();
+        if ports(pod).iter().any(|port| used_ports.iter().any(|other| clash(port, other))) {
             return Some("port");
         }
         for resource in ["cpu", "memory", "ephemeral-storage", "pods", "example.com/gpu"] {
@@ -237,7 +242,7 @@ impl World {
 
     fn affinity_refusal(&self, pod: &Pod, node: &Node) -> Option<&'static str> {
         let (near, away, _) = Self::terms(pod);
-        let all_speak_of = |other: &Pod| near.iter().all(|term| self.speaks_of(pod, term, other));
+        let all_select = |other: &Pod| near.iter().all(|term| self.term_selects(pod, term, other));
         if !near.is_empty() {
             if near.iter().any(|term| !node.meta().labels.contains_key(&term.topology_key)) {
                 return Some("affinity key");
@@ -245,18 +250,18 @@ impl World {
             let counted = |key: &str, at: Option<&Node>| {
                 self.bound().any(|(other, place)| {
                     let there = at.is_none_or(|node| Self::same_domain(node, place, key));
-                    all_speak_of(other) && place.meta().labels.contains_key(key) && there
+                    all_select(other) && place.meta().labels.contains_key(key) && there
                 })
             };
-            let first = all_speak_of(pod) && !near.iter().any(|term| counted(&term.topology_key, None));
+            let first = all_select(pod) && !near.iter().any(|term| counted(&term.topology_key, None));
             if !first && !near.iter().all(|term| counted(&term.topology_key, Some(node))) {
                 return Some("affinity");
             }
         }
         let meets = |holder: &Pod, terms: &[PodAffinityTerm], other: &Pod, place: &Node| {
-            terms
-                .iter()
-                .any(|term| self.speaks_of(holder, term, other) && Self::same_domain(node, place, &term.topology_key))
+            terms.iter().any(|term| {
+                self.term_selects(holder, term, other) && Self::same_domain(node, place, &term.topology_key)
+            })
         };
         let own = self.bound().any(|(other, place)| meets(pod, &away, other, place));
         let theirs = self.bound().any(|(other, place)| meets(other, &Self::terms(other).1, pod, place));
@@ -277,7 +282,7 @@ impl World {
         nodes
     }
 
-    /// The number of matching pods in each domain of the included nodes.
+    /// The number of pods that match a spread constraint, for each value of its topology key (each domain).
     fn spread_counts(&self, pod: &Pod, constraint: &TopologySpreadConstraint) -> BTreeMap<String, i64> {
         let mut counts = BTreeMap::new();
         let own = &pod.meta().labels;
@@ -324,9 +329,9 @@ impl World {
         }
     }
 
-    /// Finds the node and the victims for a pod. It removes each node's pods of lower priority, and puts them back one
-    /// by one where that does no harm. The cheapest node wins: (violations, highest priority, sum, number, latest
-    /// start, age of node).
+    /// Finds the node with the lowest [`Cost`] for preemption. On each node, it removes all pods of lower priority, and
+    /// puts back each one with which `pod` still fits. Returns the node, the victims' uids and the number of
+    /// violations.
     pub fn preempt(&self, pod: &Pod, budgets: &[(String, LabelSelector, i64)]) -> Option<(String, Vec<String>, usize)> {
         let priority = |pod: &Pod| pod.spec().priority.unwrap_or(0);
         let start = |pod: &Pod| pod.status().start_time.map_or(0, |time| time.seconds);
@@ -395,13 +400,13 @@ impl World {
         let own = Self::terms(pod).2;
         for (other, place) in self.bound() {
             for (weight, term) in &own {
-                if self.speaks_of(pod, term, other) && Self::same_domain(node, place, &term.topology_key) {
+                if self.term_selects(pod, term, other) && Self::same_domain(node, place, &term.topology_key) {
                     pull += weight;
                 }
             }
             let (near, _, preferred) = Self::terms(other);
             for (weight, term) in preferred.iter().cloned().chain(near.into_iter().map(|term| (1, term))) {
-                if self.speaks_of(other, &term, pod) && Self::same_domain(node, place, &term.topology_key) {
+                if self.term_selects(other, &term, pod) && Self::same_domain(node, place, &term.topology_key) {
                     pull += weight;
                 }
             }
@@ -429,7 +434,7 @@ impl World {
             if size == 0 {
                 return 0;
             }
-            // Seven significant bits, rounded up.
+            // Round the node's size up to seven significant bits, as the core does, so that both get the same score.
             let mut unit = 1;
             while size / unit >= 128 {
                 unit *= 2;

@@ -1,4 +1,5 @@
-//! Checks that pods bound at the same time could all be bound in some order.
+//! Checks the bindings of one transaction. They are valid if the pods could be bound one by one in some order without
+//! breaking a scheduling rule. A search with backtracking looks for such an order.
 
 use std::collections::BTreeSet;
 
@@ -12,65 +13,66 @@ impl World {
     /// bound them together.
     ///
     /// # Errors
-    /// When there is no such order, or the search has taken too long. The text has the pods that the longest order left
-    /// out.
-    pub fn bind_in_some_order(&mut self, news: &[(Pod, String)]) -> Result<(), String> {
+    /// When there is no such order, or the search has taken too long. The error names the pods that are missing from
+    /// the longest valid order found.
+    pub fn bind_in_some_order(&mut self, bindings: &[(Pod, String)]) -> Result<(), String> {
         let before = self.pods.len();
-        let (mut dead, mut farthest) = (BTreeSet::new(), Vec::new());
+        let (mut dead_ends, mut longest_path) = (BTreeSet::new(), Vec::new());
         let mut path = Vec::new();
-        if self.bind_rest(news, &mut path, &mut dead, &mut farthest) {
+        if self.bind_rest(bindings, &mut path, &mut dead_ends, &mut longest_path) {
             return Ok(());
         }
         self.pods.truncate(before);
-        let stuck = (0..news.len()).filter(|at| !farthest.contains(at)).map(|at| &news[at]);
-        let told: Vec<String> = stuck
+        let stuck = (0..bindings.len()).filter(|at| !longest_path.contains(at)).map(|at| &bindings[at]);
+        let reasons: Vec<String> = stuck
             .map(|(pod, place)| {
                 let why = self.node(place).map_or(Some("no such node"), |node| {
                     let mut then = self.clone();
-                    then.pods
-                        .extend(farthest.iter().map(|at: &usize| (news[*at].0.clone(), Some(news[*at].1.clone()))));
+                    then.pods.extend(
+                        longest_path.iter().map(|at: &usize| (bindings[*at].0.clone(), Some(bindings[*at].1.clone()))),
+                    );
                     then.refusal(pod, node)
                 });
                 format!("{} on {place}: {}", pod.key(), why.unwrap_or("nothing"))
             })
             .collect();
-        Err(told.join(", "))
+        Err(reasons.join(", "))
     }
 
-    /// Adds the pods that are left to the order in `path`. `dead` has the sets of pods after which no order is
-    /// possible, and `farthest` has the longest order so far.
+    /// Tries to extend `path`, a valid order of indexes into `bindings`, until it has them all. `dead_ends` collects
+    /// the sets of indexes from which the search has already failed. `longest_path` is the longest valid order so far.
     fn bind_rest(
         &mut self,
-        news: &[(Pod, String)],
+        bindings: &[(Pod, String)],
         path: &mut Vec<usize>,
-        dead: &mut BTreeSet<Vec<usize>>,
-        farthest: &mut Vec<usize>,
+        dead_ends: &mut BTreeSet<Vec<usize>>,
+        longest_path: &mut Vec<usize>,
     ) -> bool {
-        if path.len() == news.len() {
+        if path.len() == bindings.len() {
             return true;
         }
         let mut set = path.clone();
         set.sort_unstable();
-        if dead.len() > 20_000 || dead.contains(&set) {
+        if dead_ends.len() > 20_000 || dead_ends.contains(&set) {
             return false;
         }
-        if path.len() > farthest.len() {
-            farthest.clone_from(path);
+        if path.len() > longest_path.len() {
+            longest_path.clone_from(path);
         }
-        for (at, (pod, place)) in news.iter().enumerate() {
+        for (at, (pod, place)) in bindings.iter().enumerate() {
             let admitted =
                 !path.contains(&at) && self.node(place).is_some_and(|node| self.refusal(pod, node).is_none());
             if admitted {
                 self.pods.push((pod.clone(), Some(place.clone())));
                 path.push(at);
-                if self.bind_rest(news, path, dead, farthest) {
+                if self.bind_rest(bindings, path, dead_ends, longest_path) {
                     return true;
                 }
                 path.pop();
                 self.pods.pop();
             }
         }
-        dead.insert(set);
+        dead_ends.insert(set);
         false
     }
 }
