@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// How long the daemon may take until it answers. It prepares its storage at its first start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A daemon that xtask started. Nothing of it is left to stop if one was running before.
+/// Docker's daemon. It holds the process if xtask started the daemon, and `None` if a daemon was already running.
 pub struct Daemon(Option<Child>);
 
 impl Daemon {
@@ -17,7 +17,7 @@ impl Daemon {
     /// # Errors
     /// When the daemon ends at once or does not answer in time. The error names the file with its log.
     pub fn ensure() -> Result<Self, String> {
-        let Err(problem) = answers() else { return Ok(Self(None)) };
+        let Err(problem) = ping() else { return Ok(Self(None)) };
         if let Ok(host) = std::env::var("DOCKER_HOST") {
             return Err(format!("no docker daemon answers at DOCKER_HOST={host}: {problem}"));
         }
@@ -27,12 +27,12 @@ impl Daemon {
         let log = File::create(&path).map_err(|e| format!("write {}: {e}", path.display()))?;
         let errors = log.try_clone().map_err(|e| format!("write {}: {e}", path.display()))?;
         let mut command = Command::new(program);
-        // In a process group of its own, a Ctrl-C in the terminal does not end it.
+        // The daemon gets its own process group, so that a Ctrl-C in the terminal does not end it.
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let spawned = command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
         let mut daemon = Self(Some(spawned.map_err(|e| format!("start dockerd: {e}"))?));
         let start = Instant::now();
-        while let Err(problem) = answers() {
+        while let Err(problem) = ping() {
             let ended = daemon.0.as_mut().and_then(|child| child.try_wait().ok().flatten());
             if ended.is_some() || start.elapsed() > START_TIMEOUT {
                 daemon.stop();
@@ -43,7 +43,7 @@ impl Daemon {
         Ok(daemon)
     }
 
-    /// Says that a daemon which xtask started goes on running, and how to end it.
+    /// Leaves the daemon running. If xtask started it, prints how the user can end it.
     pub fn keep(self) {
         if let Some(child) = self.0 {
             eprintln!("docker's daemon was not running and runs now; to end it: kill {}", child.id());
@@ -61,6 +61,6 @@ impl Daemon {
     }
 }
 
-fn answers() -> Result<(), String> {
+fn ping() -> Result<(), String> {
     run::output(Command::new("docker").args(["version", "--format", "{{.Server.Version}}"])).map(drop)
 }

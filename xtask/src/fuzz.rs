@@ -41,8 +41,8 @@ pub fn run(name: &str, flags: &[&str]) -> Result<(), String> {
     fuzz.current_dir(root.join("fuzz")).args(["fuzz", "run", "--sanitizer", "none", name]).arg(&corpus);
     fuzz.args(seeds.iter().map(|seeds| root.join(seeds)));
     fuzz.env("CARGO_TARGET_DIR", run::target().join("fuzz"));
-    // These limits are far above what any such input should need. Without `len_control` the fuzzer tries long inputs
-    // from the start, because a short input of `layer` holds only one file.
+    // The time and memory limits are far above what one input should need. `-len_control=0` makes the fuzzer try long
+    // inputs from the start, because a short input of the target `layer` holds only one file.
     fuzz.args(["--", "-timeout=20", "-rss_limit_mb=1024", "-print_final_stats=1", "-len_control=0"]);
     fuzz.arg(format!("-max_total_time={}", minutes * 60));
     run::command(&mut fuzz)
@@ -59,8 +59,8 @@ mod tests {
             assert!(manifest.contains(&format!("path = \"fuzz_targets/{name}.rs\"")), "{name}");
         }
         assert_eq!(manifest.matches("[[bin]]").count(), TARGETS.len());
-        let told = run("nothing", &[]).expect_err("no target");
-        assert!(told.contains("manifest, layer, image_config, shim_protocol"), "{told}");
+        let error = run("nothing", &[]).expect_err("no target");
+        assert!(error.contains("manifest, layer, image_config, shim_protocol"), "{error}");
         for flags in [&["--minutes", "x"][..], &["--seconds", "1"]] {
             assert!(run("manifest", flags).is_err());
         }

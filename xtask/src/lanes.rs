@@ -9,7 +9,7 @@
 
 use std::process::{Command, Stdio};
 
-/// Maximum number of failed tests that are repeated. If more tests fail, this is no chance: the code is broken.
+/// Maximum number of failed tests that run a second time. More failures mean that the code is broken.
 const MAX_REPEATED: usize = 5;
 
 /// A test program.

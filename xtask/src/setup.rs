@@ -107,7 +107,7 @@ pub fn install(needs: &[Need]) -> Result<(), String> {
     let mut args = vec!["install", "--yes", "--no-install-recommends"];
     args.extend(&names);
     apt(&args).map_err(|e| format!("{e}\n{by_hand}"))?;
-    quieten(&names);
+    disable_daemons(&names);
     match missing.iter().find(|n| !present(n)) {
         None => Ok(()),
         Some(n) => Err(format!("{} is installed, but {} is not there", n.package, n.proof)),
@@ -116,7 +116,7 @@ pub fn install(needs: &[Need]) -> Result<(), String> {
 
 /// Stops and disables the daemons of packages that were just installed. Daemons that were installed before keep
 /// running.
-fn quieten(installed: &[&str]) {
+fn disable_daemons(installed: &[&str]) {
     let units: Vec<&str> =
         DAEMONS.iter().filter(|(package, _)| installed.contains(package)).map(|(_, unit)| *unit).collect();
     if units.is_empty() || !Path::new("/run/systemd/system").is_dir() {
@@ -165,7 +165,7 @@ pub fn kernel_package() -> Result<String, String> {
     dependency(KERNEL, ("linux-image-", "-cloud-amd64"))
 }
 
-/// The package that `package` depends on and whose name has this begin and end.
+/// Finds the dependency of `package` whose name starts with `begin` and ends with `end`.
 fn dependency(package: &str, (begin, end): (&str, &str)) -> Result<String, String> {
     with_lists(|| {
         let listed = run::output(Command::new("apt-cache").args(["depends", "--important", package]))?;
@@ -187,7 +187,8 @@ fn with_lists<T>(mut work: impl FnMut() -> Result<T, String>) -> Result<T, Strin
 fn apt(args: &[&str]) -> Result<(), String> {
     let mut apt = Command::new("apt-get");
     apt.arg("-qq").args(args).env("DEBIAN_FRONTEND", "noninteractive");
-    // Keeps packages from starting their daemons on machines without systemd. `quieten` does this with systemd.
+    // Keeps packages from starting their daemons on machines without systemd. With systemd, `disable_daemons` stops
+    // them.
     apt.env("RUNLEVEL", "1");
     run::output(&mut apt).map(|_| ())
 }

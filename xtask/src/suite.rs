@@ -7,7 +7,8 @@ use crate::{compose, images, run, setup, vm};
 use std::process::Command;
 use std::time::Instant;
 
-/// The programs of the crate `tests` that do not depend on `MINIPOD_TEST_STORE`. All others run with both stores.
+/// The test programs of the crate `tests` run twice: with the embedded store, and with `MINIPOD_TEST_STORE=etcd`. The
+/// programs in this list ignore that variable, so they run once. The empty name stands for the library's own tests.
 const WITH_ONE_STORE: &[&str] = &["", "minipod-bench", "floors", "secure_etcd", "store", "upgrade"];
 
 /// `cargo xtask test [FILTER]`. With a filter, it builds only what the tests need and runs only the matching tests.
@@ -46,7 +47,7 @@ fn cargo_test() -> Command {
     cargo
 }
 
-/// Runs all test programs in three lanes: whole clusters, the node, and all other crates.
+/// Runs all test programs in three groups ("lanes") side by side: whole clusters, the node, and all other crates.
 fn all_tests() -> Result<(), String> {
     let mut programs = programs::build()?;
     programs.sort_by(|a, b| (&a.dir, &a.name).cmp(&(&b.dir, &b.name)));
@@ -69,7 +70,7 @@ fn all_tests() -> Result<(), String> {
     Ok(())
 }
 
-/// A run of a program. `store`: the store of its clusters, if not the default.
+/// Describes one run of a test program. Its clusters use `store`, or the default store for `None`.
 fn job<'a>(program: &'a Program, store: Option<&'a str>) -> Job<'a> {
     let package = program.dir.strip_prefix(run::root()).unwrap_or(&program.dir).display();
     let name = if program.name.is_empty() { "library" } else { &program.name };

@@ -1,4 +1,8 @@
-//! The certificates, join tokens and administrator's login of the cluster in containers.
+//! The certificates, join tokens and administrator's login of the cluster that `cargo xtask compose` runs in
+//! containers.
+//!
+//! A node or scheduler presents a *join token* to an API server to get its own certificate. Compose reads the tokens
+//! from files and passes them to the containers as environment variables.
 
 use crate::images::make_dir;
 use crate::run;
@@ -23,8 +27,8 @@ pub fn admin() -> PathBuf {
     dir().join("admin.conf")
 }
 
-/// Makes the certificates of the etcd and of the store's members, unless an earlier run did. They are valid for ten
-/// years.
+/// Makes the certificates of etcd and of the store in each of the API servers `servers`. Certificates of an earlier run
+/// stay, because they are valid for ten years.
 pub fn make_certificates(servers: &[&str]) -> Result<(), String> {
     if dir().join("etcd.pem").is_file() {
         return Ok(());
@@ -40,8 +44,8 @@ pub fn make_certificates(servers: &[&str]) -> Result<(), String> {
     run::output(command.arg("certs").arg(dir()).args(["--members", &members.join(",")])).map(drop)
 }
 
-/// Copies the administrator's kubeconfig out of an API server's container. Another file than before means another
-/// cluster, which needs new tokens.
+/// Copies the administrator's kubeconfig out of an API server's container. If it differs from the previous copy, the
+/// cluster is new and does not know the old join tokens, so this function discards them.
 pub fn copy_admin(container: &str) -> Result<(), String> {
     let before = fs::read(admin()).ok();
     run::output(Command::new("docker").args(["cp", &format!("{container}:/data/pki/admin.conf")]).arg(admin()))?;
@@ -59,13 +63,13 @@ pub fn make_tokens(minictl: impl Fn(&[&str]) -> Result<String, String>) -> Resul
     Ok(())
 }
 
-/// Empties the files with the tokens. Every command of Compose needs the files themselves.
+/// Empties the token files. It does not remove them, because every Compose command fails if they are missing.
 pub fn forget_tokens() -> Result<(), String> {
     make_dir(&dir())?;
     JOINING.iter().try_for_each(|(daemon, _)| write(&token_file(daemon), ""))
 }
 
-/// Adds a context to the user's configuration, in which minictl finds the login for these servers.
+/// Adds a context to the user's minictl configuration, so that minictl logs in to `servers` as the administrator.
 pub fn add_context(servers: &str) -> Result<(), String> {
     run::output(config("set-context").args(["--server", servers, "--kubeconfig"]).arg(admin())).map(drop)
 }

@@ -20,8 +20,8 @@ const SERVERS: [&str; 3] = ["api-1", "api-2", "api-3"];
 /// Prefix of the pods' cgroups, as in `deploy/compose.yaml`. They are in the host's cgroup tree, so they can outlive
 /// the node's container.
 const CGROUPS: &str = "minipod-compose-";
-/// Part of the command line of a pod's supervisor. The spare supervisor, which has no pod yet, runs with `--spare`
-/// instead.
+/// Part of the command line of a supervisor, the process that manages one pod's containers. It does not match a spare
+/// supervisor, which has no pod yet and runs with `--spare`.
 const SUPERVISOR: &str = "minipod-podshim --dir";
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -73,7 +73,7 @@ pub fn run(verb: &str, store: Store) -> Result<(), String> {
             daemon.keep();
             started?;
             logins::add_context(&cluster.servers())?;
-            cluster.tell();
+            cluster.print_hints();
             Ok(())
         }
         "down" => {
@@ -126,7 +126,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn tell(&self) {
+    fn print_hints(&self) {
         eprintln!("the cluster is up; try:\n  export MINIPOD_SERVER={}", self.servers());
         eprintln!("  export PATH=$PATH:{}", run::bin_dir().display());
         eprintln!("  minictl get nodes\n  minictl apply -f deploy/examples/helloworld.yaml");
@@ -167,7 +167,7 @@ fn down() -> Result<(), String> {
 fn test(store: Store) -> Result<(), String> {
     let cluster = Cluster { store, ports: free_ports()? };
     let outcome = cluster.up().and_then(|()| cluster.check());
-    // This check takes half a minute, so it runs with one store.
+    // Losing a node takes half a minute, so the test does it only with the embedded store.
     let outcome = outcome.and_then(|()| if store == Store::Embedded { cluster.lose_node() } else { Ok(()) });
     if outcome.is_err() {
         // The containers' last log lines help to find the cause.
@@ -193,11 +193,11 @@ impl Cluster {
 
         run::step(&format!("look at the processes on {node}"));
         let before = processes(&node)?;
-        for (what, mark) in
+        for (what, pattern) in
             [("supervisor", SUPERVISOR), ("api", "httpd -f"), ("compute", "compute.sock"), ("main", "main: started")]
         {
-            if !before.iter().any(|process| process.command.contains(mark)) {
-                return Err(format!("{node} runs no {what} ({mark:?}) among:\n{}", shown(&before)));
+            if !before.iter().any(|process| process.command.contains(pattern)) {
+                return Err(format!("{node} runs no {what} ({pattern:?}) among:\n{}", format_processes(&before)));
             }
         }
 
@@ -209,27 +209,27 @@ impl Cluster {
             let again = find(&now, "main: started")?.pid != main.pid;
             if again { Ok(now) } else { Err("main is still the one that was killed".to_owned()) }
         })?;
-        for mark in ["httpd -f", SUPERVISOR] {
-            let (old, new) = (find(&before, mark)?, find(&after, mark)?);
+        for pattern in ["httpd -f", SUPERVISOR] {
+            let (old, new) = (find(&before, pattern)?, find(&after, pattern)?);
             if old.pid != new.pid {
-                return Err(format!("{mark:?} was {} and is {}: it was restarted too", old.pid, new.pid));
+                return Err(format!("{pattern:?} was {} and is {}: it was restarted too", old.pid, new.pid));
             }
         }
 
-        self.survive(&node, &after)?;
+        self.lose_apiserver(&node, &after)?;
 
         run::step("delete it: nothing of it stays on the node");
         self.minictl(&["delete", "pod", "helloworld"])?;
         wait("the pod's processes to be gone", || {
             let left = processes(&node)?;
             let left: Vec<Process> = left.into_iter().filter(|p| p.command.contains(SUPERVISOR)).collect();
-            if left.is_empty() { Ok(()) } else { Err(format!("still there:\n{}", shown(&left))) }
+            if left.is_empty() { Ok(()) } else { Err(format!("still there:\n{}", format_processes(&left))) }
         })
     }
 
-    /// Kills an API server. The pod must keep running, and the other API servers must reach it, whichever server had
-    /// its node's session. Then the killed server starts again and must reach the pod too.
-    fn survive(&self, node: &str, before: &[Process]) -> Result<(), String> {
+    /// Kills an API server. The pod must keep running, and each other API server must reach the pod, even if the pod's
+    /// node was connected to the killed one. Then the killed server starts again and must reach the pod too.
+    fn lose_apiserver(&self, node: &str, before: &[Process]) -> Result<(), String> {
         let [victim, others @ ..] = SERVERS;
         run::step(&format!("kill {victim}: the others serve, the pod does not notice"));
         let container = container(victim);
@@ -238,17 +238,18 @@ impl Cluster {
             Self::reach(name, port)?;
         }
         let now = processes(node)?;
-        for mark in ["httpd -f", "main: started", SUPERVISOR] {
-            let (old, new) = (find(before, mark)?, find(&now, mark)?);
+        for pattern in ["httpd -f", "main: started", SUPERVISOR] {
+            let (old, new) = (find(before, pattern)?, find(&now, pattern)?);
             if old.pid != new.pid {
-                return Err(format!("{mark:?} was {} and is {}: it was restarted", old.pid, new.pid));
+                return Err(format!("{pattern:?} was {} and is {}: it was restarted", old.pid, new.pid));
             }
         }
         run::output(Command::new("docker").args(["start", &container]))?;
         Self::reach(victim, &self.ports[0])
     }
 
-    /// Kills the node of a pod that may move. The pod must become ready on another node.
+    /// Starts a pod whose annotation lets it move off a lost node, and kills that node. The pod must become ready on
+    /// another node.
     fn lose_node(&self) -> Result<(), String> {
         run::step("kill a node: its pod moves");
         self.minictl(&["apply", "-f", &run::root().join("deploy/examples/move.yaml").to_string_lossy()])?;
@@ -264,8 +265,8 @@ impl Cluster {
     fn reach(name: &str, port: &str) -> Result<(), String> {
         let server = format!("https://127.0.0.1:{port}");
         wait(&format!("a program in the pod to run by way of {name}"), || {
-            let said = minictl(&server, &["exec", "helloworld", "-c", "main", "--", "hostname"])?;
-            if said.trim() == "helloworld" { Ok(()) } else { Err(format!("it says {said:?}")) }
+            let hostname = minictl(&server, &["exec", "helloworld", "-c", "main", "--", "hostname"])?;
+            if hostname.trim() == "helloworld" { Ok(()) } else { Err(format!("it says {hostname:?}")) }
         })
     }
 
@@ -296,12 +297,12 @@ fn processes(node: &str) -> Result<Vec<Process>, String> {
     Ok(table.lines().skip(1).filter_map(process).collect())
 }
 
-fn find<'a>(processes: &'a [Process], mark: &str) -> Result<&'a Process, String> {
-    let found = processes.iter().find(|process| process.command.contains(mark));
-    found.ok_or_else(|| format!("no process with {mark:?} among:\n{}", shown(processes)))
+fn find<'a>(processes: &'a [Process], pattern: &str) -> Result<&'a Process, String> {
+    let found = processes.iter().find(|process| process.command.contains(pattern));
+    found.ok_or_else(|| format!("no process with {pattern:?} among:\n{}", format_processes(processes)))
 }
 
-fn shown(processes: &[Process]) -> String {
+fn format_processes(processes: &[Process]) -> String {
     processes.iter().map(|process| format!("  {} {}\n", process.pid, process.command)).collect()
 }
 

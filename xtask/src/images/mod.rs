@@ -119,8 +119,8 @@ impl Layer {
             "--mtime=@0",
             "--format=pax",
         ]);
-        // By default, pax headers contain the times at which files were last read and changed. These differ in each
-        // run.
+        // By default, pax headers contain the times at which files were last read and changed. Leave them out, so that
+        // each run gives the same bytes.
         pack.arg("--pax-option=exthdr.name=%d/PaxHeaders/%f,delete=atime,delete=ctime");
         run::output(pack.arg("--file").arg(tar).arg("--directory").arg(root).arg("."))?;
         let digest = sha256(tar)?;

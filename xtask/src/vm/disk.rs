@@ -51,7 +51,7 @@ impl Kernel {
     fn unpack(package: &str, work: &Path) -> Result<(), String> {
         let root = work.join("root");
         setup::unpack(&[package], &work.join("packages"), &root)?;
-        // Debian's package scripts would do this during installation.
+        // Write the list of module dependencies, `modules.dep`, as Debian's package scripts would during installation.
         for version in run::entries(&root.join("lib/modules"))? {
             let version = version.file_name().unwrap_or_default().to_owned();
             run::output(Command::new("depmod").arg("--basedir").arg(&root).arg(version))?;
@@ -177,15 +177,15 @@ pub fn root(kernel: &Kernel, files: &[PathBuf], script: &str, journal: bool, wor
         let place = copy_into(&root, file)?;
         run::output(Command::new("strip").arg("--strip-debug").arg(place))?;
     }
-    tests_need(&root)?;
+    copy_test_data(&root)?;
     modules(kernel, &root)?;
     write(&root.join("sbin/vm-init"), &format!("{}{script}", include_str!("vm-init.sh")))?;
     let image = work.join("disk");
     // A disk that lives for one run without power cuts needs no journal.
     let features = if journal { "has_journal" } else { "^has_journal" };
-    let mut make = Command::new("mke2fs");
-    make.args(["-q", "-t", "ext4", "-O", features, "-d"]).arg(&root).arg(&image).arg(DISK);
-    run::output(&mut make)?;
+    let mut command = Command::new("mke2fs");
+    command.args(["-q", "-t", "ext4", "-O", features, "-d"]).arg(&root).arg(&image).arg(DISK);
+    run::output(&mut command)?;
     fs::remove_dir_all(&root).map_err(|e| format!("remove {}: {e}", root.display()))?;
     Ok(image)
 }
@@ -196,9 +196,9 @@ pub fn root(kernel: &Kernel, files: &[PathBuf], script: &str, journal: bool, wor
 /// When the overlay cannot be made.
 pub fn overlay(image: &Path, work: &Path) -> Result<PathBuf, String> {
     let overlay = work.join("overlay");
-    let mut make = Command::new("qemu-img");
-    make.args(["create", "-q", "-f", "qcow2", "-F", "raw", "-b"]).arg(image).arg(&overlay);
-    run::output(&mut make).map(|_| overlay)
+    let mut command = Command::new("qemu-img");
+    command.args(["create", "-q", "-f", "qcow2", "-F", "raw", "-b"]).arg(image).arg(&overlay);
+    run::output(&mut command).map(|_| overlay)
 }
 
 /// Copies busybox, links for its applets, and [`PROGRAMS`] with their libraries.
@@ -228,7 +228,7 @@ fn programs(root: &Path) -> Result<(), String> {
 }
 
 /// Copies the files that the tests read at paths compiled into them.
-fn tests_need(root: &Path) -> Result<(), String> {
+fn copy_test_data(root: &Path) -> Result<(), String> {
     for name in ["busybox", "toolbox"] {
         copy_into(root, &images::dir().join(format!("{name}.oci.tar")))?;
     }

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 pub const VERDICT: &str = "minipod-vm: exit ";
 /// A test prints this when it wants the machine killed (`nodeagent/tests/power_cut.rs`).
 const CUT: &str = "minipod-vm: cut the power";
-/// Time between the line [`CUT`] and the kill, for the first, second and third cut. At these moments, the agent
-/// downloads, unpacks or flushes an image.
+/// Time between the line [`CUT`] and the kill, for the first, second and third cut. The times are chosen to hit the
+/// tested node agent while it downloads, unpacks or flushes a container image.
 const CUT_AFTER_MS: [u64; 3] = [400, 1_500, 4_000];
-/// The machine's memory. Tests fill 64 MB at a time. The test programs are on the disk, not in memory.
+/// The machine's memory. It can be small: tests fill only 64 MB at a time, and the test programs are on the disk.
 const MEMORY_MB: u32 = 2048;
 /// The machine's processors, one for each of the two test threads. An emulated machine is no faster with more
 /// processors than the host has.
@@ -29,7 +29,7 @@ pub struct Machine<'a> {
     /// The root file system. The machine writes to it.
     pub disk: Disk<'a>,
     /// The time limit of each boot.
-    pub bound: Duration,
+    pub time_limit: Duration,
 }
 
 /// The image of a root file system.
@@ -38,7 +38,7 @@ pub enum Disk<'a> {
     /// A raw image, which keeps all writes.
     Plain(&'a Path),
     /// A qcow2 image, which loses writes that were not flushed before the machine is killed.
-    Losing(&'a Path),
+    Lossy(&'a Path),
 }
 
 /// How a boot of the machine ended.
@@ -77,7 +77,7 @@ pub fn run(machine: &Machine) -> Result<(), String> {
 
 /// Boots the machine once. After a request for a power cut, the machine runs on for `cut_after` and is then killed.
 fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
-    run::step(&format!("boot a machine (at most {} s, {MEMORY_MB} MB)", machine.bound.as_secs()));
+    run::step(&format!("boot a machine (at most {} s, {MEMORY_MB} MB)", machine.time_limit.as_secs()));
     let mut qemu = command(machine);
     let child = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
     let mut running = Running(child.map_err(|e| format!("start qemu-system-x86_64: {e}"))?);
@@ -94,7 +94,7 @@ fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
             }
         }
     });
-    let end = follow(&lines, machine.bound);
+    let end = follow(&lines, machine.time_limit);
     if matches!(end, Ok(End::Cut)) {
         // The channel has room for the few lines that the machine prints in this time.
         std::thread::sleep(cut_after);
@@ -105,8 +105,8 @@ fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
 }
 
 /// Prints the console's lines until the tests report their result, ask for a power cut, or exceed the time limit.
-fn follow(lines: &mpsc::Receiver<String>, bound: Duration) -> Result<End, String> {
-    let end = Instant::now() + bound;
+fn follow(lines: &mpsc::Receiver<String>, time_limit: Duration) -> Result<End, String> {
+    let end = Instant::now() + time_limit;
     let mut last = String::new();
     loop {
         match lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
@@ -121,7 +121,10 @@ fn follow(lines: &mpsc::Receiver<String>, bound: Duration) -> Result<End, String
                 last = line;
             }
             Err(RecvTimeoutError::Timeout) => {
-                return Err(format!("the machine did not end within {} s; its last line: {last}", bound.as_secs()));
+                return Err(format!(
+                    "the machine did not end within {} s; its last line: {last}",
+                    time_limit.as_secs()
+                ));
             }
             Err(RecvTimeoutError::Disconnected) => {
                 return Err(format!("the machine ended without a verdict; its last line: {last}"));
@@ -143,7 +146,7 @@ fn command(machine: &Machine) -> Command {
     // kill nothing is lost, so `cache=unsafe` skips the flushes of a raw image.
     let drive = match machine.disk {
         Disk::Plain(image) => format!("file={},if=virtio,format=raw,cache=unsafe", image.display()),
-        Disk::Losing(image) => format!("file={},if=virtio,format=qcow2,cache=writeback", image.display()),
+        Disk::Lossy(image) => format!("file={},if=virtio,format=qcow2,cache=writeback", image.display()),
     };
     qemu.arg("-drive").arg(drive);
     // `nokaslr` and `mitigations=off` save time. A machine that only runs our tests needs no such protection.

@@ -19,9 +19,9 @@ use std::time::Duration;
 
 /// Time limit of a run of all suites, on two emulated cores. If the machine's power is cut, the limit applies to each
 /// boot.
-const WHOLE: Duration = Duration::from_secs(30 * 60);
+const FULL_TIME_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// Time limit of the selection that `cargo xtask test` runs. A slow CI machine still finishes within it.
-const QUICK: Duration = Duration::from_secs(8 * 60);
+const QUICK_TIME_LIMIT: Duration = Duration::from_secs(8 * 60);
 
 /// The programs of a node.
 const BINARIES: [&str; 3] = ["minipod-podshim", "minipod-pause", "minipod-nodeagent"];
@@ -36,11 +36,11 @@ struct Suite {
     /// The name of a file in `tests/`; empty for the library's own tests.
     program: &'static str,
     /// Arguments of the test program: filters, and tests to skip.
-    words: &'static [&'static str],
+    arguments: &'static [&'static str],
 }
 
-const fn suite(dir: &'static str, program: &'static str, words: &'static [&'static str]) -> Suite {
-    Suite { dir, program, words }
+const fn suite(dir: &'static str, program: &'static str, arguments: &'static [&'static str]) -> Suite {
+    Suite { dir, program, arguments }
 }
 
 /// The suites of a full run: tests that depend on cgroups, mounts or namespaces. Tests that need cargo, runc or a
@@ -93,10 +93,10 @@ const POWER: &[Suite] = &[suite(NODEAGENT, "power_cut", &["--ignored", "--nocapt
 pub fn test(filters: &[&str]) -> Result<(), String> {
     match filters {
         ["--quick"] => return quick(),
-        ["--power"] => return suites(POWER, &[], WHOLE, true),
+        ["--power"] => return suites(POWER, &[], FULL_TIME_LIMIT, true),
         _ => {}
     }
-    suites(ALL, filters, WHOLE, false)
+    suites(ALL, filters, FULL_TIME_LIMIT, false)
 }
 
 /// Runs the selection that is part of every `cargo xtask test`.
@@ -104,12 +104,11 @@ pub fn test(filters: &[&str]) -> Result<(), String> {
 /// # Errors
 /// As [`test()`].
 pub fn quick() -> Result<(), String> {
-    suites(SELECTION, &[], QUICK, false)
+    suites(SELECTION, &[], QUICK_TIME_LIMIT, false)
 }
 
-/// Runs suites in a new machine, with the time limit `bound`. With `losing`, the machine's disk loses data that was not
-/// flushed when the power is cut.
-fn suites(suites: &[Suite], filters: &[&str], bound: Duration, losing: bool) -> Result<(), String> {
+/// Runs suites in a new machine. With `has_power_cuts`, the machine gets a disk that loses unflushed data at each cut.
+fn suites(suites: &[Suite], filters: &[&str], time_limit: Duration, has_power_cuts: bool) -> Result<(), String> {
     setup::install(setup::BASE)?;
     setup::install(setup::MACHINE)?;
     run::cargo(&["build", "--workspace", "--bins"])?;
@@ -121,22 +120,26 @@ fn suites(suites: &[Suite], filters: &[&str], bound: Duration, losing: bool) -> 
     // misleading.
     let mut chosen = Vec::new();
     for (suite, program) in programs {
-        let words = if filters.is_empty() { suite.words } else { filters };
-        if matching(&program, words)? > 0 {
-            chosen.push((suite, program, words));
+        let arguments = if filters.is_empty() { suite.arguments } else { filters };
+        if matching(&program, arguments)? > 0 {
+            chosen.push((suite, program, arguments));
         }
     }
     if chosen.is_empty() {
         return Err(format!("no test of the node's suites has {} in its name", filters.join(" or ")));
     }
     let mut script = String::from("status=0\n");
-    for (suite, program, words) in &chosen {
+    for (suite, program, arguments) in &chosen {
         let name = format!("{} {}", suite.dir, if suite.program.is_empty() { "(library)" } else { suite.program });
         let _ = writeln!(script, "echo '==> in the machine: {name}'");
         let _ = writeln!(script, "cd {}", quoted(&run::root().join(suite.dir).to_string_lossy()));
-        let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
-        let _ =
-            writeln!(script, "{} --test-threads=2 {} || status=1", quoted(&program.to_string_lossy()), words.join(" "));
+        let arguments: Vec<String> = arguments.iter().map(|argument| quoted(argument)).collect();
+        let _ = writeln!(
+            script,
+            "{} --test-threads=2 {} || status=1",
+            quoted(&program.to_string_lossy()),
+            arguments.join(" ")
+        );
     }
     script.push_str("end $status\n");
     let work = Work::new()?;
@@ -144,16 +147,16 @@ fn suites(suites: &[Suite], filters: &[&str], bound: Duration, losing: bool) -> 
     files.extend(BINARIES.iter().map(|name| run::bin_dir().join(name)));
     let kernel = disk::Kernel::fetched()?;
     let initramfs = disk::initramfs(&kernel, &work.0)?;
-    let image = disk::root(&kernel, &files, &script, losing, &work.0)?;
-    let overlay = if losing { Some(disk::overlay(&image, &work.0)?) } else { None };
-    let disk = overlay.as_deref().map_or(machine::Disk::Plain(&image), machine::Disk::Losing);
-    machine::run(&machine::Machine { kernel: &kernel.image, initramfs: &initramfs, disk, bound })
+    let image = disk::root(&kernel, &files, &script, has_power_cuts, &work.0)?;
+    let overlay = if has_power_cuts { Some(disk::overlay(&image, &work.0)?) } else { None };
+    let disk = overlay.as_deref().map_or(machine::Disk::Plain(&image), machine::Disk::Lossy);
+    machine::run(&machine::Machine { kernel: &kernel.image, initramfs: &initramfs, disk, time_limit })
 }
 
 /// The number of a program's tests that these arguments choose.
-fn matching(program: &Path, words: &[&str]) -> Result<usize, String> {
+fn matching(program: &Path, arguments: &[&str]) -> Result<usize, String> {
     let mut list = Command::new(program);
-    let listed = run::output(list.args(words).arg("--list"))?;
+    let listed = run::output(list.args(arguments).arg("--list"))?;
     Ok(listed.lines().filter(|line| line.ends_with(": test")).count())
 }
 
@@ -165,8 +168,8 @@ fn executable(suite: &Suite, built: &[Program]) -> Result<PathBuf, String> {
     Ok(found.executable.clone())
 }
 
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
+fn quoted(argument: &str) -> String {
+    format!("'{}'", argument.replace('\'', r"'\''"))
 }
 
 /// A directory for the disk images of one run. Dropping it removes the files.
