@@ -2,9 +2,10 @@
 //! run short.
 //!
 //! A single task works in rounds, one every few seconds. It measures the "signals": the free memory, disk space, inodes
-//! and process ids. The pure modules [`disk_limits`] and [`eviction`] then decide, and the task sets the node's
-//! pressure conditions, removes unused images or evicts a pod. The task that runs the pod ends an evicted pod like any
-//! other. [`crate::node::admission`] decides about new pods while a condition is set.
+//! and process ids. A signal below its threshold puts the node "under pressure", which a condition in the node's status
+//! shows. The modules [`disk_limits`] and [`eviction`] only decide; this task sets the conditions, removes unused
+//! images and evicts pods. To evict a pod, it asks the pod's own task to end it. [`crate::node::admission`] decides
+//! whether a node under pressure accepts a new pod.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -119,10 +120,9 @@ impl Housekeeper {
         let disk_is_short = crossed.is_some_and(|crossed| crossed.signal().is_disk());
         // Unused images are removed before any pod is evicted.
         let freed = self.remove_images(disk_is_short);
-        // The round ends here if it may already have relieved the node, because only the next round measures the
-        // effect. That is so after an eviction for a disk limit, and under disk pressure after the removal of images.
-        // Under disk pressure it also ends while the images in use are unknown (`freed` is `None`): some may turn out
-        // to be removable.
+        // No further pod is evicted while the shortage may end without that. An eviction above may have ended it, which
+        // only the next round can measure. A shortage of disk may also end through images: some were just removed
+        // (`freed` is `Some(true)`), or it is not known yet which are unused (`None`).
         let Some(crossed) = crossed.filter(|_| !(evicted || disk_is_short && freed != Some(false))) else { return };
         // The agent removes a pod's data directory after the pod's processes have ended. So an evicted pod without this
         // directory has freed its memory and its disk space.
@@ -145,8 +145,9 @@ impl Housekeeper {
         self.pending.note(eviction, boot_ms());
     }
 
-    /// Removes unused images if the disk is full enough, or if the node has disk pressure (`disk_is_short`). Returns
-    /// whether that freed anything, or `None` while the agent does not know which images are in use.
+    /// Removes unused images if the disk use is above the limit in `settings.images`, or if the node has disk pressure
+    /// (`disk_is_short`). Returns whether that freed anything, or `None` while the agent does not know which images are
+    /// in use.
     fn remove_images(&self, disk_is_short: bool) -> Option<bool> {
         let dropped_blobs = disk_is_short && self.images.puller.drop_kept_blobs();
         if self.states.images_in_use().is_none() {

@@ -17,15 +17,16 @@ use minipod_nodeagent::pod::failpoints;
 use minipod_nodeagent::report;
 use minipod_podshim::cgroup::Cgroups;
 
-/// How long the agent waits for running steps when it ends. The next agent repeats the unfinished ones.
-const DRAIN: Duration = Duration::from_secs(2);
+/// How long an exiting agent waits for running operations on pods, such as the start of a container. The next agent
+/// repeats the unfinished ones.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the agent until a signal ends it.
 pub fn main() -> ExitCode {
     minipod_daemon::memory::limit_arenas();
     let (config, has_servers) = Config::read();
     let _failpoints = failpoints::arm();
-    // Two threads are enough: the workers mostly wait, and blocking calls have threads of their own.
+    // Two threads are enough: the pods' tasks mostly wait, and blocking calls have threads of their own.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_keep_alive(Duration::from_secs(2))
@@ -34,7 +35,7 @@ pub fn main() -> ExitCode {
     let outcome = match runtime {
         Ok(runtime) => {
             let outcome = runtime.block_on(run(config, has_servers));
-            runtime.shutdown_timeout(DRAIN);
+            runtime.shutdown_timeout(DRAIN_TIMEOUT);
             outcome
         }
         Err(error) => Err(format!("start the runtime: {error}")),
@@ -91,13 +92,14 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Cancel safe: the request to end stays set.
         () = shutdown.asked() => {}
     }
-    let pods = agent.drain(DRAIN).await;
+    let pods = agent.drain(DRAIN_TIMEOUT).await;
     tracing::info!(pods, "the agent ends; its pods run on");
     telemetry::flush();
     Ok(())
 }
 
-/// The node's login. With a new token in `--join`, the node first joins the cluster.
+/// Loads the node's credentials for the API servers. With a new token in `--join`, the node first joins the cluster to
+/// get them.
 async fn log_in(config: &Config) -> Result<Option<DaemonLogin>, String> {
     let hostname = nix::unistd::gethostname().map_err(|error| format!("read the host name: {error}"))?;
     let (path, name) = (config.login_path(), config.node_name(&hostname.to_string_lossy()));

@@ -19,7 +19,8 @@ pub struct Paths {
 /// A pod's directories.
 #[derive(Debug, Clone)]
 pub struct PodPaths {
-    /// The directory for the supervisor's files, the record and the pod's spec. A reboot deletes it.
+    /// The directory for the pod's saved spec and state, and for the files of its supervisor process. A reboot deletes
+    /// it.
     pub run: PathBuf,
     /// The directory for volumes, the pod's files in /etc, and root file systems. It survives a reboot.
     pub data: PathBuf,

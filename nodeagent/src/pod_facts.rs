@@ -11,7 +11,7 @@ use minipod_proto::v1::{Container, Pod, PodSpec};
 use crate::api::sources::KnownObjects;
 use crate::api::tokens::PodTokens;
 
-/// Facts about the node and the sandbox that a manifest can refer to.
+/// Facts about the node and the running pod that a manifest can refer to.
 #[derive(Debug, Clone, Default)]
 pub struct PodFacts {
     /// The node's name.
@@ -135,7 +135,7 @@ mod tests {
         let node = BTreeMap::from(node);
         // The container's limits; the pod's limits; the values of limits.cpu, limits.memory and
         // limits.ephemeral-storage.
-        for (own, of_pod, says) in [
+        for (own, of_pod, expected) in [
             (&[][..], &[][..], "8 8 8"),
             (&[], &[("cpu", "2")], "2 8 8"),
             (&[], &[("cpu", "16"), ("memory", "3")], "16 3 8"),
@@ -147,7 +147,7 @@ mod tests {
                 PodSpec { resources: Some(Box::new(requirements(&[("memory", "1")], of_pod))), ..PodSpec::default() };
             let value = |name: &str| resource_field_ref((&spec, &container), &format!("limits.{name}"), "", &node);
             let all = ["cpu", "memory", "ephemeral-storage"].map(|name| value(name).expect("a value"));
-            assert_eq!(all.join(" "), says, "{own:?} {of_pod:?}");
+            assert_eq!(all.join(" "), expected, "{own:?} {of_pod:?}");
         }
     }
 }

@@ -28,7 +28,8 @@ pub(super) struct Layers {
     /// The number of the next temporary directory.
     next: AtomicU64,
     pins: Mutex<HashMap<Digest, LayerPin>>,
-    /// Layers that are not flushed yet, so that a power cut could damage them. No image record names one of these.
+    /// Layers that are not flushed yet, so that a power cut could damage them. A load must flush its layers before it
+    /// writes the image's record, the file that lists them.
     unflushed: Mutex<HashSet<Digest>>,
 }
 
@@ -46,8 +47,8 @@ pub(super) struct Removed {
     pub(super) bytes: u64,
 }
 
-/// The lock for unpacking one layer, so that two loads never unpack it at the same time. The set contains the digests
-/// of blobs whose content turned out to be this layer.
+/// The lock for unpacking one layer, so that two loads never unpack it at the same time. A layer arrives as a blob: a
+/// tar file, often compressed. The set has the digests of the blobs that are known to unpack to this layer.
 pub(super) type UnpackLock = Mutex<HashSet<Digest>>;
 
 impl Layers {
@@ -133,8 +134,8 @@ impl Layers {
         to: &Path,
     ) -> Result<Removed, ImageError> {
         let pins = self.pins();
-        // Computed while `pins` is locked. A load pins its layers until the image's record exists, so a needed layer is
-        // in at least one of the two sets.
+        // `pins` must be locked before the images are read. A load unpins its layers only after its image exists, so
+        // every needed layer is then in `pins` or in `in_use`.
         let in_use = layers_of_images();
         let mut removed = Removed::default();
         for layer in layers.iter().filter(|layer| !pins.contains_key(layer) && !in_use.contains(layer)) {
@@ -206,24 +207,24 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         let layers = Layers::new(dir.path().to_owned(), true);
         let all: Vec<Digest> = (0..3).map(|number| Digest::from_hash(&[number; 32])).collect();
-        let bring = |layer: &Digest| {
+        let add_layer = |layer: &Digest| {
             let from = layers.temporary_dir().expect("make");
             std::fs::write(from.join("bytes"), "1").expect("write");
             layers.pin(layer);
             layers.move_in(&from, layer).expect("move in");
         };
-        let waiting = || all.iter().filter(|layer| layers.has_unflushed(std::slice::from_ref(*layer))).count();
-        all.iter().for_each(bring);
-        assert_eq!(waiting(), 3);
+        let unflushed_count = || all.iter().filter(|layer| layers.has_unflushed(std::slice::from_ref(*layer))).count();
+        all.iter().for_each(add_layer);
+        assert_eq!(unflushed_count(), 3);
         // A load that needs two of these layers flushes them, although other loads have unpacked them.
         layers.flush(&all[1..]).expect("flush");
-        assert_eq!(waiting(), 1);
-        bring(&all[1]);
-        assert_eq!(waiting(), 1, "it was there");
+        assert_eq!(unflushed_count(), 1);
+        add_layer(&all[1]);
+        assert_eq!(unflushed_count(), 1, "it was there");
         layers.unpin(&all);
         let to = layers.temporary_dir().expect("make");
         let removed = layers.move_out(&all[..1], HashSet::new, &to).expect("move out");
         assert_eq!(removed, Removed { layers: 1, bytes: 1 });
-        assert_eq!(waiting(), 0, "what is gone is not waited for");
+        assert_eq!(unflushed_count(), 0, "what is gone is not waited for");
     }
 }

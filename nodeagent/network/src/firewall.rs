@@ -17,7 +17,7 @@ const IPV6: &str = "/proc/net/if_inet6";
 /// The directories of `nft` and `iptables`. The `PATH` that a minimal init process sets may lack them.
 const PROGRAM_DIRS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 
-/// Leads the address at which pods call the API to an API server.
+/// A forwarding rule: pods call the API at a fixed address, and the node passes these connections to one API server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApiForward {
     /// The address that pods call.
@@ -33,9 +33,9 @@ pub(super) struct RuleInputs {
     pub(super) cluster: Option<Cidr>,
     /// The ports of the node that are forwarded to pods.
     pub(super) forwards: Vec<PortForward>,
-    /// The nodes that may send through the tunnel.
+    /// The nodes that may send through the tunnel, the VXLAN device that carries packets of pods between nodes.
     pub(super) peers: Vec<Ipv4Addr>,
-    /// The way of pods to the API.
+    /// Where the node forwards the API calls of pods.
     pub(super) api: Option<ApiForward>,
 }
 
@@ -63,7 +63,8 @@ pub(super) fn enable_forwarding(config: &NetConfig) {
 /// An error of nft. The old rules stay then.
 pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
     nft(&rules(config, wanted, Path::new(IPV6).exists()))?;
-    // The rules must exist first: `route_localnet` without the chain `guard` would let pods reach the node's 127.0.0.1.
+    // The rules must exist first: without their chain `guard`, `route_localnet` would open the node's 127.0.0.1 to
+    // pods.
     let is_api_local = wanted.api.is_some_and(|api| api.server.ip().is_loopback());
     route_localnet(&config.bridge, is_api_local || !wanted.forwards.is_empty());
     Ok(())
@@ -78,8 +79,9 @@ pub(super) fn table_exists(bridge: &str) -> io::Result<bool> {
     Ok(run_nft(&["list", "tables"], "")?.lines().any(|line| line == ours))
 }
 
-/// Lets the node itself reach `hostPort`s at 127.0.0.1, and pods an API server that listens only there. The kernel
-/// then also accepts packets to 127.0.0.1 from the bridge, but the chain `guard` drops these.
+/// Sets whether the kernel routes loopback addresses over the bridge. The node needs this to reach a `hostPort` at
+/// 127.0.0.1, and pods need it to reach an API server that listens only on 127.0.0.1. The chain `guard` still drops
+/// packets that pods address to 127.0.0.1 themselves.
 fn route_localnet(bridge: &str, is_needed: bool) {
     let file = format!("/proc/sys/net/ipv4/conf/{bridge}/route_localnet");
     let value = if is_needed { "1" } else { "0" };
@@ -246,8 +248,9 @@ table ip {table} {{
     )
 }
 
-/// The chains that lead to the API: for pods on the bridge, and for pods in the node's network. The kernel has chosen
-/// the source address of the latter for another destination, so they need masquerade too.
+/// The chains that forward the API calls of pods: `api_prerouting` for pods on the bridge, and `api_output` for pods in
+/// the node's network. For a pod in the node's network, the kernel picks a source address that fits `service`, and
+/// `server` may have no route back to it. So `api_postrouting` replaces the source address.
 fn api_chains(ApiForward { service, server }: ApiForward, bridge: &str) -> String {
     let to = |address: SocketAddrV4| format!("ip daddr {} tcp dport {}", address.ip(), address.port());
     let (to_service, to_server) = (to(service), to(server));

@@ -50,7 +50,7 @@ pub struct NetConfig {
     pub cluster_cidr: Option<Cidr>,
     /// The address that other nodes use for this node, if known.
     pub node_ip: Option<IpAddr>,
-    /// When packets to pods of other nodes go through the tunnel.
+    /// When packets to pods of other nodes go through the tunnel, which wraps them in UDP (VXLAN).
     pub tunnel: Tunnel,
     /// The UDP port of the tunnel, the same on all nodes.
     pub tunnel_port: u16,
@@ -58,7 +58,7 @@ pub struct NetConfig {
     pub data_dir: PathBuf,
     /// MTU of the pods' interfaces, in bytes; `None`: the kernel's default (1500).
     pub mtu: Option<u32>,
-    /// The way of pods to the API, if known.
+    /// Where the node forwards the API calls of pods, if that is known.
     pub api: Option<ApiForward>,
 }
 
@@ -296,7 +296,7 @@ impl Network {
         firewall::apply(&self.shared.config, &state.rules()).map_err(NetError::Rules)
     }
 
-    /// Sets the way of pods to the API. Open connections keep their API server.
+    /// Sets where the node forwards the API calls of pods. Open connections keep their API server.
     ///
     /// # Errors
     /// An error of nft. [`Network::repair`] tries again.

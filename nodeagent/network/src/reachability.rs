@@ -16,13 +16,14 @@ use super::routes::{MAX_NAMED_NODES, NodeRoute, Tunnel};
 /// The direct path counts as broken after this many failed probes in a row. A node that has just joined or is starting
 /// needs some seconds before its pod network answers.
 const MAX_FAILURES: u32 = 3;
-/// The tunnel counts as broken after `MAX_FAILURES * TUNNEL_FACTOR` failed probes. It works only while both nodes use
-/// it, and they choose their paths independently. So each must stay in the tunnel until the other has switched too.
+/// The tunnel may fail this many times as often as the direct path before it counts as broken. It works only while both
+/// nodes use it, and they choose their paths independently. So each node must stay in the tunnel long enough for the
+/// other node to switch too.
 const TUNNEL_FACTOR: u32 = 3;
 /// Maximum number of nodes that the agent probes at the same time.
 const PROBES_AT_A_TIME: usize = 64;
-/// The agent probes more often while a node has no result. It stops that after this many probes, because the node may
-/// be down for long.
+/// The agent probes more often while it does not know whether a node is reachable. After this many probes it returns to
+/// the normal interval, because the node may be down for long.
 const MAX_FREQUENT_PROBES: u32 = 20;
 
 /// The answer of a node to a probe.
@@ -52,8 +53,8 @@ pub enum Reachability {
 struct NodeState {
     /// Packets to the node's pods go through the tunnel, even if the two nodes share a link.
     uses_tunnel: bool,
-    /// The present path has carried a packet. The agent keeps such a path when it first reaches the limit of failures,
-    /// because the node may only be restarting.
+    /// Whether a probe has succeeded on the present path. Such a path must reach its limit of failed probes twice
+    /// before the agent leaves it, because the node may only be restarting.
     has_worked: bool,
     /// Failed probes since the last answer over the pod network or the last change of the path.
     failures: u32,
@@ -88,8 +89,8 @@ impl NodeState {
                     self.is_reachable = Some(false);
                 }
                 self.uses_tunnel ^= may_change;
-                // The path has failed for longer than a restart takes, so the network may have changed. The next series
-                // of failures may change the path.
+                // A path that has worked gets only one second chance. If it reaches the limit again, the cause is
+                // probably a change of the network and not a restart of the node.
                 self.has_worked = false;
             }
         }
@@ -100,7 +101,7 @@ impl NodeState {
 #[derive(Debug, Default)]
 pub(super) struct ProbedNodes {
     known: BTreeMap<Ipv4Addr, (NodeRoute, NodeState)>,
-    /// Index of the first node of the next probe.
+    /// The position in `known` at which the next round of probes begins.
     next: usize,
 }
 

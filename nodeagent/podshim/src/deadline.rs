@@ -1,5 +1,8 @@
-//! The deadline of a pod that moves when its node is lost. The agent writes it into a file in the pod's run directory.
-//! The supervisor reads the file when the deadline that it knows has come, so a renewal does not wake it.
+//! The deadline of a pod that moves to another node when its node is lost. The pod must end here before it starts
+//! there. So it runs only until a deadline, which the node agent renews as long as it reaches an API server.
+//!
+//! The agent writes the deadline into a file. The supervisor, the process that runs the pod's containers, reads the
+//! file again when its timer for the previous deadline fires. So a renewal does not have to wake the supervisor.
 
 use std::io;
 use std::path::Path;
@@ -12,16 +15,17 @@ const NEW_FILE: &str = "deadline.new";
 /// The times at which the supervisor ends the pod's containers, in milliseconds on the boot clock.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Deadline {
-    /// The containers get TERM, and none starts any more.
+    /// At this time the containers get SIGTERM, and no container starts any more.
     #[prost(uint64, tag = "1")]
     pub term_at_ms: u64,
-    /// All processes of the pod get KILL.
+    /// At this time all processes of the pod get SIGKILL.
     #[prost(uint64, tag = "2")]
     pub kill_at_ms: u64,
 }
 
 impl Deadline {
-    /// The deadline in a pod's run directory. A deadline that cannot be read has passed.
+    /// Reads the deadline from a pod's run directory. If the file is missing or damaged, both times are 0, so that the
+    /// deadline counts as passed.
     #[must_use]
     pub fn load(dir: &Path) -> Self {
         std::fs::read(dir.join(FILE)).ok().and_then(|bytes| Self::decode(bytes.as_slice()).ok()).unwrap_or_default()

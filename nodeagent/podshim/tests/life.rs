@@ -125,7 +125,7 @@ fn the_sandbox_ends_with_its_infra_container_and_is_made_anew() {
     let started = pod.start(pod.spec("a", "sleep 1000"));
     let netns = |pid: u32| std::path::PathBuf::from(format!("/proc/{pid}/ns/net"));
     // Keep the namespace open, so that the kernel does not reuse its number.
-    let _held = std::fs::File::open(netns(started.pid)).expect("netns");
+    let _open_netns = std::fs::File::open(netns(started.pid)).expect("netns");
     let before = std::fs::read_link(netns(started.pid)).expect("netns");
     let pause = minipod_podshim::process::Pidfd::open(pod.agent.state().pause_pid).expect("pidfd");
     pause.signal(libc::SIGKILL).expect("kill pause");

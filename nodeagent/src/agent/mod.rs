@@ -1,4 +1,7 @@
 //! Puts the parts of the agent together.
+//!
+//! The *session* is the agent's permanent stream to an API server. Each pod has a *worker*, a task that runs *steps*
+//! such as starting a container, and a *supervisor*, the parent process of its containers.
 
 mod session;
 mod tokens;
@@ -96,7 +99,7 @@ pub struct Agent {
     pods: Arc<Pods>,
     /// The parts that the pods' workers use.
     host: Arc<PodHost>,
-    /// Serves the requests of users.
+    /// Serves the requests of users, such as `logs`, `exec` and `port-forward`.
     streams: Arc<Streams>,
     /// Keeps a session with an API server.
     sessions: Sessions,
@@ -237,7 +240,7 @@ impl Agent {
         adopt_pods(&self.host.paths, &self.pods)
     }
 
-    /// Keeps a session with one of the API servers, and renews the pods' tokens there. Never returns.
+    /// Keeps a session with one of the API servers, and renews the pods' service account tokens. Never returns.
     pub async fn keep_session(&self) {
         tokio::join!(self.sessions.run(self), self.keep_tokens());
     }

@@ -1,4 +1,5 @@
-//! Registers the node, and handles the messages that the API server sends on the session.
+//! Registers the node, and handles the messages of the *session*, the agent's permanent stream to an API server. Early
+//! in each session the server sends a *snapshot*, the list of all pods of this node. Changes follow one by one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +22,8 @@ impl SessionHandler for Agent {
     fn registration(&self) -> RegisterRequest {
         self.node.refresh_ip();
         let saved = self.network.saved_ranges().map(|ranges| ranges.node.to_string()).unwrap_or_default();
-        // A node without pods may join any cluster, so it names none.
+        // The request names the cluster that the node's pods came from. A node without pods may join any cluster, so it
+        // names none.
         let own = self.sessions.cluster.own().filter(|_| has_pods(&self.host.paths, &self.pods)).unwrap_or_default();
         RegisterRequest {
             node: Some(self.node.object()),
@@ -34,8 +36,8 @@ impl SessionHandler for Agent {
     }
 
     async fn use_registration(&self, server: &str, answer: &RegisterResponse) -> Result<(), String> {
-        if let Some(told) = &answer.api_servers {
-            self.use_servers(server, told).await;
+        if let Some(servers) = &answer.api_servers {
+            self.use_servers(server, servers).await;
         }
         let ranges = Ranges::parse(&answer.pod_cidr, &answer.cluster_cidr).map_err(|error| error.to_string())?;
         self.network.use_ranges(ranges).await
@@ -83,7 +85,7 @@ impl SessionHandler for Agent {
             Some(Message::LeaseGrant(grant)) => self.host.leases.take(&grant),
             Some(Message::PodStatusAck(ack)) => self.take_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
-            Some(Message::ApiServers(told)) => self.use_servers(server, &told).await,
+            Some(Message::ApiServers(servers)) => self.use_servers(server, &servers).await,
             Some(Message::Heartbeat(_)) | None => {}
         }
     }
@@ -100,7 +102,8 @@ impl SessionHandler for Agent {
     }
 
     fn heartbeat(&self) {
-        // Returns the agent's free memory to the kernel if steps have run since the last measurement.
+        // Work on pods leaves freed memory in the allocator. After such work the agent returns that memory to the
+        // kernel, at most once for each refresh of the node's status.
         if self.node.refresh_status() && self.host.steps.take_has_worked() {
             spawn_blocking(minipod_daemon::memory::release_unused);
         }
@@ -126,10 +129,10 @@ impl Agent {
 
     async fn take_pod(&self, pod: Pod) {
         let uid = pod.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default();
-        let shows_itself = pod.spec().volumes.iter().any(is_projection);
+        let has_projection = pod.spec().volumes.iter().any(is_projection);
         // A change usually concerns only the pod's status, which this agent has reported itself. Then there is nothing
         // to refresh.
-        if self.pods.upsert(pod) && shows_itself {
+        if self.pods.upsert(pod) && has_projection {
             self.refresh_volumes(move |pod| pod.metadata.as_ref().is_some_and(|meta| meta.uid == uid)).await;
         }
     }
@@ -162,9 +165,9 @@ impl Agent {
         let _ = spawn_blocking(move || host.refresh_volumes(&pods, concerns)).await;
     }
 
-    /// Remembers the API servers, and leads the calls of pods to the one that has the session.
-    async fn use_servers(&self, server: &str, told: &ApiServers) {
-        self.sessions.known.learn(server, told).await;
+    /// Remembers the running API servers, and forwards the API calls of pods to `server`, which has the session.
+    async fn use_servers(&self, server: &str, servers: &ApiServers) {
+        self.sessions.known.learn(server, servers).await;
         self.network.use_api(self.sessions.known.forward()).await;
     }
 

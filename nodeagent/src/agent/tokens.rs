@@ -1,4 +1,4 @@
-//! Renews the tokens in the volumes of pods.
+//! Renews the service account tokens with which pods log in. A pod reads its tokens from files in its volumes.
 
 use minipod_proto::v1::Pod;
 
@@ -7,7 +7,7 @@ use crate::manifest::Uid;
 use crate::volumes::account;
 
 impl Agent {
-    /// Renews the pods' tokens before they end. Never returns.
+    /// Renews the pods' tokens before they expire. Never returns.
     pub(super) async fn keep_tokens(&self) {
         let tokens = &self.host.tokens;
         let unfinished = |uid: &Uid| self.pods.get(uid).filter(|pod| !pod.is_terminal());
@@ -23,7 +23,7 @@ impl Agent {
     }
 
     async fn renew(&self, pod: &Pod, uid: Uid) {
-        // A pod without volumes gets its tokens when the agent creates the volumes.
+        // The volumes for the tokens do not exist yet. The agent fetches the first tokens when it creates them.
         if !account::has_token_volume(pod, &self.host.paths.pod(&uid)) {
             return;
         }

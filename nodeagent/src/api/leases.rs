@@ -1,5 +1,9 @@
 //! Asks the API server for the leases of the movable pods, and hands each pod its deadline. A node without such pods
 //! asks for nothing.
+//!
+//! A *movable* pod starts on another node when its node is lost. It must never run twice, so it needs a *lease*: the
+//! permission to run until a deadline. With each heartbeat the agent sends a request on its *session*, the stream to an
+//! API server. The server answers with a *grant*, which names the pods that may go on and their new deadline.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,9 +13,9 @@ use minipod_proto::v1::{LeaseGrant, LeaseRequest, Pod};
 use minipod_proto::{Resource, node_loss};
 use tokio::sync::watch;
 
-/// The agent leaves an API server that has confirmed nothing for this long. The store can elect a leader in this time,
-/// and enough of the lease is left to ask another server.
-const PATIENCE_MS: u64 = 8_000;
+/// The agent tries another API server when a request has had no grant for this long. The time is long enough for the
+/// cluster's store to elect a leader, and short enough to reach another server before the leases expire.
+const GRANT_TIMEOUT_MS: u64 = 8_000;
 
 /// The leases of the node's pods.
 #[derive(Debug, Default)]
@@ -25,10 +29,10 @@ pub struct Leases {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The deadlines, by the pod's uid. A pod needs its lease as long as somebody has the receiver.
+    /// The channel for each pod's deadline, by uid. The pod's task drops the receiver when it needs no lease any more.
     pods: HashMap<String, watch::Sender<Deadline>>,
-    /// The time of the session's first request since its last grant.
-    asked_ms: Option<u64>,
+    /// When the session sent its first request after the last grant. `None` if it has sent none since then.
+    waiting_since_ms: Option<u64>,
 }
 
 impl Leases {
@@ -42,7 +46,8 @@ impl Leases {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The node's declared features, which tell the API server which pods it may move.
+    /// The entries for the node's `status.declaredFeatures`. They tell the API server that this node enforces
+    /// deadlines, and which pods are exempt and so must not be moved.
     #[must_use]
     pub fn features(&self) -> Vec<String> {
         let exceptions = self.exempt.iter().map(|uid| node_loss::without_deadline(uid));
@@ -55,27 +60,29 @@ impl Leases {
         node_loss::is_movable(pod) && !self.exempt.contains(pod.uid())
     }
 
-    /// Asks for a pod's lease now, and with each heartbeat until the result is dropped.
+    /// Requests a pod's lease now, and with each heartbeat until the returned receiver is dropped. The receiver shows
+    /// `initial` until the first grant arrives.
     #[must_use]
-    pub fn hold(&self, uid: &str, known: Deadline) -> watch::Receiver<Deadline> {
-        let (sender, receiver) = watch::channel(known);
+    pub fn hold(&self, uid: &str, initial: Deadline) -> watch::Receiver<Deadline> {
+        let (sender, receiver) = watch::channel(initial);
         self.lock().pods.insert(uid.to_owned(), sender);
         self.is_due.send_replace(true);
         receiver
     }
 
-    /// Forgets the requests of the former session.
+    /// Restarts the wait for a grant, because a new session does not answer the requests of the former one.
     pub fn begin_session(&self) {
-        self.lock().asked_ms = None;
+        self.lock().waiting_since_ms = None;
     }
 
-    /// Makes a request due if a pod needs it. Returns `false` if the agent should try another API server.
+    /// Schedules the next request if any pod needs a lease. Returns `false` if a grant is overdue, so that the agent
+    /// should try another API server.
     #[must_use]
     pub fn heartbeat(&self, now_ms: u64) -> bool {
         let mut state = self.lock();
         state.pods.retain(|_, deadline| !deadline.is_closed());
         self.is_due.send_replace(!state.pods.is_empty());
-        state.asked_ms.is_none_or(|asked_ms| now_ms < asked_ms + PATIENCE_MS)
+        state.waiting_since_ms.is_none_or(|waiting_since_ms| now_ms < waiting_since_ms + GRANT_TIMEOUT_MS)
     }
 
     /// Waits until a request is due. Cancel safe.
@@ -84,19 +91,19 @@ impl Leases {
         let _ = self.is_due.subscribe().wait_for(|is_due| *is_due).await;
     }
 
-    /// The request to send now.
+    /// Builds the request for all pods, and records it as sent at `now_ms`.
     #[must_use]
     pub fn request(&self, now_ms: u64) -> LeaseRequest {
         self.is_due.send_replace(false);
         let mut state = self.lock();
-        state.asked_ms.get_or_insert(now_ms);
+        state.waiting_since_ms.get_or_insert(now_ms);
         LeaseRequest { sent_ms: now_ms, pods: state.pods.keys().cloned().collect() }
     }
 
     /// Hands the new deadline to the pods that the API server has confirmed.
     pub fn take(&self, grant: &LeaseGrant) {
         let mut state = self.lock();
-        state.asked_ms = None;
+        state.waiting_since_ms = None;
         for deadline in grant.pods.iter().filter_map(|uid| state.pods.get(uid)) {
             deadline.send_replace(Deadline { term_at_ms: grant.term_at_ms, kill_at_ms: grant.kill_at_ms });
         }
@@ -112,10 +119,10 @@ mod tests {
         let leases = Leases::default();
         let pods = ["kept", "moved"].map(|uid| leases.hold(uid, Deadline::default()));
         assert_eq!(leases.request(0).pods.len(), 2);
-        assert!(leases.heartbeat(PATIENCE_MS - 1) && !leases.heartbeat(PATIENCE_MS));
+        assert!(leases.heartbeat(GRANT_TIMEOUT_MS - 1) && !leases.heartbeat(GRANT_TIMEOUT_MS));
         leases.take(&LeaseGrant { pods: vec!["kept".into()], term_at_ms: 22, kill_at_ms: 25 });
         assert_eq!(pods.map(|pod| pod.borrow().kill_at_ms), [25, 0]);
-        assert!(leases.heartbeat(PATIENCE_MS));
+        assert!(leases.heartbeat(GRANT_TIMEOUT_MS));
         assert!(!*leases.is_due.borrow(), "no pod is left that needs a lease");
     }
 }

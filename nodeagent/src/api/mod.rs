@@ -1,5 +1,5 @@
-//! The agent's side of the API: the session with an API server, the objects that it brings, and the reports that it
-//! takes away.
+//! The agent's side of the API. Over one long stream, the *session*, the agent receives pods and other objects from an
+//! API server and sends status reports back.
 
 pub mod cluster;
 pub mod dialer;

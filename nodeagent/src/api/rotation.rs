@@ -1,4 +1,5 @@
-//! Decides with which API server the agent begins its next session, and when.
+//! Decides with which API server the agent begins its next session (its stream to a server), and when. The agent tries
+//! the servers in turn. When all have failed it pauses, longer each time. A long session resets the pauses.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -13,10 +14,11 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 #[derive(Debug)]
 pub(super) struct Rotation {
     servers: Vec<String>,
-    /// Number of servers from the command line. They come first.
-    given: usize,
+    /// The first this many entries of `servers` are from the command line. The agent has learned the others from API
+    /// servers.
+    configured_count: usize,
     /// Index of the present server.
-    at: usize,
+    index: usize,
     /// Servers that have failed since the last long session or the last pause.
     failed: usize,
     pauses: Backoff,
@@ -32,23 +34,29 @@ impl Rotation {
             (node, server).hash(&mut hasher);
             hasher.finish()
         });
-        Rotation { given: servers.len(), servers, at: 0, failed: 0, pauses: Backoff::new(RETRY.0, RETRY.1) }
+        Rotation {
+            configured_count: servers.len(),
+            servers,
+            index: 0,
+            failed: 0,
+            pauses: Backoff::new(RETRY.0, RETRY.1),
+        }
     }
 
-    /// Replaces the servers that the agent has learned of. Those that it knew keep their order.
+    /// Replaces the learned servers. Servers that are already in the list keep their order, and new ones go to its end.
     pub(super) fn set_learned(&mut self, learned: &[String]) {
         let current = self.current().to_owned();
-        let before = self.servers.split_off(self.given);
+        let before = self.servers.split_off(self.configured_count);
         for server in before.iter().filter(|server| learned.contains(server)).chain(learned) {
             if !self.servers.contains(server) {
                 self.servers.push(server.clone());
             }
         }
-        self.at = self.servers.iter().position(|server| *server == current).unwrap_or(0);
+        self.index = self.servers.iter().position(|server| *server == current).unwrap_or(0);
     }
 
     pub(super) fn current(&self) -> &str {
-        &self.servers[self.at]
+        &self.servers[self.index]
     }
 
     /// Whether all other servers have failed since the last long session or the last pause.
@@ -64,7 +72,7 @@ impl Rotation {
             self.pauses.reset();
         }
         self.failed += 1;
-        self.at = (self.at + 1) % self.servers.len();
+        self.index = (self.index + 1) % self.servers.len();
         if self.failed < self.servers.len() {
             // The next server may work, so this wait is short. It is random, so that a thousand agents do not connect
             // at the same moment.
@@ -88,7 +96,7 @@ mod tests {
     #[test]
     fn the_next_server_is_tried_soon_and_all_of_them_ever_less_often() {
         let mut rotation = rotation(THREE, "node");
-        let order: Vec<String> = (0..3).map(|at| rotation.servers[at].clone()).collect();
+        let order: Vec<String> = (0..3).map(|index| rotation.servers[index].clone()).collect();
         let first = RETRY.0;
         // The longest wait after each failure: two short ones before the other servers, then the pause, which doubles
         // each time.

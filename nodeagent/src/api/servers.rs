@@ -1,5 +1,7 @@
-//! The API servers that the agent has learned of in its sessions, and the one to which it leads the calls of pods. The
-//! agent saves both, because after a restart the servers of its command line may be gone.
+//! Remembers the cluster's API servers. The server to which the agent is connected sends their addresses. The agent
+//! also chooses one server for the pods: they call the API at a fixed service address, which the node forwards to that
+//! server. The list and the choice are saved in a file, because after a restart of the agent the servers on its command
+//! line may be gone.
 
 use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
@@ -15,15 +17,15 @@ use crate::net::ApiForward;
 const SERVICE_PORT: u16 = 443;
 /// Number of servers that the agent remembers although they do not run. They may come back, but each one can delay the
 /// search for a server that works.
-const MOST_GONE: usize = 4;
-/// Time limit for the address of a host name. The session waits meanwhile.
-const LOOKUP: Duration = Duration::from_secs(1);
+const MAX_STOPPED_SERVERS: usize = 4;
+/// Time limit for resolving a host name. It is short, because the agent handles no message of the API server meanwhile.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Learned {
-    /// `HOST:PORT` of each server. Those that ran last come first.
+struct ServerRecord {
+    /// `HOST:PORT` of each server. The running servers come first, then the stopped ones.
     addresses: Vec<String>,
-    /// The address that pods call, and the server behind it.
+    /// The service address that pods call, and the server to which the node forwards these calls.
     forward: Option<(SocketAddrV4, SocketAddrV4)>,
 }
 
@@ -31,7 +33,7 @@ struct Learned {
 #[derive(Debug)]
 pub struct KnownServers {
     file: PathBuf,
-    learned: Mutex<Learned>,
+    record: Mutex<ServerRecord>,
 }
 
 impl KnownServers {
@@ -39,11 +41,11 @@ impl KnownServers {
     #[must_use]
     pub fn load(file: PathBuf) -> Self {
         let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        Self { file, learned: Mutex::new(saved.unwrap_or_default()) }
+        Self { file, record: Mutex::new(saved.unwrap_or_default()) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Learned> {
-        self.learned.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, ServerRecord> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The servers, `https://HOST:PORT` each.
@@ -52,21 +54,22 @@ impl KnownServers {
         self.lock().addresses.iter().map(|address| format!("https://{address}")).collect()
     }
 
-    /// The way of pods to the API.
+    /// Where the node forwards the API calls of pods. `None` if no server is known for them.
     #[must_use]
     pub fn forward(&self) -> Option<ApiForward> {
         self.lock().forward.map(|(service, server)| ApiForward { service, server })
     }
 
-    /// Takes what the API server at the URL `server` has told.
-    pub async fn learn(&self, server: &str, told: &ApiServers) {
-        let service = told.service_address.parse().ok().map(|address| SocketAddrV4::new(address, SERVICE_PORT));
+    /// Records the list of running servers that the API server at the URL `server` has sent. The first address in the
+    /// list is the sender's own.
+    pub async fn learn(&self, server: &str, running: &ApiServers) {
+        let service = running.service_address.parse().ok().map(|address| SocketAddrV4::new(address, SERVICE_PORT));
         let old = self.lock().clone();
-        let forward = match told.addresses.first() {
+        let forward = match running.addresses.first() {
             Some(advertised) => service.zip(server_for_pods(server, advertised).await).or(old.forward),
             None => None,
         };
-        let new = Learned { addresses: remembered(&old.addresses, &told.addresses), forward };
+        let new = ServerRecord { addresses: merge_addresses(&old.addresses, &running.addresses), forward };
         if new == old {
             return;
         }
@@ -76,22 +79,23 @@ impl KnownServers {
         *self.lock() = new;
     }
 
-    fn save(&self, learned: &Learned) -> std::io::Result<()> {
-        minipod_podshim::replace::replace(&self.file, &self.file.with_extension("spare"), &serde_json::to_vec(learned)?)
+    fn save(&self, record: &ServerRecord) -> std::io::Result<()> {
+        minipod_podshim::replace::replace(&self.file, &self.file.with_extension("spare"), &serde_json::to_vec(record)?)
     }
 }
 
-fn remembered(before: &[String], running: &[String]) -> Vec<String> {
-    let gone = before.iter().filter(|address| !running.contains(address)).take(MOST_GONE);
+fn merge_addresses(before: &[String], running: &[String]) -> Vec<String> {
+    let gone = before.iter().filter(|address| !running.contains(address)).take(MAX_STOPPED_SERVERS);
     running.iter().chain(gone).cloned().collect()
 }
 
-/// The secure port of the server that has the agent's session. The agent's own way there is the first choice, because
-/// it is known to work. A loopback address is the last one.
+/// The IPv4 address and TLS port at which pods can reach the connected API server. `server`, the URL that the agent
+/// uses, is preferred because it is known to work. Next comes the address that the server advertises. A loopback
+/// address is used only if neither name resolves to another IPv4 address.
 async fn server_for_pods(server: &str, advertised: &str) -> Option<SocketAddrV4> {
     let mut loopback = None;
     for name in server.strip_prefix("https://").into_iter().chain([advertised]) {
-        let Ok(Ok(found)) = tokio::time::timeout(LOOKUP, tokio::net::lookup_host(name)).await else { continue };
+        let Ok(Ok(found)) = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(name)).await else { continue };
         for address in found {
             match address {
                 SocketAddr::V4(address) if address.ip().is_loopback() => loopback = loopback.or(Some(address)),
@@ -114,7 +118,7 @@ mod tests {
     fn a_few_servers_that_are_gone_stay_behind_those_that_run() {
         let list = |names: &str| names.chars().map(String::from).collect::<Vec<_>>();
         for (before, running, after) in [("", "ab", "ab"), ("abc", "c", "cab"), ("abcdef", "gb", "gbacde")] {
-            assert_eq!(remembered(&list(before), &list(running)), list(after));
+            assert_eq!(merge_addresses(&list(before), &list(running)), list(after));
         }
     }
 }

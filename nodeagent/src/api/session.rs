@@ -32,13 +32,14 @@ use super::tokens::Tokens;
 /// in the outbox while the connection stalls. There a newer report replaces an older one.
 const SEND_QUEUE: usize = 16;
 /// A session that has lasted this long shows that the API server works.
-const LIVED: Duration = Duration::from_secs(10);
+const LONG_SESSION: Duration = Duration::from_secs(10);
 /// Size of the largest message that the agent accepts from the API server: there is no limit. The snapshot contains all
 /// pods of the node, and pods that have ended stay until somebody deletes them. A node that runs jobs can have tens of
 /// thousands of them.
 const MAX_MESSAGE_BYTES: usize = usize::MAX;
-/// How long the agent stays with an API server of another cluster before it tries the next one.
-const OTHER_CLUSTER: Duration = Duration::from_secs(30);
+/// How long the agent stays with an API server of another cluster before it tries the next server. "Another cluster"
+/// means that the server's store is not the one from which this node got its pods.
+const OTHER_CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a session ended.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +58,7 @@ pub enum SessionError {
     /// The API server has sent nothing for too long.
     #[error("the API server was silent for {0} ms")]
     Silent(u128),
-    /// The API server grants no leases.
+    /// The API server does not renew the leases, without which pods that move from a lost node may not run.
     #[error("the API server confirms no heartbeats, which the pods with minipod.dev/on-node-loss need")]
     NoLease,
     /// The API server's store does not have this node's pods. Another API server may have the right store.
@@ -116,11 +117,11 @@ pub trait SessionHandler {
 pub struct Sessions {
     /// The addresses of the API servers.
     pub servers: Servers,
-    /// The API servers that the agent has learned of.
+    /// Further API servers, whose addresses the agent has received in its sessions.
     pub known: KnownServers,
-    /// The pods' tokens, which come on the session's connection.
+    /// The pods' service account tokens, which the agent fetches over the session's connection.
     pub tokens: Arc<Tokens>,
-    /// Connects to them.
+    /// Connects to the API servers.
     pub dialer: Dialer,
     /// The node's name.
     pub node: String,
@@ -128,7 +129,7 @@ pub struct Sessions {
     pub boot_id: String,
     /// The reports to send.
     pub outbox: Arc<Outbox>,
-    /// The leases to ask for.
+    /// The pods' leases, which the session renews with each heartbeat.
     pub leases: Arc<Leases>,
     /// The objects that the API server sends before its snapshot of the pods.
     pub sources: Arc<Sources>,
@@ -146,7 +147,7 @@ impl Sessions {
             let Err(error) = self.session(handler, &server, rotation.is_last()).await;
             handler.connected(false);
             self.tokens.use_session(None);
-            // The learned addresses are secure ports, which need a login.
+            // The addresses in `known` are TLS ports, so only an agent with credentials can use them.
             if self.dialer.credentials.is_some() {
                 rotation.set_learned(&self.known.urls());
             }
@@ -157,7 +158,7 @@ impl Sessions {
                 SessionError::Accepted => continue,
                 // `Membership` has logged this already.
                 SessionError::OtherCluster => {
-                    sleep(rotation.leave(began.elapsed() > LIVED)).await;
+                    sleep(rotation.leave(began.elapsed() > LONG_SESSION)).await;
                     continue;
                 }
                 _ => {}
@@ -169,7 +170,7 @@ impl Sessions {
                 tracing::warn!(error = %text, "no session with the API server: it is tried again, pods run on");
                 last_error = text;
             }
-            sleep(rotation.leave(began.elapsed() > LIVED)).await;
+            sleep(rotation.leave(began.elapsed() > LONG_SESSION)).await;
         }
     }
 
@@ -208,7 +209,7 @@ impl Sessions {
         if is_other_cluster {
             // If there are several API servers, the agent tries the next one after a while. With a single server it
             // stays.
-            let patience = if self.servers.as_slice().len() > 1 { OTHER_CLUSTER } else { Duration::MAX };
+            let patience = if self.servers.as_slice().len() > 1 { OTHER_CLUSTER_TIMEOUT } else { Duration::MAX };
             let visit = self.serve(handler, server, incoming, sender, heartbeat_ms);
             return timeout(patience, visit).await.unwrap_or(Err(SessionError::OtherCluster));
         }
@@ -271,7 +272,7 @@ impl Sessions {
                     Some((permit, message)) => permit.send(wrap(message)),
                     None => return Err(call("session")(tonic::Status::unavailable("the connection is gone"))),
                 },
-                // Cancel safe: a request stays due until it is made.
+                // Cancel safe: `due` returns again until `request` has been called.
                 Ok(permit) = async { self.leases.due().await; sender.reserve().await },
                     if !self.cluster.is_connected_to_other_cluster() =>
                 {

@@ -1,5 +1,6 @@
-//! The tokens of the pods' service accounts. The agent asks for them on the connection of its session, and keeps them
-//! in memory. A restarted agent knows none and asks for new ones; meanwhile the old ones stay in the pods' volumes.
+//! Fetches the service account tokens with which pods log in, and keeps them in memory. The requests use the connection
+//! of the *session*, the agent's permanent stream to an API server. A token is *due* when it is missing or old enough
+//! to be renewed. A restarted agent fetches all tokens again; meanwhile the old ones stay in the pods' volumes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,10 +16,11 @@ use tonic::{Code, Status};
 use crate::clock::boot_ms;
 use crate::manifest::{Uid, key_of};
 
-/// Time limit for a token, including the wait for a session.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Longest pause between two searches for tokens to renew, milliseconds. A token that is due has five minutes left.
-const CHECK_MS: u64 = 10_000;
+/// Time limit for fetching one token, including the wait for a session.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest pause between two searches for due tokens, in milliseconds. This is short enough, because a token is still
+/// valid for at least five minutes when it becomes due.
+const CHECK_INTERVAL_MS: u64 = 10_000;
 
 /// A token of a pod.
 pub struct Token {
@@ -26,7 +28,8 @@ pub struct Token {
     pub text: String,
     /// The certificate of the cluster's CA, PEM.
     pub authority: String,
-    /// When to ask for the next one, on the boot clock. So the clocks of node and API server need not agree.
+    /// The time of the renewal, in milliseconds since the node's boot. It is counted from the token's arrival, so the
+    /// clocks of node and API server need not agree.
     renew_at_ms: u64,
 }
 
@@ -48,8 +51,8 @@ pub struct TokenError {
 }
 
 impl TokenError {
-    /// Whether the pod starts all the same and gets its token later. This keeps ordinary pods starting with an API
-    /// server that cannot make tokens: one of version 0.1.0, or one without the cluster's keys.
+    /// Whether the pod may start now and get its token later. Some API servers cannot make tokens: those of version
+    /// 0.1.0, and those without the cluster's keys. They must not block pods that only have the default account.
     #[must_use]
     pub fn allows_start(&self) -> bool {
         self.account == DEFAULT_ACCOUNT && matches!(self.status.code(), Code::Unimplemented | Code::FailedPrecondition)
@@ -87,7 +90,7 @@ impl Tokens {
 
     /// Waits until tokens may be due and there is a session.
     pub async fn next_check(&self) {
-        tokio::time::sleep(Duration::from_millis(self.max_age_ms.min(CHECK_MS))).await;
+        tokio::time::sleep(Duration::from_millis(self.max_age_ms.min(CHECK_INTERVAL_MS))).await;
         self.connection().await;
     }
 
@@ -97,7 +100,7 @@ impl Tokens {
         self.lock().get(uid).cloned().unwrap_or_default()
     }
 
-    /// Forgets the tokens of all pods except these.
+    /// Forgets the tokens of the pods for which `keep` returns `false`.
     pub fn retain(&self, keep: impl Fn(&Uid) -> bool) {
         self.lock().retain(|uid, _| keep(uid));
     }
@@ -118,7 +121,7 @@ impl Tokens {
         let failed = |status| TokenError { account: pod.spec().service_account_name.clone(), status: Box::new(status) };
         let mut fresh = PodTokens::new();
         for spec in self.due(pod, uid) {
-            let answer = tokio::time::timeout(PATIENCE, Box::pin(self.ask(pod, uid, &spec))).await;
+            let answer = tokio::time::timeout(FETCH_TIMEOUT, Box::pin(self.request_token(pod, uid, &spec))).await;
             let token = answer.unwrap_or_else(|_| Err(no_server())).map_err(failed)?;
             fresh.insert(spec, Arc::new(token));
         }
@@ -128,7 +131,7 @@ impl Tokens {
         Ok(())
     }
 
-    async fn ask(&self, pod: &Pod, uid: &Uid, spec: &TokenSpec) -> Result<Token, Status> {
+    async fn request_token(&self, pod: &Pod, uid: &Uid, spec: &TokenSpec) -> Result<Token, Status> {
         let (namespace, name) = key_of(pod);
         let request = PodTokenRequest {
             node: pod.spec().node_name.clone(),

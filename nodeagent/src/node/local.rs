@@ -29,7 +29,7 @@ pub struct NodeSettings {
     pub labels: Vec<(String, String)>,
     /// Taints that the Node object has when the node first registers.
     pub taints: Vec<Taint>,
-    /// The declared features in the node's status.
+    /// The value of `status.declaredFeatures`, which tells the API server what this agent supports.
     pub features: Vec<String>,
     /// The directory on the disk that pods use.
     pub data_dir: PathBuf,

@@ -18,7 +18,7 @@ use crate::report::chain;
 
 /// How long a new pod waits until the agent knows the node's pod CIDR. The API server sends it at the first
 /// registration, which takes less time.
-const PATIENCE: Duration = Duration::from_secs(5);
+const POD_CIDR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the agent repairs routes and packet rules. A firewall service that reloads its rules deletes the agent's,
 /// and a node that could not be reached may be reachable now.
 const REPAIR_EVERY: Duration = Duration::from_secs(30);
@@ -81,7 +81,7 @@ pub struct NodeNetwork {
     next: tokio::sync::Mutex<Option<Ranges>>,
     /// The address that other nodes use for this node.
     node_ip: Mutex<Option<IpAddr>>,
-    /// The way of pods to the API.
+    /// The rule that forwards the API calls of pods to one API server.
     api: Mutex<Option<ApiForward>>,
     /// The other nodes, so that a network that is opened later also gets routes to them.
     nodes: Mutex<Option<Vec<NodeRoute>>>,
@@ -153,7 +153,7 @@ impl NodeNetwork {
         }
         drop(next);
         let mut receiver = self.now.subscribe();
-        let known = tokio::time::timeout(PATIENCE, receiver.wait_for(Option::is_some)).await;
+        let known = tokio::time::timeout(POD_CIDR_TIMEOUT, receiver.wait_for(Option::is_some)).await;
         match known {
             Ok(Ok(network)) => Ok(network.as_ref().map(|(_, network)| network.clone()).ok_or("no pod network")?),
             _ => Err("the node has no pod CIDR yet: the API server was not reached".to_owned()),
@@ -184,9 +184,9 @@ impl NodeNetwork {
     /// When the network cannot be set up.
     pub async fn use_ranges(&self, ranges: Ranges) -> Result<(), String> {
         let mut next = self.next.lock().await;
-        let taken = self.change(&mut next, ranges).await;
-        *lock(&self.open_problem) = taken.as_ref().err().cloned().unwrap_or_default();
-        taken
+        let result = self.change(&mut next, ranges).await;
+        *lock(&self.open_problem) = result.as_ref().err().cloned().unwrap_or_default();
+        result
     }
 
     async fn change(&self, next: &mut Option<Ranges>, ranges: Ranges) -> Result<(), String> {
@@ -247,13 +247,13 @@ impl NodeNetwork {
         *lock(&self.node_ip) = Some(node_ip);
     }
 
-    /// The way of pods to the API; `None`: the agent knows no secure port.
+    /// Where the node forwards the API calls of pods. `None` if the agent knows no API server with a TLS port.
     #[must_use]
     pub fn api(&self) -> Option<ApiForward> {
         *lock(&self.api)
     }
 
-    /// Sets the way of pods to the API, also for a network that is opened later.
+    /// Sets where the node forwards the API calls of pods. This also applies to a network that is opened later.
     pub async fn use_api(&self, api: Option<ApiForward>) {
         let _no_other_network = self.next.lock().await;
         *lock(&self.api) = api;
@@ -341,16 +341,16 @@ impl NodeNetwork {
         loop {
             sleep(soon).await;
             let Some(network) = self.now() else { continue };
-            let asking = Arc::clone(&network);
-            let asked =
-                tokio::task::spawn_blocking(move || asking.probe_nodes().map(|asked| (asked, asking.reachability())));
-            let is_undecided = match asked.await {
-                Ok(Ok((asked, reach))) => {
+            let prober = Arc::clone(&network);
+            let probe =
+                tokio::task::spawn_blocking(move || prober.probe_nodes().map(|probe| (probe, prober.reachability())));
+            let is_undecided = match probe.await {
+                Ok(Ok((probe, reach))) => {
                     self.note_reach(reach);
-                    if asked.has_new_paths {
+                    if probe.has_new_paths {
                         self.perform(network, Network::restore_routes).await;
                     }
-                    asked.is_undecided
+                    probe.is_undecided
                 }
                 Ok(Err(error)) => {
                     tracing::warn!(error = chain(&error), "it is not known whether pods reach other nodes");

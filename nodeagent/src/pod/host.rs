@@ -1,4 +1,5 @@
-//! The parts of the agent that pods use.
+//! The parts of the agent that all pods share. Each pod has a *worker*, a task that runs *steps* such as starting a
+//! container, and a *supervisor*, the parent process of its containers.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -68,7 +69,7 @@ pub struct PodHost {
     pub supervisors: Supervisors,
     /// Limits the number of running steps.
     pub steps: StepPermits,
-    /// The leases of the movable pods.
+    /// The time-limited permissions to run, for the pods that move when their node is lost.
     pub leases: Arc<Leases>,
     /// The pods' states, as their workers show them to other tasks.
     pub states: Arc<PodStates>,
@@ -77,8 +78,8 @@ pub struct PodHost {
     pub start_inputs: watch::Sender<()>,
     /// The agent's metrics.
     pub metrics: Arc<Metrics>,
-    /// The lock on the run directory. Every running step holds it through this value, so that no other agent begins to
-    /// work on the same pods.
+    /// The lock that keeps a second agent away from these pods. Every running step shares this `PodHost`, so the lock
+    /// is held until the last step has ended.
     pub lock: File,
 }
 
@@ -89,7 +90,8 @@ impl PodHost {
         self.supervisors.launch(uid, self.paths.pod(uid).run)
     }
 
-    /// The values that the manifest of a pod can refer to, without those that are known only in its sandbox.
+    /// The values that the manifest of a pod can refer to. Values that are known only later, such as the pod's IP
+    /// address, stay empty.
     #[must_use]
     pub fn facts(&self, pod: &Pod) -> PodFacts {
         PodFacts {
@@ -98,7 +100,8 @@ impl PodHost {
             allocatable: self.node.machine.allocatable.clone(),
             sources: self.sources.known(&key_of(pod).0),
             tokens: Uid::of(pod).map(|uid| self.tokens.of(&uid)).unwrap_or_default(),
-            // Pods of version 0.1.0 have no account, and their environment stays as it was.
+            // Only pods with a service account get the API's address in their environment. Pods created by version
+            // 0.1.0 have no account, so an upgrade does not change their environment.
             api: self.network.api().map(|api| api.service).filter(|_| !pod.spec().service_account_name.is_empty()),
             ..PodFacts::default()
         }
@@ -108,7 +111,7 @@ impl PodHost {
     /// Call this after a change of one of these objects. Also wakes the pods whose start has failed, so that they check
     /// whether another attempt makes sense. Blocks.
     pub fn refresh_volumes(&self, pods: &Pods, concerns: impl Fn(&Pod) -> bool) {
-        let _one = self.refreshing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.refreshing.lock().unwrap_or_else(PoisonError::into_inner);
         for uid in pods.uids() {
             let Some(pod) = pods.get(&uid).filter(|pod| concerns(pod)) else { continue };
             let how = (&self.sources.writing, self.security.users_of(&uid));

@@ -34,14 +34,15 @@ pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
     count
 }
 
-/// The uids of the movable pods that an older agent or supervisor has started without a deadline.
+/// The uids of the pods that ask to move when their node is lost, but that an older version has started without a
+/// deadline. Nothing would end them on a lost node, so the API server must not move them.
 #[must_use]
 pub fn without_deadline(paths: &Paths) -> BTreeSet<String> {
-    let is_one = |uid: &Uid| {
+    let is_movable_without_deadline = |uid: &Uid| {
         let dir = paths.pod(uid).run;
         super::shim::lacks_deadline(&dir) && record::load_spec(&dir).is_some_and(|pod| node_loss::is_movable(&pod))
     };
-    uids_in(&paths.pods_run()).into_iter().filter(is_one).map(|uid| uid.0).collect()
+    uids_in(&paths.pods_run()).into_iter().filter(is_movable_without_deadline).map(|uid| uid.0).collect()
 }
 
 /// Whether anything of any pod is on this node: a worker or a data directory. After a reboot the agent has no workers

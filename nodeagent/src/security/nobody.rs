@@ -1,5 +1,7 @@
-//! Connections that the agent makes for others: for `port-forward`, probes and hooks. They belong to the user nobody,
-//! because the plain port of an API server on this machine lets connections of root do everything.
+//! Opens the connections for `port-forward`, probes and hooks as the user `nobody`.
+//!
+//! An API server on this machine has a port without TLS, at which it gives all rights to sockets that root owns. The
+//! agent runs as root, and users choose where these connections go. With a socket of root they would get those rights.
 
 use std::io;
 use std::net::IpAddr;
@@ -20,7 +22,7 @@ pub fn socket(to: IpAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Connects as the user nobody to the first address of the host that answers.
+/// Connects as the user `nobody`. Tries the host's addresses in order until one accepts the connection.
 ///
 /// # Errors
 /// The error of the last address.

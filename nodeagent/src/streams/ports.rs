@@ -1,4 +1,5 @@
-//! Connects users to ports in a pod.
+//! Serves `port-forward`: connects a user to a port in a pod. The user's data travels in frames on a *tunnel*, a stream
+//! between the agent and the API server.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -43,14 +44,14 @@ pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortSta
     tokio::try_join!(to_user(reader, sender), to_program(incoming, writer, sender)).map(|_| ())
 }
 
-/// The pod's network namespace. `None` if the pod's sandbox has ended.
+/// The network namespace of the pod's `pause` process, which holds the pod's namespaces. `None` if it has ended.
 async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
     let failed = |error: ShimError| Status::unavailable(crate::report::chain(&error));
     let before = shim.state().await.map_err(failed)?;
     let Some(pause) = before.pause_pid else { return Ok(None) };
     let netns = Netns::of_pid(pause);
-    // Checks that the namespace belonged to the infra container. The supervisor reaps this container's process, so
-    // while it still reports the process, no other one can have the same pid.
+    // `pause` may have ended just now, and another process may have got its pid. The pod's supervisor (`shim`) is the
+    // parent that reaps `pause`. If it still reports the same process, the pid was not reused.
     let after = shim.state().await.map_err(failed)?;
     if (after.pause_pid, after.sandbox_attempt) != (before.pause_pid, before.sandbox_attempt) {
         return Ok(None);
@@ -81,19 +82,20 @@ async fn to_user(mut reader: OwnedReadHalf, sender: &mpsc::Sender<TunnelFrame>) 
     let gone = || Status::cancelled("the user is gone");
     let mut buffer = vec![0; READ_BYTES];
     loop {
-        let got = tokio::select! {
+        let bytes_read = tokio::select! {
             // Cancel safe: if another branch wins, nothing was read.
-            got = reader.read(&mut buffer) => got,
+            bytes_read = reader.read(&mut buffer) => bytes_read,
             // Cancel safe: a closed channel stays closed.
             () = sender.closed() => return Err(gone()),
         };
-        let got = got.map_err(|error| Status::unavailable(format!("read from the program in the pod: {error}")))?;
-        let content = match buffer.get(..got) {
+        let bytes_read =
+            bytes_read.map_err(|error| Status::unavailable(format!("read from the program in the pod: {error}")))?;
+        let content = match buffer.get(..bytes_read) {
             Some(data) if !data.is_empty() => port_frame::Frame::Data(data.to_vec().into()),
             _ => port_frame::Frame::Closed(true),
         };
         sender.send(port_frame(content)).await.map_err(|_| gone())?;
-        if got == 0 {
+        if bytes_read == 0 {
             return Ok(());
         }
     }

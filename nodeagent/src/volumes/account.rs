@@ -1,5 +1,6 @@
-//! The volume of a pod's service account, with the files `token`, `ca.crt` and `namespace`. The pod's spec does not
-//! list it. A pod that an agent of version 0.1.0 has started lacks it, and its containers restart without it.
+//! The volume of a pod's service account, with the files `token`, `ca.crt` and `namespace`. The agent adds the volume
+//! although the pod's spec does not list it. Pods that an agent of version 0.1.0 has started never get the volume, not
+//! even when their containers restart.
 
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
@@ -24,16 +25,17 @@ pub fn find(paths: &PodPaths) -> Option<PathBuf> {
     [paths.run.join(NAME), paths.data.join(NAME)].into_iter().find(|dir| is_published(dir))
 }
 
-/// Whether the agent has created this volume or a projected one for the pod.
+/// Whether the pod already has a volume that can hold a token: the account's volume or a projected volume.
 #[must_use]
 pub fn has_token_volume(pod: &Pod, paths: &PodPaths) -> bool {
     let mut projected = pod.spec().volumes.iter().filter(|volume| volume.projected.is_some());
     find(paths).is_some() || projected.any(|volume| is_published(&paths.volume(&volume.name)))
 }
 
-/// Creates the volume in memory, if the pod wants it. The run directory is in memory on most machines. Then the volume
-/// needs no mount, and each mount of the node makes the start of all containers slower.
-pub(super) fn prepare(pod: &Pod, paths: &PodPaths, how: Writing<'_>) -> Result<(), FileError> {
+/// Creates the volume, if the pod wants it. The token must stay off the disk. On most machines the pod's run directory
+/// (`paths.run`) is a tmpfs, so a plain directory there is enough. Only otherwise does the volume get its own tmpfs,
+/// because each additional mount on the node slows the start of all containers.
+pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Result<(), FileError> {
     if !mounts_token(pod.spec()) {
         return Ok(());
     }
@@ -43,21 +45,22 @@ pub(super) fn prepare(pod: &Pod, paths: &PodPaths, how: Writing<'_>) -> Result<(
     if !is_run_in_memory {
         mount_memory(&dir, "mode=0755")?;
     }
-    let (_, _, users) = how;
+    let (_, _, users) = inputs;
     own(&dir, memory_owner(users, None), 0o755)?;
-    write(pod, &dir, how)
+    write(pod, &dir, inputs)
 }
 
-/// Writes the agent's token into the volume. If the agent has none, the volume keeps its files.
-pub(super) fn refresh(pod: &Pod, paths: &PodPaths, how: Writing<'_>) -> Result<(), FileError> {
-    let (facts, ..) = how;
+/// Writes the pod's newest token into the volume. If the agent has not fetched one yet, the volume keeps its files.
+pub(super) fn refresh(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Result<(), FileError> {
+    let (facts, ..) = inputs;
     if !facts.tokens.contains_key(&TokenSpec::AUTOMATIC) {
         return Ok(());
     }
-    find(paths).map_or(Ok(()), |dir| write(pod, &dir, how))
+    find(paths).map_or(Ok(()), |dir| write(pod, &dir, inputs))
 }
 
-/// Removes the volume from the run directory, which stays as long as the pod's object.
+/// Removes the volume from the pod's run directory. That directory stays until the Pod object is deleted, and the token
+/// of a finished pod should not stay that long.
 ///
 /// # Errors
 /// When a file cannot be removed.
@@ -72,6 +75,6 @@ fn write(pod: &Pod, dir: &Path, (facts, writing, users): Writing<'_>) -> Result<
     if let Some(token) = facts.tokens.get(&TokenSpec::AUTOMATIC) {
         files.extend([file("token", &token.text), file("ca.crt", &token.authority)]);
     }
-    let _one = writing.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = writing.lock().unwrap_or_else(PoisonError::into_inner);
     publish(dir, &files, memory_owner(users, fs_group(pod))).map(drop).map_err(file_error("write the files of", dir))
 }

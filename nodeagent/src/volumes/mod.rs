@@ -88,12 +88,11 @@ pub struct VolumeInputs<'a> {
     pub users: Option<IdRange>,
 }
 
-/// What the generated files of a volume need: the fields `facts`, `writing` and `users` of [`VolumeInputs`].
+/// The inputs for writing a volume's generated files: the fields `facts`, `writing` and `users` of [`VolumeInputs`].
 type Writing<'a> = (&'a PodFacts, &'a Mutex<()>, Option<IdRange>);
 
-/// Whether the volume is in memory. This matters for pods with their own user namespace. Files in memory belong to the
-/// node's ids for the pod's users. Files on disk belong to the ids that the pod sees, and an idmapped mount translates
-/// them.
+/// Whether the volume is in memory. In a pod with its own user namespace, only volumes on disk need an idmapped mount:
+/// their files have the owner ids that the pod sees. Files in memory already have the corresponding ids of the node.
 #[must_use]
 pub fn is_in_memory(volume: &Volume) -> bool {
     projection::is_projection(volume) || volume.empty_dir.as_ref().is_some_and(|source| source.medium == "Memory")
@@ -138,7 +137,7 @@ pub fn prepare(pod: &Pod, paths: &PodPaths, inputs: &VolumeInputs<'_>) -> Result
             mount_memory(&dir, &root_owns("mode=0755", users))?;
             write_files(pod, volume, &dir, (facts, writing, users))?;
         } else {
-            prepare_one(volume, &dir, (fs_group(pod), users), || memory_room(pod, facts))?;
+            prepare_empty_dir(volume, &dir, (fs_group(pod), users), || memory_room(pod, facts))?;
         }
     }
     Ok(())
@@ -160,7 +159,8 @@ pub fn refresh(
             errors.extend(write_files(pod, volume, &dir, (facts, writing, users)).err());
         }
     }
-    // A restarted agent updates these volumes when it has got new tokens.
+    // A missing token is no error here. A restarted agent has no tokens at first, and updates these volumes again when
+    // it has fetched them.
     errors.retain(|error| !matches!(error, VolumeError::Projection { source: ProjectionError::NoToken(_), .. }));
     errors.extend(account::refresh(pod, paths, (facts, writing, users)).err().map(VolumeError::from));
     errors
@@ -205,7 +205,7 @@ fn write_files(
         // The group can always read the files, even if the manifest's mode forbids it. Kubernetes does the same.
         files.values_mut().for_each(|file| file.mode |= 0o440);
     }
-    let _one = writing.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = writing.lock().unwrap_or_else(PoisonError::into_inner);
     publish::publish(dir, &files, memory_owner(users, group)).map_err(file_error("write the files of", dir))?;
     Ok(())
 }
@@ -251,7 +251,7 @@ fn memory_room(pod: &Pod, facts: &PodFacts) -> Option<u64> {
     of_pod.into_iter().chain(of_node).filter(|bytes| *bytes > 0).min()
 }
 
-fn prepare_one(
+fn prepare_empty_dir(
     volume: &Volume,
     dir: &Path,
     (group, users): (Option<u32>, Option<IdRange>),
@@ -389,7 +389,8 @@ mod tests {
     #[test]
     fn what_is_not_supported_is_said() {
         let volume = Volume { name: "v".into(), ..Volume::default() };
-        let error = prepare_one(&volume, Path::new("/nonexistent"), (None, None), || None).expect_err("unsupported");
+        let error =
+            prepare_empty_dir(&volume, Path::new("/nonexistent"), (None, None), || None).expect_err("unsupported");
         assert!(error.to_string().contains("does not support"));
     }
 

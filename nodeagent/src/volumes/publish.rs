@@ -112,7 +112,7 @@ fn write_all(root: &Path, files: &Files, owner: Owner) -> io::Result<()> {
     let dir_mode = if owner.shared { 0o2755 } else { 0o755 };
     own(root, dir_mode)?;
     for (path, file) in files {
-        let at = root.join(path);
+        let file_path = root.join(path);
         let mut parent = root.to_owned();
         for part in Path::new(path).parent().into_iter().flat_map(Path::components) {
             parent.push(part);
@@ -123,8 +123,8 @@ fn write_all(root: &Path, files: &Files, owner: Owner) -> io::Result<()> {
         }
         // Containers can already see the directory. Only root can read the file until it has its owner and its mode.
         let mut open = std::fs::OpenOptions::new();
-        open.write(true).create_new(true).mode(0o600).open(&at)?.write_all(&file.bytes)?;
-        own(&at, file.mode)?;
+        open.write(true).create_new(true).mode(0o600).open(&file_path)?.write_all(&file.bytes)?;
+        own(&file_path, file.mode)?;
     }
     Ok(())
 }

@@ -14,13 +14,13 @@ use tonic::transport::Channel;
 
 use crate::support::{Node, bin_dir, binary};
 
-/// The default plain port.
+/// The API server's default address without TLS.
 pub const PLAIN: &str = "http://127.0.0.1:7650";
-/// Gives the node an address and a default route, on a link whose other end is `wire`.
+/// A script that gives the node an address and a default route, on a veth pair with the ends `up0` and `wire`.
 const UPLINK: &str = "ip link set lo up; ip link add up0 type veth peer name wire; ip link set wire up; \
     ip link set up0 up; ip address add 192.168.77.1/24 dev up0; ip route add default via 192.168.77.2";
 
-/// A program that ends with this value.
+/// A child process that is killed when this value is dropped.
 pub struct Process(Child);
 
 impl Process {
@@ -66,9 +66,9 @@ impl Cluster {
         self.ok("ip link delete up0");
         unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace");
         let server = self.server.as_ref().expect("a server").0.id();
-        let there = format!("nsenter --net=/proc/{server}/ns/net");
-        self.ok(&format!("{UPLINK}; ip link set wire netns {server}; {there} ip link set wire up"));
-        self.ok(&format!("{there} ip address add 192.168.77.2/24 dev wire"));
+        let in_server_netns = format!("nsenter --net=/proc/{server}/ns/net");
+        self.ok(&format!("{UPLINK}; ip link set wire netns {server}; {in_server_netns} ip link set wire up"));
+        self.ok(&format!("{in_server_netns} ip address add 192.168.77.2/24 dev wire"));
     }
 
     /// Starts the agent with a join token, and waits for its node.
@@ -99,10 +99,10 @@ impl Cluster {
         self.shell(script).unwrap_or_else(|error| panic!("{script}: {error}"))
     }
 
-    /// Checks that a script fails, and says `why`.
+    /// Checks that a script fails and that its error output contains `why`.
     pub fn refused(&self, script: &str, why: &str) {
-        let said = self.shell(script).expect_err(script);
-        assert!(said.contains(why), "{script}: {said}");
+        let stderr = self.shell(script).expect_err(script);
+        assert!(stderr.contains(why), "{script}: {stderr}");
     }
 
     /// Repeats a script until it succeeds.
@@ -122,7 +122,8 @@ impl Cluster {
         objects.expect("a manifest")[0].as_pod().expect("a pod").clone()
     }
 
-    /// Runs the example's pod under another name, with more of a spec and with minictl.
+    /// Runs the pod of `deploy/examples/service-account.yaml` as `name`, with `minictl` mounted into it. `spec` is YAML
+    /// with further fields of the pod's spec.
     pub fn run_client(&self, name: &str, spec: &str) {
         let minictl = binary("minictl");
         let example = include_str!("../../../deploy/examples/service-account.yaml");
@@ -136,7 +137,8 @@ impl Cluster {
     }
 }
 
-/// A pod on the node that sleeps. `spec` and `container` are more fields.
+/// The manifest of a sleeping pod on the test's node. `spec` and `container` are YAML with further fields of the pod's
+/// spec and of its container.
 pub fn manifest(name: &str, spec: &str, container: &str) -> String {
     format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{nodeName: node-a, \
@@ -145,7 +147,7 @@ pub fn manifest(name: &str, spec: &str, container: &str) -> String {
     )
 }
 
-/// The service Identities, with the login of a kubeconfig file.
+/// A client of the gRPC service that issues and checks tokens. It logs in with the kubeconfig `file`.
 pub fn identities(file: &Path) -> IdentitiesClient<Channel> {
     let login = Kubeconfig::read(file).and_then(|read| read.login(None, file)).expect("a login");
     let credentials = Credentials::of(&login).expect("credentials");

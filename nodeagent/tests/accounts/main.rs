@@ -1,4 +1,5 @@
-//! Pods and the real API server: their tokens, their way to the API, and the ways that are closed to them.
+//! Tests service accounts with a real API server: pods get tokens and call the API with them, but get no access at the
+//! server's plain port (the one without TLS).
 
 mod cluster;
 #[path = "../support/mod.rs"]
@@ -19,7 +20,7 @@ const VAULT: (&str, &str) = (
     "volumeMounts: [{name: v, mountPath: /vault}]",
 );
 
-/// The user of a token, or the reason why it has none.
+/// Lets the API server check a token. Returns the token's user, or the reason why the token is invalid.
 async fn review(cluster: &Cluster, token: &str, audiences: &[&str]) -> String {
     let audiences = audiences.iter().map(ToString::to_string).collect();
     let request = ReviewTokenRequest { token: token.to_owned(), audiences };
@@ -190,7 +191,7 @@ fn pods_forwards_probes_and_ordinary_users_get_nothing_at_the_plain_port() {
             cluster.ok(&format!("minictl exec {pod} -- sh -c 'grep 10.96.0.1 /tmp/kubeconfig && minictl get pods'"));
         }
         cluster.refused(&format!("minictl exec on-host -- {}", list(PLAIN)), "process is in a pod");
-        // The user may not be allowed to enter the directories above the program.
+        // User 1234 may not be allowed to enter the directories above `minictl`, so the script goes there first.
         let as_user = "cd $(dirname $(which minictl)); setpriv --reuid=1234 env PATH=.:/usr/bin";
         cluster.refused(&format!("{as_user} {}", list(PLAIN)), "runs as user 1234");
 
@@ -221,7 +222,8 @@ fn an_agent_follows_a_new_api_server_until_its_node_is_deleted() {
         let _second = Process::start("minipod-apiserver", &second);
         cluster.until(&format!("grep :6444 {}/api-servers", cluster.node.data_dir().display()));
 
-        // The first server goes on only as the store. The agent's command line names no other one.
+        // The first server restarts without its TLS port, and still provides the store. The agent's command line names
+        // only that port, so the restarted agent must use the saved address of the second server.
         cluster.node.end(Signal::SIGKILL);
         cluster.start_server(&[flags[0], "--secure-listen=off"]);
         cluster.node.start(&[]);

@@ -136,7 +136,7 @@ pub struct Ended {
     /// The end time in milliseconds since 1970.
     #[prost(uint64, tag = "8")]
     pub finished_wall_ms: u64,
-    /// Whether the run ended after the supervisor had begun to end the pod because of its deadline.
+    /// Whether the supervisor was already ending the pod, because its [`crate::deadline::Deadline`] had passed.
     #[prost(bool, tag = "30")]
     pub by_deadline: bool,
 }
@@ -253,7 +253,7 @@ pub struct State {
     /// The supervisor's start time, like [`Run::start_ticks`].
     #[prost(uint64, tag = "11")]
     pub shim_start_ticks: u64,
-    /// Whether the newest sandbox was created with a deadline.
+    /// Whether the newest sandbox ends at the pod's [`crate::deadline::Deadline`].
     #[prost(bool, tag = "30")]
     pub has_deadline: bool,
 }

@@ -150,7 +150,7 @@ impl Container {
         copy.map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)))
     }
 
-    /// The container's next deadline.
+    /// The next time at which the supervisor must check this container, because one of its time limits ends.
     pub fn deadline_ms(&self) -> Option<u64> {
         let due_ms = match self.phase {
             Phase::Starting | Phase::Running => self.kill_at_ms,
@@ -200,7 +200,7 @@ impl Container {
         self.spec.limits = limits;
     }
 
-    /// Sends TERM to the main process, unless it has got its stop signal already.
+    /// Sends SIGTERM to the main process, unless a kill request has already signalled it.
     pub fn terminate(&self) {
         if let Some(init) = self.init.as_ref().filter(|_| self.kill_at_ms.is_none()) {
             let _ = init.signal(libc::SIGTERM);
@@ -606,8 +606,8 @@ impl Supervisor {
             && matches!(container.phase, Phase::Starting | Phase::Running)
         {
             let at_ms = now_ms().saturating_add(kill.grace_ms);
-            // A new agent repeats its request, and an agent can shorten the grace period. But the program's signal
-            // handler must run only once.
+            // Only the first kill request sends the signal, so that the program's signal handler runs once. Further
+            // requests come when the agent has restarted or shortens the grace period.
             let first = container.kill_at_ms.is_none();
             container.kill_at_ms = Some(container.kill_at_ms.map_or(at_ms, |known| known.min(at_ms)));
             if first

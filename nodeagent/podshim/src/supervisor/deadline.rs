@@ -1,5 +1,7 @@
-//! Ends the sandbox at the pod's deadline, without the agent's help. The API server starts the pod on another node soon
-//! after that time.
+//! Ends a pod at its deadline. Only a pod that moves when its node is lost has one. The node agent renews the deadline
+//! in a file as long as it reaches an API server. Soon after the deadline the pod may start on another node. So this
+//! process, the pod's supervisor, ends the containers and their sandbox (the shared namespaces) even if the agent is
+//! dead.
 
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use super::container::Container;
 use super::sandbox::Explain as _;
 use super::{Supervisor, Token, now_ms, refused};
 
-/// The reason for the end of the sandbox, and for refusals.
+/// The message with which the sandbox ends, and with which the supervisor refuses starts after the deadline.
 pub(super) const PASSED: &str = "the pod's deadline has passed";
 
 impl Supervisor {
@@ -33,7 +35,8 @@ impl Supervisor {
         self.sandbox.is_expired || (self.sandbox.has_deadline() && is_due())
     }
 
-    /// The timer has fired. Waits on if the agent has renewed the deadline, and otherwise sends TERM or KILL.
+    /// Handles the timer. If the agent has renewed the deadline, this only sets the timer again. Otherwise it sends
+    /// SIGTERM, and SIGKILL once `kill_at_ms` is reached.
     pub(super) fn check_deadline(&mut self) {
         if self.sandbox.phase != SandboxPhase::Up || !self.sandbox.has_deadline() {
             return self.drop_timer();
@@ -53,7 +56,8 @@ impl Supervisor {
         self.drop_timer();
     }
 
-    /// Sets the timer. Unlike the time limit of epoll, it also counts the time in which the machine is suspended.
+    /// Sets the timer. The deadline must also pass while the machine is suspended. A timerfd on the boot clock counts
+    /// that time, and a timeout of epoll would not.
     fn wake_at(&mut self, at_ms: u64) -> Result<(), Errno> {
         let timer = match &mut self.deadline_timer {
             Some(timer) => timer,

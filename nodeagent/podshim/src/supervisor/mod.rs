@@ -59,11 +59,11 @@ enum Token {
     Listener,
     Child,
     Logs,
-    /// The timer of the pod's deadline.
+    /// The timer that ends the pod when the agent stops renewing its deadline, see `deadline.rs`.
     Deadline,
     /// A connection, by its number.
     Client(u64),
-    /// The report pipe of a child, by its process id.
+    /// The pipe on which a child reports whether its program has started, by the child's process id.
     Report(u32),
     /// Stdout or stderr of a program, by its connection's number.
     Output(u64, usize),
@@ -121,7 +121,7 @@ pub struct Supervisor {
     pause_program: OwnedFd,
     own_pid_namespace: File,
     pod_group: Group,
-    /// Resources that were prepared before there was a pod.
+    /// Resources, such as namespaces, that this process has created while it waited for a pod, to speed up the start.
     prepared: Prepared,
     journal: Journal,
     logger: Option<Logger>,

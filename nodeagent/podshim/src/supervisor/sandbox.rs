@@ -46,7 +46,8 @@ pub struct Sandbox {
     pub user_namespace: Option<OwnedFd>,
     /// Requests to start containers that came before the host name was set.
     pub waiting: Vec<(RequestId, ContainerSpec)>,
-    /// Whether the pod's deadline is ending the sandbox. A renewal does not stop that.
+    /// Whether the agent has failed to renew the pod's deadline in time (see `deadline.rs`). The sandbox then ends,
+    /// even if a renewal still arrives.
     pub is_expired: bool,
 }
 

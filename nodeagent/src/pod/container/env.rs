@@ -20,7 +20,8 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 pub struct Environment {
     /// The variables of the image and of the manifest. The process gets all of these.
     pub all: Vec<(String, String)>,
-    /// Only the variables of the manifest and of the API's address. `$(NAME)` can refer to these.
+    /// The variables to which `$(NAME)` can refer: those of the manifest, and the `KUBERNETES_*` ones with the API's
+    /// address.
     pub own: BTreeMap<String, String>,
 }
 
@@ -39,7 +40,7 @@ pub fn environment(
     // manifest can have several hundred thousand variables.
     let mut places: HashMap<String, usize> = HashMap::new();
     let mut set = |name: &str, value: String| match places.get(name) {
-        Some(at) => out.all[*at].1 = value,
+        Some(index) => out.all[*index].1 = value,
         None => {
             places.insert(name.to_owned(), out.all.len());
             out.all.push((name.to_owned(), value));
@@ -51,13 +52,13 @@ pub fn environment(
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         set(name, value.to_owned());
     }
-    for (name, value) in facts.api.into_iter().flat_map(of_api).chain(from_sources(container, &facts.sources)?) {
+    for (name, value) in facts.api.into_iter().flat_map(api_variables).chain(from_sources(container, &facts.sources)?) {
         set(&name, value.clone());
         out.own.insert(name, value);
     }
     for var in &container.env {
         let value = match &var.value_from {
-            Some(source) => match referred(pod, container, &var.name, source, facts)? {
+            Some(source) => match resolve_value_from(pod, container, &var.name, source, facts)? {
                 Some(value) => value,
                 None => continue,
             },
@@ -71,7 +72,7 @@ pub fn environment(
 }
 
 /// The variables by which Kubernetes' client libraries find the API.
-fn of_api(address: SocketAddrV4) -> [(String, String); 8] {
+fn api_variables(address: SocketAddrV4) -> [(String, String); 8] {
     let (host, port, url) = (address.ip().to_string(), address.port().to_string(), format!("tcp://{address}"));
     let variable = |name: &str, value: &str| (format!("KUBERNETES_{name}"), value.to_owned());
     [
@@ -86,7 +87,7 @@ fn of_api(address: SocketAddrV4) -> [(String, String); 8] {
     ]
 }
 
-fn referred(
+fn resolve_value_from(
     pod: &Pod,
     container: &Container,
     name: &str,

@@ -118,14 +118,15 @@ pub(super) fn all(
     Ok(kernels)
 }
 
-/// Whether a mount leaves no place for the service account's volume. The supervisor cannot create a mount point in a
-/// read-only volume, and a shared volume would carry the token's mount to the node.
+/// Whether a mount prevents the mount of the service account's token. A mount at or below the token's path always does.
+/// A mount above that path does so in two cases. If it is read-only, no mount point can be created in it. If its
+/// propagation is bidirectional, the token's mount would also appear on the node.
 fn is_in_way_of_token(mount: &Mount) -> bool {
     let target = Path::new(&mount.target);
-    let is_closed = mount.readonly || mount.propagation() == Propagation::Bidirectional;
-    // In most images /var/run is a link to /run.
+    let forbids_submount = mount.readonly || mount.propagation() == Propagation::Bidirectional;
+    // In most images /var/run is a link to /run, so the token has two possible paths.
     let places = [TOKEN_PATH, TOKEN_PATH.trim_start_matches("/var")].map(Path::new);
-    places.iter().any(|token| target.starts_with(token) || is_closed && token.starts_with(target))
+    places.iter().any(|token| target.starts_with(token) || forbids_submount && token.starts_with(target))
 }
 
 /// The volumes that the image declares, except those with a mount at the same path or above it.

@@ -1,4 +1,8 @@
 //! Starts containers, removes the files of earlier runs, and changes the resources of running containers.
+//!
+//! A *run* is one execution of a container, and `attempt` is its number. Its root file system is an overlay of the
+//! image's layers and a writable upper directory. The *supervisor* (`shim`) is the process that starts the pod's
+//! containers.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -36,7 +40,8 @@ pub(super) fn make_run_dirs(job: &Job, name: &str, attempt: u32) -> Result<(), F
 
 /// Creates, in the directory `top`, the mount points that most images lack, such as `/etc/resolv.conf`. This directory
 /// is the lowest layer of each container's root file system. Without it, the supervisor would have to create the
-/// missing files in the upper layer of each container. `has_token`: for containers with a service account's volume.
+/// missing files in the upper layer of each container. `has_token` adds the mount point for the service account's
+/// token.
 ///
 /// # Errors
 /// When the directory cannot be written to.
@@ -45,7 +50,8 @@ pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
     let permit = |place: &Path, mode| std::fs::set_permissions(place, std::fs::Permissions::from_mode(mode));
     let mut dirs = Vec::from(["", "dev", "proc", "sys", "etc"].map(Path::new));
     if has_token {
-        // In most images /var/run is a link to /run.
+        // The token's path is below /var/run, which in most images is a link to /run. So both places get the mount
+        // point.
         let both = ["/", "/var/"].map(|prefix| Path::new(TOKEN_PATH.trim_start_matches(prefix)));
         dirs.extend(both.into_iter().flat_map(Path::ancestors));
     }
@@ -132,9 +138,9 @@ fn prepare_run(job: &Job, name: &str, attempt: u32) -> Result<(ContainerSpec, Bo
 }
 
 pub(super) async fn start_container(job: Job, name: &str, attempt: u32) -> Result<StepOutput, StepError> {
-    let of = name.to_owned();
+    let container_name = name.to_owned();
     let ready = tokio::task::spawn_blocking(move || {
-        let (spec, process) = prepare_run(&job, &of, attempt)?;
+        let (spec, process) = prepare_run(&job, &container_name, attempt)?;
         Ok::<_, StepError>((job, spec, process))
     });
     let (job, spec, process) = ready.await.map_err(|_| StepError::Interrupted)??;

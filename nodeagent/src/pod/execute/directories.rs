@@ -1,4 +1,7 @@
 //! Creates the directories of a pod, and removes its files.
+//!
+//! The *run directory* has the pod's spec and its *record* (the history of its containers); a reboot deletes it. The
+//! *data directory* has the volumes and root file systems, and survives a reboot.
 
 use super::{Job, StepError, set_mode};
 use crate::pod::failpoints::failpoint;

@@ -1,4 +1,7 @@
 //! The errors of steps, and the waiting reasons that containers get from them.
+//!
+//! A *step* is one action of the *worker*, the task that runs a pod. The *supervisor* is the parent process of the
+//! pod's containers, and the *sandbox* is the set of namespaces that they share.
 
 use crate::api::tokens::TokenError;
 use crate::image::pull::PullError;

@@ -60,11 +60,11 @@ pub struct Job {
     pub attempt: u32,
     /// The number of the newest sandbox.
     pub sandbox: u32,
-    /// The pod's record, which is saved beside its spec.
+    /// The facts about the pod that are saved on disk, to survive a restart of the agent.
     pub record: Record,
     /// The pod's current state. A step that runs a hook watches it to see when the container's run is over.
     pub state: watch::Receiver<PodState>,
-    /// Notified when nobody needs the images any more that the step fetches. Then the step ends.
+    /// Notified to cancel a step that fetches images or tokens which nobody needs any more.
     pub given_up: Arc<Notify>,
 }
 
@@ -115,9 +115,9 @@ impl Job {
 /// See [`StepError`]. The results of a failed step stay, and the next attempt uses them.
 pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     let host = job.host.clone();
-    // Steps that run hooks or fetch images need no permit. They can take any time, and they leave nothing half done
-    // when they are interrupted. So they must not keep permits from other steps, or delay the next spare supervisor or
-    // the agent's end. `PrepareVolumes` takes a permit later, when it has fetched all images.
+    // Permits limit the number of running steps. The agent also waits for steps with a permit before it exits or starts
+    // a spare supervisor. Hooks and image pulls take no permit, because they can last any time and leave nothing half
+    // done when they are interrupted. `PrepareVolumes` takes its permit after it has fetched all images.
     let _permit = match step {
         Step::PostStart { .. } | Step::PreStop { .. } | Step::PrepareImage { .. } | Step::PrepareVolumes => None,
         _ => Some(host.steps.acquire(step).await.ok_or(StepError::Interrupted)?),
@@ -161,11 +161,11 @@ async fn perform_now(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     }
 }
 
-/// Waits for `fetched`, which fetches an image or tokens, until the worker gives up this step. A pull that is dropped
-/// leaves nothing behind.
-async fn unless_given_up<T>(job: &Job, fetched: impl Future<Output = Result<T, StepError>>) -> Result<T, StepError> {
+/// Waits for `fetch`, which gets an image or tokens, unless the step is cancelled first. A cancelled pull leaves
+/// nothing behind.
+async fn unless_given_up<T>(job: &Job, fetch: impl Future<Output = Result<T, StepError>>) -> Result<T, StepError> {
     tokio::select! {
-        fetched = fetched => fetched,
+        result = fetch => result,
         // Cancel safe: the notification is kept until a task waits for it.
         () = job.given_up.notified() => Err(StepError::GivenUp),
     }
@@ -227,7 +227,7 @@ async fn fetch_tokens(job: &Job) -> Result<(), StepError> {
             );
             Ok(())
         }
-        fetched => Ok(fetched?),
+        result => Ok(result?),
     }
 }
 

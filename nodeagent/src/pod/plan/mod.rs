@@ -58,7 +58,8 @@ pub struct Plan {
 pub const REJECTED: &str = "Pod was rejected: ";
 /// Reason in the status and the event of a pod that has reached its activeDeadlineSeconds.
 pub const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
-/// Reason of a container that its supervisor has ended because the pod's lease was over.
+/// Reason in the status of a container that was ended because the pod's lease had expired. A lease is the API server's
+/// time-limited permission to run. Only pods that move when their node is lost need one.
 pub const LEASE_EXPIRED: &str = "LeaseExpired";
 /// Shortest time between the stop signal and SIGKILL, as in Kubernetes. Only a restart of all containers
 /// ([`sandbox_restart`]) kills them at once.
@@ -200,7 +201,8 @@ impl Planner<'_> {
         let is_sandbox_lost = self.observed.sandbox_attempt > 0
             && (self.observed.sandbox == SandboxState::Ended || self.observed.shim != Shim::Up)
             && self.observed.containers.values().any(|container| container.run.is_some());
-        // A pod with a lease loses its sandbox whenever the lease ends, and then begins anew.
+        // A pod with a lease is an exception too. An expired lease ends the sandbox, and the pod must start again when
+        // the lease is renewed.
         let restarts = self.observed.lease_until_ms.is_some()
             || of_kind(Kind::App).any(|app| ended(app).is_some_and(|run| app.restarts(run)));
         if is_sandbox_lost && self.spec.restart == RestartPolicy::Never && !restarts && !self.anything_live() {

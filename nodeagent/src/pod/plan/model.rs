@@ -238,7 +238,7 @@ pub struct Ended {
     /// When the run ended.
     pub finished_wall_ms: u64,
     /// The container starts again, whatever its policy says about the exit code. Set if the run ended because its image
-    /// or resources changed, a probe failed, or the whole pod restarts.
+    /// or resources changed, a probe failed, the whole pod restarts, or [`ObservedPod::lease_until_ms`] passed.
     #[serde(default)]
     pub restart: bool,
 }
@@ -424,7 +424,8 @@ pub struct ObservedPod {
     pub pod_applied: Option<Resources>,
     /// Why the newest change of resources has failed. Empty if it has not.
     pub resize_error: String,
-    /// For a pod that runs only with a lease: the time (boot clock) until which containers may start.
+    /// The end of the pod's lease, the API server's permission to run. No container starts after this time. `None` if
+    /// the pod needs no lease: only pods that move when their node is lost do.
     pub lease_until_ms: Option<u64>,
 }
 

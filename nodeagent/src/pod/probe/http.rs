@@ -18,7 +18,7 @@ use crate::security::nobody;
 const MAX_REDIRECTS: usize = 10;
 /// The User-Agent. Some apps recognise probes by its first word, answer them without a login, and do not log them. The
 /// version is that of the Kubernetes release whose pods this agent supports.
-const NAME: &str = concat!("kube-probe/1.37 minipod-probe/", env!("CARGO_PKG_VERSION"));
+const PROBE_USER_AGENT: &str = concat!("kube-probe/1.37 minipod-probe/", env!("CARGO_PKG_VERSION"));
 
 /// Requests a URL and follows redirects within its host. Returns the status of the last answer. A redirect to another
 /// host is returned and not followed.
@@ -41,7 +41,7 @@ pub async fn get(url: &str, headers: &HeaderMap) -> Result<StatusCode, String> {
 
 async fn send(url: &Url, headers: &HeaderMap) -> Result<(StatusCode, Option<HeaderValue>), String> {
     let mut headers = headers.clone();
-    for (name, value) in [(USER_AGENT, NAME), (ACCEPT, "*/*"), (CONNECTION, "close")] {
+    for (name, value) in [(USER_AGENT, PROBE_USER_AGENT), (ACCEPT, "*/*"), (CONNECTION, "close")] {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
     let (status, headers) = match url.scheme() {
@@ -80,7 +80,10 @@ async fn send_without_tls(url: &Url, mut headers: HeaderMap) -> Result<(StatusCo
 }
 
 /// The client for all HTTPS requests. It keeps no connections, because a probe must test whether the server accepts new
-/// ones. Its connections belong to root, but an API server's plain port speaks no TLS and so gets no request.
+/// ones.
+///
+/// Plain HTTP probes connect as the user `nobody`, because a local API server trusts root at its port without TLS. This
+/// client may connect as root: its TLS handshake fails at that port, before any request is sent.
 fn tls_client() -> Result<&'static reqwest::Client, String> {
     static CLIENT: OnceLock<Result<reqwest::Client, String>> = OnceLock::new();
     let made = CLIENT.get_or_init(|| {

@@ -116,7 +116,7 @@ const SHARED_MEMORY_SINCE: u32 = 7;
 
 /// The first level that supports `ContainerSpec::apparmor_profile`.
 const APPARMOR_SINCE: u32 = 7;
-/// The first value that supports `SandboxSpec::has_deadline`.
+/// The first level that supports `SandboxSpec::has_deadline`.
 const DEADLINE_SINCE: u32 = 8;
 
 /// The result of the search for a pod's supervisor.
@@ -421,7 +421,9 @@ impl Shim {
     }
 }
 
-/// Whether the supervisor in a pod's run directory may run containers without a deadline.
+/// Whether the supervisor in a pod's run directory may keep its containers running when the node loses contact with the
+/// API servers. That is so if it is too old for deadlines, or if its sandbox was created without one. A supervisor
+/// whose state cannot be read counts too.
 #[must_use]
 pub fn lacks_deadline(dir: &Path) -> bool {
     match cleanup::saved_state(dir) {

@@ -1,4 +1,6 @@
-//! Passes the lease of a movable pod on to its supervisor and to the planner.
+//! Follows the *lease* of a pod that moves when its node is lost: the API server's permission to run until a deadline.
+//! The worker (the pod's task) writes each new deadline into a file for the supervisor, the process that ends the
+//! containers at that time. It also sets `observed.lease_until_ms`, so that it plans no start after the deadline.
 
 use minipod_podshim::deadline::Deadline;
 use tokio::sync::watch;

@@ -177,7 +177,8 @@ impl Worker {
         // starts again unless its policy is `Never`, as with the kubelet.
         let is_cut_short = observed.pending_kill.is_some()
             && spec.is_some_and(|container| container.restart != RestartPolicy::Never && !container.restarts(&ended));
-        // After the end of its lease a container starts again whatever its policy is, as it would on another node.
+        // The supervisor ends a pod whose lease (the API server's permission to run) has expired. This is not the
+        // container's fault, so it starts again whatever its restart policy is, as it would on another node.
         let is_expired = !is_ending && ended.reason == LEASE_EXPIRED;
         ended.restart = changed || is_cut_short || is_expired;
         let times = (boot_ms(), self.host.settings.max_restart_backoff_ms);
