@@ -1,4 +1,5 @@
-//! The service account of a pod, and the tokens that the pod gets. API servers and agents decide by the same functions.
+//! The service account of a pod, and the tokens with which the pod logs in as that account. API servers and node agents
+//! both use these functions, so they agree on which tokens a pod gets.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
@@ -10,7 +11,7 @@ pub const DEFAULT_ACCOUNT: &str = "default";
 pub const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Shortest and longest life of a token, seconds. The limits are those of Kubernetes.
 pub const LIFE_S: RangeInclusive<i64> = 600..=1 << 32;
-/// Life of a token if nobody names one, seconds.
+/// Lifetime of a token without `expirationSeconds`, in seconds.
 pub const DEFAULT_LIFE_S: i64 = 3_600;
 
 /// A token that a pod asks for.
@@ -18,7 +19,7 @@ pub const DEFAULT_LIFE_S: i64 = 3_600;
 pub struct TokenSpec {
     /// The service that will check the token; empty: the API server.
     pub audience: String,
-    /// Seconds until the token ends.
+    /// Seconds until the token expires.
     pub life_s: i64,
 }
 
@@ -47,7 +48,8 @@ pub fn tokens(spec: &PodSpec) -> BTreeSet<TokenSpec> {
     projected.chain(mounts_token(spec).then_some(TokenSpec::AUTOMATIC)).collect()
 }
 
-/// Copies the fields that a pod may have got from its account to `new`, if `new` lacks them.
+/// Prepares an update of a pod: copies the account's fields from `old` where `new` leaves them out. The API server
+/// filled them in when it created the pod, so the user's unchanged manifest would otherwise seem to remove them.
 pub fn carry_over(old: &PodSpec, new: &mut PodSpec) {
     if new.service_account_name.is_empty() {
         new.service_account_name.clone_from(&old.service_account_name);

@@ -1,5 +1,9 @@
 //! Decides what happens to the pods of a node that is lost or has a NoExecute taint. The API server acts on these
 //! decisions, and `minictl why` shows them. `docs/lost-nodes.md` has the reasons.
+//!
+//! A node is *silent* when no heartbeat has come for the time in the API server's flag `--node-grace`. A *movable* pod
+//! then starts on another node. It must never run twice, so it has a *deadline* at which its own node ends it. Each
+//! heartbeat that an API server confirms extends the deadline.
 
 use std::time::Duration;
 
@@ -18,17 +22,19 @@ pub const MOVE: &str = "Move";
 pub const MOVABLE: &str = "minipod.dev/Movable";
 /// Key of the NoExecute taint of a silent node.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
-/// The declared feature of a node that starts no movable pod without a deadline.
+/// The entry in `status.declaredFeatures` by which a node promises to give every movable pod a deadline.
 pub const DEADLINES: &str = "PodDeadlines";
 
-/// The containers of a movable pod get TERM at `--node-grace` plus this time after the last confirmed heartbeat.
+/// The containers of a movable pod get SIGTERM this long after the node's grace period has ended. That period
+/// (`--node-grace`) begins at the last confirmed heartbeat.
 pub const TERM_AFTER_GRACE: Duration = Duration::from_secs(7);
-/// As [`TERM_AFTER_GRACE`], for KILL.
+/// The containers get SIGKILL this long after the node's grace period has ended.
 pub const KILL_AFTER_GRACE: Duration = Duration::from_secs(10);
-/// As [`TERM_AFTER_GRACE`], for the move.
+/// The API server may move the pod this long after the node's grace period has ended.
 pub const MOVE_AFTER_GRACE: Duration = Duration::from_secs(12);
 
-/// The declared feature of a node on which an older program has started this pod, without a deadline.
+/// The entry in `status.declaredFeatures` that excepts one pod from [`DEADLINES`]. An older version of minipod has
+/// started this pod without a deadline, so it must not move.
 pub fn without_deadline(uid: &str) -> String {
     format!("{DEADLINES}/Except/{uid}")
 }
@@ -38,7 +44,8 @@ pub fn wish(pod: &Pod) -> Option<&str> {
     pod.meta().annotations.get(ANNOTATION).map(String::as_str)
 }
 
-/// Gives a new pod the condition [`MOVABLE`], if it asks for that and has no data on its node.
+/// Gives a new pod the condition [`MOVABLE`] if it has the annotation. A pod with a volume claim does not get the
+/// condition, because the claim's data cannot leave the node.
 pub fn admit(pod: &mut Pod, now: Time) {
     if wish(pod) == Some(MOVE) && claims::of_pod(pod).is_empty() {
         pod.status_mut().set_condition(MOVABLE, "True", "", "", now);
@@ -50,19 +57,21 @@ pub fn is_movable(pod: &Pod) -> bool {
     pod.condition_true(MOVABLE)
 }
 
-/// Whether so many nodes are heard that the silent ones count as lost.
+/// Whether at least half of the nodes send heartbeats. Only then do silent nodes count as lost: otherwise the fault is
+/// more likely in the network or in the API servers.
 pub fn are_enough_heard(heard: usize, all: usize) -> bool {
     heard * 2 >= all
 }
 
-/// Whether a taint acts on running pods. Version 0.1.0 has stored taints without a time, and these do not.
-fn acts(taint: &Taint) -> bool {
+/// Whether a taint can end running pods. Version 0.1.0 stored NoExecute taints without `timeAdded`. These end no pods,
+/// so that an upgrade evicts nothing.
+fn can_evict(taint: &Taint) -> bool {
     taint.effect == NO_EXECUTE && taint.time_added.is_some()
 }
 
 /// The taint with which an API server has marked the node as silent.
 pub fn unreachable(node: &Node) -> Option<&Taint> {
-    node.spec().taints.iter().find(|taint| taint.key == UNREACHABLE && acts(taint))
+    node.spec().taints.iter().find(|taint| taint.key == UNREACHABLE && can_evict(taint))
 }
 
 /// Gives the node the taint of a silent node, unless it has that taint.
@@ -77,11 +86,11 @@ pub fn set_unreachable(node: &mut Node, now: Time) {
 
 /// Removes the taint of a silent node.
 pub fn clear_unreachable(node: &mut Node) {
-    node.spec_mut().taints.retain(|taint| taint.key != UNREACHABLE || !acts(taint));
+    node.spec_mut().taints.retain(|taint| taint.key != UNREACHABLE || !can_evict(taint));
 }
 
-/// Sets timeAdded of the node's NoExecute taints. A taint that is among the `stored` ones keeps its time, or stays
-/// without one.
+/// Sets `timeAdded` of the node's new NoExecute taints to `now`. `stored` has the node's taints before this update;
+/// these keep their `timeAdded`, even if it is unset.
 pub fn date_taints(node: &mut Node, stored: &[Taint], now: Time) {
     for taint in node.spec.iter_mut().flat_map(|spec| &mut spec.taints).filter(|taint| taint.effect == NO_EXECUTE) {
         let same =
@@ -91,7 +100,8 @@ pub fn date_taints(node: &mut Node, stored: &[Taint], now: Time) {
 }
 
 /// The time until which the pod tolerates a taint; `None`: for ever. The first matching toleration counts, as in
-/// Kubernetes. Its seconds begin when both the taint and the pod are on the node.
+/// Kubernetes. `tolerationSeconds` counts from the later of two times: when the taint was added, and when the pod was
+/// scheduled.
 fn tolerated_until(pod: &Pod, taint: &Taint) -> Option<Time> {
     let added = taint.time_added?;
     let Some(toleration) = pod.spec().tolerations.iter().find(|toleration| covers(toleration, taint)) else {
@@ -102,12 +112,12 @@ fn tolerated_until(pod: &Pod, taint: &Taint) -> Option<Time> {
     Some(since.plus_seconds(toleration.toleration_seconds?.clamp(0, i32::MAX.into())))
 }
 
-/// The taints of operators that end pods.
+/// The node's taints that evict pods. [`UNREACHABLE`] is not among them, because [`leaves_at`] decides about it.
 pub fn evicting_taints(node: &Node) -> impl Iterator<Item = &Taint> {
-    node.spec().taints.iter().filter(|taint| acts(taint) && taint.key != UNREACHABLE)
+    node.spec().taints.iter().filter(|taint| can_evict(taint) && taint.key != UNREACHABLE)
 }
 
-/// The operator's taint that ends the pod first, with the time of that end.
+/// The taint that evicts the pod first, and the time of that eviction.
 pub fn eviction<'a>(pod: &Pod, node: &'a Node) -> Option<(&'a Taint, Time)> {
     if pod.is_terminal() || pod.is_terminating() {
         return None;
@@ -125,18 +135,18 @@ pub enum Stays {
     HasClaim,
     /// The pod has not asked to be moved.
     NotAsked,
-    /// An API server of version 0.1.0 has stored the annotation.
+    /// The pod has the annotation but not the condition [`MOVABLE`], because version 0.1.0 has created it.
     OldPod,
-    /// The node's agent or the pod's supervisor knows no deadline.
+    /// The node runs the pod without a deadline, so the pod may still be running there.
     NoDeadline,
-    /// The pod tolerates the taint without seconds.
+    /// The pod tolerates the taint for ever: its toleration has no `tolerationSeconds`.
     Tolerates,
 }
 
 /// The time from which the pod's tolerations let it leave a node with the taint [`unreachable()`].
 ///
 /// # Errors
-/// When the pod waits for the node.
+/// The reason why the pod does not move at all.
 pub fn leaves_at(pod: &Pod, node: &Node, taint: &Taint) -> Result<Time, Stays> {
     let declares = |feature: &str| node.status().declared_features.iter().any(|declared| declared == feature);
     if pod.is_terminal() {

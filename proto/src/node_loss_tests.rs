@@ -7,7 +7,8 @@ fn at(seconds: i64) -> Time {
     Time::from_unix(seconds, 0)
 }
 
-/// A pod as version 0.1.0 has stored it. `wish` is the value of the annotation, if it is not empty.
+/// A pod as version 0.1.0 stored it: without the condition that makes it movable. `wish` is the value of the annotation
+/// `minipod.dev/on-node-loss`; an empty one leaves the annotation out.
 fn old_pod(wish: &str, spec: &str) -> Pod {
     let annotation = if wish.is_empty() { String::new() } else { format!("{ANNOTATION}: {wish}") };
     let text = format!(
@@ -25,7 +26,8 @@ fn new_pod(wish: &str, spec: &str) -> Pod {
     pod
 }
 
-/// A node with NoExecute taints, each as `KEY` or `KEY@SECOND`.
+/// A node with NoExecute taints. For example, `a b@5` gives the taint `a` without `timeAdded`, and `b` added at second
+/// 5.
 fn tainted(taints: &str) -> Node {
     let taint = |word: &str| {
         let (key, second) = word.split_once('@').unwrap_or((word, ""));

@@ -20,7 +20,8 @@ use crate::{
     v1::{MicroTime, Time},
 };
 
-/// Messages to search for a field that is in the wrong place, so that the error message can name the right one.
+/// The object types (protobuf messages) in which the checker looks for an unknown field. If one of them has the field,
+/// the error can say where the field belongs.
 const ELSEWHERE: [&str; 5] = ["PodSpec", "Container", "ObjectMeta", "PodSecurityContext", "SecurityContext"];
 
 /// Collects problems on a walk through a tree.
@@ -29,7 +30,8 @@ pub(super) struct Checker {
     path: String,
     /// If the current object comes from a running cluster: the length of `path` at the root of this object.
     exported: Option<usize>,
-    /// Whether the walk is in the values of a Secret. Problems do not show them, because error messages end up in logs.
+    /// Whether the checker is inside a Secret's data. Error messages must not quote these values, because they end up
+    /// in logs.
     is_secret: bool,
     pub problems: Problems,
 }
@@ -176,9 +178,9 @@ impl Checker {
                 };
                 // Manifest templates leave a resource name without an amount if their variable is empty. It counts as
                 // absent.
-                let is_said =
+                let is_present =
                     |(_, item): &&(Key, Node)| !matches!(field.value, Value::Quantity) || item.tree != Tree::Null;
-                Json::Object(map.iter().filter(is_said).map(each).collect())
+                Json::Object(map.iter().filter(is_present).map(each).collect())
             }
         }
     }
@@ -234,7 +236,7 @@ impl Checker {
         if let Tree::Text(text) = &node.tree
             && let Err(why) = check(text)
         {
-            let found = if self.is_secret { sort_of(&node.tree).to_owned() } else { quoted(text) };
+            let found = if self.is_secret { type_name(&node.tree).to_owned() } else { quoted(text) };
             self.problem(node.line, format!("found {found}: {why}"));
             return Json::Null;
         }
@@ -250,7 +252,7 @@ impl Checker {
     }
 
     fn wrong(&mut self, node: &Node, wanted: &str) -> Json {
-        let found = if self.is_secret { sort_of(&node.tree).to_owned() } else { describe(&node.tree) };
+        let found = if self.is_secret { type_name(&node.tree).to_owned() } else { describe(&node.tree) };
         let mut text = format!("found {found}, want {wanted}");
         if wanted == "text"
             && let Tree::Bool(_) | Tree::Number(_) = &node.tree
@@ -289,12 +291,12 @@ pub(super) fn describe(tree: &Tree) -> String {
         Tree::Bool(value) => format!("the boolean {value}"),
         Tree::Number(text) => format!("the number {text}"),
         Tree::Text(text) => format!("the text {}", quoted(text)),
-        Tree::Null | Tree::List(_) | Tree::Map(_) => sort_of(tree).to_owned(),
+        Tree::Null | Tree::List(_) | Tree::Map(_) => type_name(tree).to_owned(),
     }
 }
 
-/// Describes a value without showing it.
-fn sort_of(tree: &Tree) -> &'static str {
+/// Names the type of a value, for error messages that must not show the value itself.
+fn type_name(tree: &Tree) -> &'static str {
     match tree {
         Tree::Null => "nothing",
         Tree::Bool(_) => "a boolean",

@@ -1,8 +1,9 @@
 //! Objects that come from a running cluster (`kubectl get -o yaml`). They contain more than their author wrote, because
 //! the server has added fields.
 //!
-//! Kubernetes adds a volume with the token of a service account to each pod. In minipod the agent adds it, so the
-//! volume is left out. A volume with a name that Kubernetes does not give comes from the author, and stays.
+//! Kubernetes adds a volume with the service account's token to each pod's spec. minipod's node agent mounts the token
+//! without such an entry, so this module removes the volume. It recognises the volume by its generated name, such as
+//! `kube-api-access-x7k2p`. A token volume with another name comes from the author, and stays.
 
 use super::tree::{self, Map, Node, Tree};
 use crate::accounts::TOKEN_PATH;
@@ -44,13 +45,13 @@ pub(super) fn without_token(node: &Node) -> Option<Node> {
     if tokens.is_empty() {
         return None;
     }
-    let is_left = |one: &Node| !tokens.iter().any(|token| token == text(one, "name"));
+    let should_keep = |one: &Node| !tokens.iter().any(|token| token == text(one, "name"));
     let mut node = node.clone();
     let spec = field_mut(&mut node, "spec")?;
-    retain(spec, "volumes", is_left);
+    retain(spec, "volumes", should_keep);
     for list in CONTAINERS {
         if let Some(Node { tree: Tree::List(containers), .. }) = field_mut(spec, list) {
-            containers.iter_mut().for_each(|container| retain(container, "volumeMounts", is_left));
+            containers.iter_mut().for_each(|container| retain(container, "volumeMounts", should_keep));
         }
     }
     Some(node)

@@ -296,6 +296,6 @@ fn known_tag<'a>(tag: Option<&'a Tag>, allowed: &[&str], line: usize) -> Result<
     if tag.is_yaml_core_schema() && allowed.contains(&tag.suffix.as_str()) {
         return Ok(Some(tag.suffix.as_str()));
     }
-    // The message does not show the tag: it may be a password that begins with "!".
+    // YAML reads an unquoted password that begins with "!" as a tag. So the message must not quote the tag.
     Err(at(line, "found a tag that means nothing in a manifest: put a text that begins with ! in quotes".to_owned()))
 }

@@ -10,14 +10,16 @@ fn field() -> String {
     format!("metadata.annotations[{ANNOTATION}]")
 }
 
-/// Checks a new pod. A pod that version 0.1.0 has stored may have any value.
+/// Checks the annotation's value in a new pod. Existing pods are not checked in this way, because minipod 0.1.0 did not
+/// know the annotation and stored any value.
 pub(super) fn create(walk: &mut Walk, pod: &Pod) {
     if let Some(value) = wish(pod).filter(|value| *value != MOVE) {
         walk.bad(&field(), value, "want Move, or no such annotation");
     }
 }
 
-/// Checks a change. An annotation without effect may be removed.
+/// Checks an update, which must not add or change the annotation. It may remove the annotation only from a pod that is
+/// not movable, where the annotation has no effect.
 pub(super) fn update(walk: &mut Walk, old: &Pod, new: &Pod) {
     match wish(new) {
         value if value == wish(old) => {}

@@ -51,7 +51,7 @@ fn claim(walk: &mut Walk, old: &PersistentVolumeClaim, new: &PersistentVolumeCla
     }
     let (old, mut new) = (old.spec.clone().unwrap_or_default(), new.spec.clone().unwrap_or_default());
     new.resources.clone_from(&old.resources);
-    // The class has two names: the empty one and `local-path`.
+    // There is only one storage class, whose name may be empty or `local-path`. So a different name is no change.
     new.storage_class_name.clone_from(&old.storage_class_name);
     if new != old {
         walk.wrong("spec", "does not change but for resources.requests.storage");
@@ -88,8 +88,8 @@ pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
     walk.problems
 }
 
-/// Copies the fields to `new` that the system has set in `old` and that a manifest lacks: uid, times, generation, the
-/// binding, the priority, the service account and debug containers.
+/// Copies from `old` to `new` the fields that the system has set and that a manifest lacks: uid, times, generation, the
+/// pod's node, the priority, the service account and debug containers.
 pub fn carry_over(old: &Object, new: &mut Object) {
     let before = old.meta();
     if let Some(meta) = new.meta_mut() {
