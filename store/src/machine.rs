@@ -75,9 +75,10 @@ pub trait Replicator: Clone + Send + Sync + 'static {
     /// index.
     fn read_index(&self) -> impl Future<Output = Result<u64, ProposeError>> + Send;
 
-    /// Replaces this member's log and snapshots, so that its files have nothing that the state no longer has. The
-    /// replica proposes `idle`, a command without an effect, when it needs more entries for that.
-    fn renew_files(&self, _idle: Bytes) -> impl Future<Output = Result<(), ProposeError>> + Send {
+    /// Replaces this member's log and snapshot files, so that deleted and compacted values also leave the disk. Each
+    /// new snapshot needs a new log entry. To get these entries, the replica proposes `_no_op`, a command that must
+    /// have no effect.
+    fn renew_files(&self, _no_op: Bytes) -> impl Future<Output = Result<(), ProposeError>> + Send {
         std::future::ready(Ok(()))
     }
 

@@ -1,5 +1,6 @@
-//! Tests of the etcd API that `differential.rs` cannot make by comparing with etcd 3.4, or not fast enough: expiring
-//! leases, progress, limits, alarms, slow watchers, snapshots.
+//! Tests of the store's etcd API: expiring leases, progress of watches, limits, alarms, slow watchers and snapshots.
+//! `differential.rs` tests the rest by comparing the store with etcd 3.4. For the cases here, such a comparison is
+//! impossible or too slow.
 
 mod common;
 
@@ -51,8 +52,8 @@ async fn leases_run_out_and_take_their_keys_in_one_revision() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let granted = ours.client.grant(&PbLeaseGrantRequest { ttl: 1, id: 0 }).await.unwrap();
     assert_eq!(granted.ttl, 2, "the shortest there is");
-    let kept = ours.client.grant(&PbLeaseGrantRequest { ttl: 2, id: 7 }).await.unwrap();
-    for (key, lease) in [("b", granted.id), ("a", granted.id), ("c", kept.id)] {
+    let renewed = ours.client.grant(&PbLeaseGrantRequest { ttl: 2, id: 7 }).await.unwrap();
+    for (key, lease) in [("b", granted.id), ("a", granted.id), ("c", renewed.id)] {
         ours.client.put(&PbPutRequest { lease, ..put(key, "x") }).await.unwrap();
     }
     let mut watch = Watch::open(&ours, &all()).await;
@@ -102,7 +103,8 @@ async fn progress_comes_after_the_events_that_it_covers() {
         }
         seen += answer.events.len();
     }
-    // A watch that starts at a future revision delays the stream's progress response until that revision exists.
+    // A progress response (watch id -1) says that all watches of the stream are complete up to a revision. A watch that
+    // starts in the future delays this response until the store reaches the revision before that start.
     let future = WatchCreate { start_revision: 3_003, ..all() };
     watch.requests.send(future.request()).await.unwrap();
     assert!(watch.next().await.created);
@@ -200,9 +202,9 @@ async fn a_client_that_asks_for_much_and_goes_without_reading_leaves_nothing() {
     let watch = Watch::open(&ours, &all()).await;
     // Sends until the server reads no more requests. The server may also end the connection, because too many requests
     // wait there.
-    let ask = || tokio::time::timeout(Duration::from_secs(5), watch.requests.send(all().request()));
+    let send_request = || tokio::time::timeout(Duration::from_secs(5), watch.requests.send(all().request()));
     let mut asked = 0;
-    while matches!(ask().await, Ok(Ok(()))) {
+    while matches!(send_request().await, Ok(Ok(()))) {
         asked += 1;
     }
     assert!(asked > 1_000, "only {asked} requests were taken");
@@ -245,7 +247,7 @@ async fn what_is_too_large_is_refused_with_etcds_words() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let too_large = refused(ours.client.put(&put("a", vec![0; 1_600_000])).await);
     assert_eq!(too_large, (Code::InvalidArgument, "etcdserver: request is too large".to_owned()));
-    // With the code OUT_OF_RANGE, clients would take this for a compacted revision.
+    // The code must not be OUT_OF_RANGE, because etcd's clients read that code as "the revision was compacted".
     let (code, text) = refused(ours.client.put(&put("a", vec![0; 3 << 20])).await);
     assert!(code == Code::ResourceExhausted && text.contains("received message larger than max"), "{code:?}: {text}");
     let unknown_sort = PbRangeRequest { key: b"a".to_vec(), sort_order: 3, ..Default::default() };
@@ -291,7 +293,7 @@ async fn a_long_range_sees_one_revision_while_writers_go_on() {
         };
         ours.client.txn(&PbTxnRequest { success: (0..100).map(op).collect(), ..Default::default() }).await.unwrap();
     }
-    // One transaction always writes both the first and the last key.
+    // Each transaction writes both the first and the last key. So a consistent read finds the same revision in both.
     let both = |i: u32| {
         let op = |key: &str| PbTxnRequestOp { request: Some(PbTxnOpRequest::RequestPut(put(key, i.to_string()))) };
         PbTxnRequest { success: vec![op("k00000"), op("k09999")], ..Default::default() }
@@ -354,8 +356,8 @@ async fn what_is_not_there_says_so() {
 
 #[tokio::test]
 async fn the_health_service_says_whether_the_process_works_and_knows_its_services() {
-    // The test has no types for the health service's messages. It uses others with the same field numbers: the key of a
-    // put is the service's name, and the member of an alarm is the status.
+    // The test has no types for the health service's messages, so it uses etcd's messages with the same encoding.
+    // `PbPutRequest::key` carries the service's name, and `PbAlarmMember::member_id` the status (1 is SERVING).
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     ours.replica.lose_leader();
     let check = async |service: &str| {
@@ -394,8 +396,8 @@ async fn whoever_logs_in_is_told_that_nobody_needs_to() {
     let answer: Result<PbAuthenticateResponse, _> = ours.client.unary("/etcdserverpb.Auth/Authenticate", login).await;
     let not_enabled = "etcdserver: authentication is not enabled".to_owned();
     assert_eq!(refused(answer), (Code::FailedPrecondition, not_enabled));
-    // If authentication were on, field 2 of the response would be a number. In the message type that the test uses,
-    // this field is text, so decoding would fail.
+    // The test decodes the response as another message type, whose field 2 is the text `token`. The real field 2 is the
+    // flag `enabled`, which is sent only if it is true. So decoding succeeds only if authentication is off.
     let status: PbAuthenticateResponse =
         ours.client.unary("/etcdserverpb.Auth/AuthStatus", PbAuthEnableRequest::default()).await.unwrap();
     assert_eq!(status.token, "", "it is off");
@@ -406,7 +408,7 @@ async fn the_client_port_answers_probes_over_plain_http() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let whole = common::FullStore::start().await;
     whole.client.put(&put("a", vec![0; 100_000])).await.unwrap();
-    let ask = async |request: &str| {
+    let send_request = async |request: &str| {
         let mut stream = tokio::net::TcpStream::connect(whole.address).await.unwrap();
         let request = format!("{request} HTTP/1.1\r\nHost: store\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
@@ -421,10 +423,10 @@ async fn the_client_port_answers_probes_over_plain_http() {
         ("GET /version", "200 OK", "{\"etcdserver\":\"3.5.13+minipod\",\"etcdcluster\":\"3.5.0\"}"),
         ("POST /health", "405 Method Not Allowed", "Method Not Allowed\n"),
     ] {
-        let answer = ask(request).await;
+        let answer = send_request(request).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}\r\n")) && answer.ends_with(body), "{request}: {answer}");
     }
-    // Both sizes are those of the state. On the disk, the log alone is larger.
+    // The quota applies to the stored keys and values, so both fields must report their size and not that of the files.
     let status = whole.client.status(&PbStatusRequest::default()).await.unwrap();
     assert_eq!(status.db_size, status.db_size_in_use, "the quota is held against the state");
 }

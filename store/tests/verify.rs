@@ -1,4 +1,5 @@
-//! `verify` must find an error in a directory whose records and files are all undamaged.
+//! Tests `admin::verify`, which checks the data directory of a stopped store. It must notice that files contradict each
+//! other, even if each file has a correct checksum.
 
 #[path = "processes/server.rs"]
 mod server;
@@ -19,7 +20,7 @@ async fn snapshots_that_contradict_each_other_are_found() {
     server.args = ["--snapshot-count", "40"].map(str::to_owned).to_vec();
     server.start();
     let mut client = server.client().await;
-    // Writes until the store has two snapshots besides its first one.
+    // Writes keys until two snapshots are on disk and the initial snapshot (index 1) has been removed.
     let deadline = std::time::Instant::now() + Duration::from_secs(60);
     let snap = server.dir.join("snap");
     let snapshots = || -> Vec<std::path::PathBuf> {
@@ -35,14 +36,14 @@ async fn snapshots_that_contradict_each_other_are_found() {
         number += 1;
     }
     server.terminate();
-    let whole = minipod_store::admin::verify(&server.dir).expect("it is whole");
-    assert_eq!(whole.keys, 7);
+    let report = minipod_store::admin::verify(&server.dir).expect("it is whole");
+    assert_eq!(report.keys, 7);
 
-    // Replaces the newest snapshot by one with an additional key. The file itself is valid, but the older snapshot and
-    // the log lead to another state.
+    // Replaces the newest snapshot by one with an additional key. The file itself is valid, but replaying the log on
+    // top of the older snapshot gives a state without that key.
     let newest = snapshots().pop().expect("a snapshot");
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let files = Snapshots::new(disk, &snap, whole.identity.cluster_id).expect("snapshots");
+    let files = Snapshots::new(disk, &snap, report.identity.cluster_id).expect("snapshots");
     let name = newest.file_name().and_then(|name| name.to_str()).expect("a name").to_owned();
     let (index, term) = parse_name(&name).expect("index and term");
     let reader = files.open(index, term).expect("whole");

@@ -1,4 +1,5 @@
-//! Saves a snapshot from a running member to a file.
+//! Saves a snapshot (a backup of the whole store) to a file. A running store server sends the snapshot in pieces, and
+//! the last bytes are a checksum.
 
 use super::remote::RemoteError;
 use sha2::{Digest, Sha256};
@@ -18,8 +19,8 @@ pub struct Saved {
 /// An older file with this name stays until then. Only the file's owner can read it.
 #[derive(Debug)]
 pub struct SnapshotDownload {
-    /// The incomplete file. It is removed when this is dropped.
-    part: PathBuf,
+    /// The temporary file, `<file>.part`. Dropping the download removes it.
+    temporary: PathBuf,
     file: PathBuf,
     out: File,
     check: DigestCheck,
@@ -35,17 +36,17 @@ impl SnapshotDownload {
     /// Starts to save a snapshot to `file`.
     ///
     /// # Errors
-    /// When no file can be created beside it.
+    /// When the temporary file cannot be created in the directory of `file`.
     pub fn create(file: &Path) -> Result<Self, RemoteError> {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(".part");
-        let part = file.with_file_name(name);
-        // The snapshot contains Secrets, so it needs a new file with mode 0600. A file that an interrupted save has
-        // left may be readable by others.
-        let _ = std::fs::remove_file(&part);
-        let created = File::options().write(true).create_new(true).mode(0o600).open(&part);
-        let out = created.map_err(file_error("create", &part))?;
-        Ok(Self { part, file: file.to_owned(), out, check: DigestCheck::default(), bytes: 0 })
+        let temporary = file.with_file_name(name);
+        // The snapshot contains Secrets, so the file must have mode 0600. `open` sets the mode only of a new file, so a
+        // file left by an interrupted download is removed first.
+        let _ = std::fs::remove_file(&temporary);
+        let created = File::options().write(true).create_new(true).mode(0o600).open(&temporary);
+        let out = created.map_err(file_error("create", &temporary))?;
+        Ok(Self { temporary, file: file.to_owned(), out, check: DigestCheck::default(), bytes: 0 })
     }
 
     /// Adds the next piece.
@@ -53,7 +54,7 @@ impl SnapshotDownload {
     /// # Errors
     /// When it cannot be written.
     pub fn take(&mut self, piece: &[u8]) -> Result<(), RemoteError> {
-        self.out.write_all(piece).map_err(file_error("write", &self.part))?;
+        self.out.write_all(piece).map_err(file_error("write", &self.temporary))?;
         self.check.update(piece);
         self.bytes += piece.len() as u64;
         Ok(())
@@ -64,12 +65,12 @@ impl SnapshotDownload {
     /// # Errors
     /// When the snapshot is damaged or cannot be written. No new file is left then.
     pub fn finish(mut self, endpoint: &str) -> Result<Saved, RemoteError> {
-        if !std::mem::take(&mut self.check).fits() {
+        if !std::mem::take(&mut self.check).is_valid() {
             let problem = "its digest does not fit what arrived: it was cut off or changed on the way";
             return Err(RemoteError::Arrived { endpoint: endpoint.to_owned(), problem });
         }
-        self.out.sync_all().map_err(file_error("sync", &self.part))?;
-        std::fs::rename(&self.part, &self.file).map_err(file_error("name", &self.file))?;
+        self.out.sync_all().map_err(file_error("sync", &self.temporary))?;
+        std::fs::rename(&self.temporary, &self.file).map_err(file_error("name", &self.file))?;
         let dir = self.file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(file_error("sync", dir))?;
         Ok(Saved { bytes: self.bytes })
@@ -79,7 +80,7 @@ impl SnapshotDownload {
 impl Drop for SnapshotDownload {
     fn drop(&mut self) {
         // After a successful save, this file does not exist any more.
-        let _ = std::fs::remove_file(&self.part);
+        let _ = std::fs::remove_file(&self.temporary);
     }
 }
 
@@ -99,7 +100,7 @@ impl DigestCheck {
         self.tail.drain(..content_len);
     }
 
-    fn fits(self) -> bool {
+    fn is_valid(self) -> bool {
         self.tail.len() == 32 && self.hasher.finalize().as_slice() == self.tail
     }
 }
@@ -114,17 +115,17 @@ mod tests {
         let mut whole = content.clone();
         whole.extend_from_slice(&Sha256::digest(&content));
         for piece in [1, 7, 31, 32, 33, 1_000, whole.len()] {
-            let fits = |bytes: &[u8]| {
+            let is_valid = |bytes: &[u8]| {
                 let mut tail = DigestCheck::default();
                 bytes.chunks(piece).for_each(|piece| tail.update(piece));
-                tail.fits()
+                tail.is_valid()
             };
-            assert!(fits(&whole), "pieces of {piece}");
-            assert!(!fits(&whole[..whole.len() - 1]), "cut off, pieces of {piece}");
+            assert!(is_valid(&whole), "pieces of {piece}");
+            assert!(!is_valid(&whole[..whole.len() - 1]), "cut off, pieces of {piece}");
             let mut changed = whole.clone();
             changed[100] ^= 1;
-            assert!(!fits(&changed), "changed, pieces of {piece}");
+            assert!(!is_valid(&changed), "changed, pieces of {piece}");
         }
-        assert!(!DigestCheck::default().fits(), "nothing is no snapshot");
+        assert!(!DigestCheck::default().is_valid(), "nothing is no snapshot");
     }
 }

@@ -233,7 +233,7 @@ impl Remote {
             source,
         })?;
         let made = Client::from_channel(etcd_client::Channel::Tonic(channel), None).await;
-        Ok(Self::with(made.map_err(|source| called("connect", &address, source))?, &address))
+        Ok(Self::with(made.map_err(|source| call_error("connect", &address, source))?, &address))
     }
 
     /// Waits for a client that the caller connects in its own way. `endpoint` is the member's name in errors.
@@ -246,7 +246,7 @@ impl Remote {
     ) -> Result<Self, RemoteError> {
         match tokio::time::timeout(TIMEOUT, client).await {
             Ok(Ok(client)) => Ok(Self { client, endpoint }),
-            Ok(Err(source)) => Err(called("connect", &endpoint, source)),
+            Ok(Err(source)) => Err(call_error("connect", &endpoint, source)),
             Err(_) => Err(RemoteError::Timeout { operation: "connect", endpoint, seconds: TIMEOUT.as_secs() }),
         }
     }
@@ -278,14 +278,14 @@ impl Remote {
         call: impl Future<Output = Result<T, etcd_client::Error>>,
     ) -> Result<T, RemoteError> {
         match tokio::time::timeout(timeout, call).await {
-            Ok(answer) => answer.map_err(|source| called(operation, &self.endpoint, source)),
+            Ok(answer) => answer.map_err(|source| call_error(operation, &self.endpoint, source)),
             Err(_) => {
                 Err(RemoteError::Timeout { operation, endpoint: self.endpoint.clone(), seconds: timeout.as_secs() })
             }
         }
     }
 
-    /// Makes the member write its database anew, without the compacted versions.
+    /// Makes the member rewrite its files, so that values which a compaction has removed also leave the disk.
     ///
     /// # Errors
     /// When the member does not answer within five minutes, which is enough for some gigabytes.
@@ -330,21 +330,21 @@ impl Remote {
     /// When the member does not answer.
     pub async fn status(&self) -> Result<MemberStatus, RemoteError> {
         let mut client = self.client.maintenance_client();
-        let said = self.ask("ask for the status", client.status()).await?;
-        let header = said.header();
+        let response = self.ask("ask for the status", client.status()).await?;
+        let header = response.header();
         let number = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
-        let alarms: Vec<Alarm> = said.errors().iter().filter_map(|text| parse_alarm(text)).collect();
-        let others = said.errors().iter().filter(|text| parse_alarm(text).is_none());
+        let alarms: Vec<Alarm> = response.errors().iter().filter_map(|text| parse_alarm(text)).collect();
+        let others = response.errors().iter().filter(|text| parse_alarm(text).is_none());
         Ok(MemberStatus {
             member_id: header.map_or(0, etcd_client::ResponseHeader::member_id),
-            leader_id: said.leader(),
-            version: said.version().to_owned(),
-            term: said.raft_term(),
-            applied_index: said.raft_applied_index(),
+            leader_id: response.leader(),
+            version: response.version().to_owned(),
+            term: response.raft_term(),
+            applied_index: response.raft_applied_index(),
             revision: header.map_or(0, etcd_client::ResponseHeader::revision),
-            size_bytes: number(said.db_size()),
-            used_bytes: number(said.raft_used_db_size()),
-            quota_bytes: number(said.db_size_quota()),
+            size_bytes: number(response.db_size()),
+            used_bytes: number(response.raft_used_db_size()),
+            quota_bytes: number(response.db_size_quota()),
             alarms,
             problems: others.map(|text| text.trim().to_owned()).collect(),
         })
@@ -356,8 +356,8 @@ impl Remote {
     /// When the member does not answer, or when the revision is compacted or does not exist yet.
     pub async fn hash(&self, revision: i64) -> Result<StateHash, RemoteError> {
         let mut client = self.client.maintenance_client();
-        let said = self.ask_within(LONG_TIMEOUT, "hash the keys", client.hash_kv(revision)).await?;
-        Ok(StateHash { hash: said.hash(), compacted: said.compact_version() })
+        let response = self.ask_within(LONG_TIMEOUT, "hash the keys", client.hash_kv(revision)).await?;
+        Ok(StateHash { hash: response.hash(), compacted: response.compact_version() })
     }
 
     /// Starts to read the member's whole state, as a snapshot file in pieces.
@@ -383,7 +383,7 @@ impl Remote {
     }
 }
 
-fn called(operation: &'static str, endpoint: &str, source: etcd_client::Error) -> RemoteError {
+fn call_error(operation: &'static str, endpoint: &str, source: etcd_client::Error) -> RemoteError {
     RemoteError::Call { operation, endpoint: endpoint.to_owned(), source: Box::new(source) }
 }
 

@@ -1,4 +1,5 @@
-//! The KV service, the health service, and the part of Auth that answers that authentication is off.
+//! Three gRPC services of the store's etcd API: KV (reads and writes of keys), the health service, and Auth, which only
+//! answers that authentication is off.
 
 use super::codec::{RawCodec, Reply};
 use super::{EtcdApi, REQUEST_OVERHEAD_BYTES, check};
@@ -18,7 +19,7 @@ use tonic::server::{Grpc, NamedService, UnaryService};
 use tonic::{Request, Response, Status};
 
 /// The names that the health service knows. The empty name is the whole server.
-const HEALTHY: [&str; 7] = [
+const SERVICE_NAMES: [&str; 7] = [
     "",
     "etcdserverpb.KV",
     "etcdserverpb.Watch",
@@ -150,7 +151,8 @@ impl<R: Replicator> EtcdApi<R> {
     async fn range(&self, metadata: &MetadataMap, body: &Bytes) -> Result<Reply, Status> {
         let range = Range::decode(body).map_err(malformed)?;
         if range.serializable {
-            // As in etcd, a learner can answer these reads from its own state.
+            // A serializable read may return stale data. So, as in etcd, even a learner (a member without a vote)
+            // answers it, which `admit` would refuse.
             self.check_leader(metadata)?;
             check::range(&range)?;
         } else {
@@ -183,20 +185,20 @@ impl<R: Replicator> EtcdApi<R> {
         Ok(self.reply(revision, answer))
     }
 
-    /// Executes a `TxnRequest` of this process. Returns the revision for the response's header, and the response
-    /// without the header.
+    /// Executes a `TxnRequest` for a caller in the same process, without gRPC. Returns the revision for the response's
+    /// header, and the response without the header.
     pub(crate) async fn transact(&self, body: &Bytes) -> Result<(i64, Bytes), Status> {
         self.admit(&MetadataMap::new())?;
         self.transaction(body).await
     }
 
     async fn transaction(&self, body: &Bytes) -> Result<(i64, Bytes), Status> {
-        let (reads, serializable, puts) = {
+        let (is_read_only, serializable, puts) = {
             let txn = Txn::decode(body).map_err(malformed)?;
             check::txn(&txn, self.config.max_txn_ops)?;
             (txn.is_read_only(), txn.is_serializable(), txn.puts())
         };
-        if !reads {
+        if !is_read_only {
             if puts {
                 self.check_quota(body.len()).await?;
             }
@@ -230,7 +232,7 @@ impl<R: Replicator> EtcdApi<R> {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
-        // Cancel safe: both only wait.
+        // Cancel safe: neither branch changes any state.
         tokio::select! {
             () = swept => Ok(()),
             () = self.stopping() => Err(Refused::Stopped.into()),
@@ -270,7 +272,7 @@ struct HealthCheck {
 fn health(body: &Bytes) -> Result<Reply, Status> {
     let check = HealthCheck::decode(body.as_ref())
         .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))?;
-    if !HEALTHY.contains(&check.service.as_str()) {
+    if !SERVICE_NAMES.contains(&check.service.as_str()) {
         return Err(Status::not_found(format!("unknown service {:?}", check.service)));
     }
     Ok(Reply { head: vec![1 << 3, 1], ..Reply::default() })

@@ -200,7 +200,7 @@ impl<R: Replicator> PbClusterService for EtcdApi<R> {
 }
 
 /// Runs long work on a separate thread, so that it delays no other calls.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     // This fails only when the runtime shuts down.
     tokio::task::spawn_blocking(work).await.map_err(|_| Refused::Stopped.into())
 }
@@ -243,7 +243,8 @@ impl<R: Replicator> PbMaintenanceService for EtcdApi<R> {
         Ok(Response::new(PbStatusResponse {
             header: Some(self.header(revision)),
             version: VERSION.to_owned(),
-            // Both sizes are those of the state, because the quota limits the state. The metrics have the size on disk.
+            // The quota applies to the keys and values in memory, so both `db_size` fields report their size. The
+            // metrics have the size on disk.
             db_size: bytes,
             leader: status.leader_id,
             raft_index: status.commit_index,
@@ -257,20 +258,21 @@ impl<R: Replicator> PbMaintenanceService for EtcdApi<R> {
         }))
     }
 
-    /// Removes the compacted versions from this member's files. Compaction alone frees their space in the quota.
+    /// Rewrites this member's files, so that values which a compaction has removed also leave the disk. Unlike in etcd,
+    /// this is not needed to get below the quota, because the quota counts only the state in memory.
     async fn defragment(&self, request: Request<PbDefragmentRequest>) -> Answer<PbDefragmentResponse> {
         self.check_leader(request.metadata())?;
         self.swept().await?;
-        // An empty transaction changes nothing, not even the revision.
-        let idle = crate::state::request_command(Kind::Txn, &[]);
-        self.replicator.renew_files(idle).await.map_err(Refused::from)?;
+        // `renew_files` needs a command without an effect. An empty transaction changes nothing, not even the revision.
+        let no_op = crate::state::request_command(Kind::Txn, &[]);
+        self.replicator.renew_files(no_op).await.map_err(Refused::from)?;
         Ok(Response::new(PbDefragmentResponse { header: Some(self.header(self.revision())) }))
     }
 
     async fn hash(&self, request: Request<PbHashRequest>) -> Answer<PbHashResponse> {
         self.check_leader(request.metadata())?;
         let hashing = self.shared.read().hashing(0)?;
-        let (hash, revision) = aside(move || hashing.finish()).await?;
+        let (hash, revision) = run_blocking(move || hashing.finish()).await?;
         Ok(Response::new(PbHashResponse { header: Some(self.header(revision)), hash }))
     }
 
@@ -280,7 +282,7 @@ impl<R: Replicator> PbMaintenanceService for EtcdApi<R> {
             let store = self.shared.read();
             (store.hashing(request.into_inner().revision)?, store.compacted(), store.revision())
         };
-        let (hash, hash_revision) = aside(move || hashing.finish()).await?;
+        let (hash, hash_revision) = run_blocking(move || hashing.finish()).await?;
         Ok(Response::new(PbHashKvResponse {
             header: Some(self.header(revision)),
             hash,
@@ -297,7 +299,7 @@ impl<R: Replicator> PbMaintenanceService for EtcdApi<R> {
             let store = self.shared.read();
             (store.exporting(), store.revision())
         };
-        let pieces = aside(move || exporting.start()).await?;
+        let pieces = run_blocking(move || exporting.start()).await?;
         let header = self.header(revision);
         let (mut hasher, mut remaining_bytes) = (Sha256::new(), pieces.bytes());
         // The last piece is the digest of the whole file, as etcd's clients expect.

@@ -51,7 +51,7 @@ pub struct Core<M, W> {
     pub(super) machine: M,
     pub(super) wal: Wal,
     pub(super) snapshots: Snapshots,
-    /// Raft's hard state and the epoch, for the next record of the log.
+    /// Raft's hard state and the epoch (the number of this member's starts), for the next record of the log.
     pub(super) state: State,
     pub(super) members: Membership,
     pub(super) sessions: Sessions,
@@ -62,9 +62,10 @@ pub struct Core<M, W> {
     /// The index of the newest snapshot on disk.
     pub(super) snapshot_index: u64,
     pub(super) snapshot_running: bool,
-    /// Snapshots are due until the oldest one on disk has this index, see [`Self::renew_files`].
+    /// While the oldest snapshot on disk has a lower index than this, the replica writes new snapshots to replace it.
+    /// [`Self::renew_files`] sets this to remove deleted data from the disk.
     pub(super) renew_to: u64,
-    /// Ticks until the replica writes a snapshot for a follower again, after an attempt has failed.
+    /// After a failed snapshot: the ticks until the replica tries again for a follower or for `renew_to`.
     pub(super) snapshot_pause_ticks: u32,
     pub(super) snapshot_bytes: u64,
     /// Bytes of the entries since the newest snapshot.

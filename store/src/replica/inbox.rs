@@ -23,9 +23,10 @@ pub enum Input {
     Change(ChangeRecord, Waiter),
     /// A member to remove because its data was lost.
     Replace(u64, Waiter),
-    /// A read to confirm.
+    /// A read that waits until this member has applied everything that is committed.
     Read(Waiter),
-    /// The files have to be replaced. The answer is [`Reply::Read`] with the index of [`super::Core::renew_files`].
+    /// A request to replace the log and snapshot files, so that deleted data leaves the disk. The answer is a
+    /// [`Reply::Read`] with the log index that [`super::Core::renew_files`] returns.
     RenewFiles(Waiter),
     /// A message from another member.
     Message(Message),

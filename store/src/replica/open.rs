@@ -71,7 +71,8 @@ impl<M: Machine, W> Core<M, W> {
         if state.hard.commit > log.last() {
             return Err(ReplicaError::Commit { dir: wal_dir, last: log.last(), commit: state.hard.commit });
         }
-        // The new epoch is durable before any proposal uses it.
+        // The epoch counts this member's starts, and tells its new proposals from those before the restart. So it must
+        // be durable before any proposal uses it.
         wal.append(&state, &[], &[])?;
         snapshots.remove_old(wal.snapshots())?;
         let mut core = Self::with(settings, machine, (wal, snapshots), (state, meta, log))?;
@@ -169,8 +170,8 @@ pub fn begin<M: Machine>(
     Ok(())
 }
 
-/// Restores the newest undamaged snapshot that the log continues. Returns an empty head if there is neither a snapshot
-/// nor an entry yet.
+/// Restores the newest undamaged snapshot that the log continues. Returns the snapshot's metadata, which is empty if
+/// there is neither a snapshot nor an entry yet.
 fn restore<M: Machine>(
     snapshots: &Snapshots,
     found: &Recovered,

@@ -1,4 +1,7 @@
 //! The thread that owns a replica, and [`Replica`], the handle through which all other code uses it.
+//!
+//! A *replica* is one member's copy of the store, which raft keeps equal to the others. A *learner* is a member without
+//! a vote. The *inbox* is the queue of work for the thread.
 
 use super::inbox::{Inbox, Input, Waiter};
 use super::members::Membership;
@@ -222,7 +225,7 @@ impl Replica {
         }
     }
 
-    async fn ask(&self, make: impl FnOnce(Waiter) -> Input) -> Result<Reply, ProposeError> {
+    async fn ask(&self, make_input: impl FnOnce(Waiter) -> Input) -> Result<Reply, ProposeError> {
         if self.inner.identity.get().is_none() {
             return Err(if self.inner.ended.borrow().is_some() {
                 ProposeError::Stopped
@@ -231,7 +234,7 @@ impl Replica {
             });
         }
         let (waiter, answer) = oneshot::channel();
-        self.inner.inbox.ask(make(waiter))?;
+        self.inner.inbox.ask(make_input(waiter))?;
         answer.await.map_err(|_| ProposeError::Stopped)
     }
 
@@ -369,12 +372,13 @@ impl Replicator for Replica {
         }
     }
 
-    async fn renew_files(&self, idle: Bytes) -> Result<(), ProposeError> {
-        // Without a leader this fails, before a new segment takes space.
+    async fn renew_files(&self, no_op: Bytes) -> Result<(), ProposeError> {
+        // The renewal needs a leader. This read checks for one first, so that a futile attempt does not create a new
+        // log file.
         self.read_index().await?;
         let Reply::Read(index) = self.ask(Input::RenewFiles).await? else { return Err(ProposeError::Stopped) };
         while self.inner.published.oldest_snapshot.load(Ordering::Acquire) < index {
-            self.propose(idle.clone()).await?;
+            self.propose(no_op.clone()).await?;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         Ok(())

@@ -9,11 +9,11 @@ use crate::wal::Marker;
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Snapshot, SnapshotMetadata};
 
-/// A snapshot is also due after this many bytes of entries, even if they are few. In both cases the log must first have
-/// half the size of the last snapshot, so that a large state is not written again and again.
+/// A snapshot is due after `snapshot_entries` new log entries, or after this many bytes of them. In both cases the new
+/// entries must also reach half the size of the last snapshot, so that a large state is not written again and again.
 const SNAPSHOT_LOG_BYTES: u64 = 128 << 20;
-/// Pause after a failed snapshot before a waiting follower causes the next one. On a full disk each attempt takes the
-/// remaining space, so attempts must not follow each other directly.
+/// Pause after a failed snapshot before a requested one (for a follower, or by `renew_files`) is tried. On a full disk
+/// each attempt takes the remaining space, so attempts must not follow each other directly.
 const SNAPSHOT_PAUSE_TICKS: u32 = 50;
 
 /// A snapshot to write outside of the replica's thread.
@@ -43,9 +43,9 @@ impl SnapshotJob {
 }
 
 impl<M: Machine, W> Core<M, W> {
-    /// Begins to replace all files by ones that have only the present state and later entries. Returns an index: the
-    /// old files are gone when [`Self::oldest_snapshot`] has reached it. That needs two more entries, because the two
-    /// snapshots on disk have different indexes.
+    /// Begins to replace all log and snapshot files, so that data which was removed from the state also leaves the
+    /// disk. Returns a log index: the old files are gone when [`Self::oldest_snapshot`] has reached it. The replica
+    /// keeps two snapshots with different indexes, so it must apply two more entries before both are replaced.
     ///
     /// # Errors
     /// When the log cannot be written.

@@ -1,4 +1,6 @@
-//! The write-ahead log on disk: segments of records. Each batch is one record and one sync.
+//! The write-ahead log of raft entries. It consists of numbered files, the *segments*, which contain *records*. One
+//! record has the entries of one write and raft's state, and needs one sync. It can also have *markers*, each of which
+//! says that a snapshot exists at some index. An *installed* snapshot is one that came from the leader.
 //!
 //! Every record is durable before the next one is written. So a crash can tear only the last record, and the next start
 //! removes it. An invalid record with a valid one after it is damage, and the start fails.
@@ -305,8 +307,9 @@ impl Wal {
         Ok(())
     }
 
-    /// Continues in a new segment although the present one is not full. Returns the highest index in the older
-    /// segments. They are removed when both snapshots have reached it.
+    /// Continues in a new segment although the present one is not full, so that the present one can be removed sooner.
+    /// Returns the highest entry index in the closed segments. The log removes these segments once its oldest snapshot
+    /// includes that index.
     ///
     /// # Errors
     /// As [`Self::append`].
