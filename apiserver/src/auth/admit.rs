@@ -1,4 +1,5 @@
-//! The checks of one request, in their order: the login, impersonation, and the rights that the table lists.
+//! The checks of one request, in their order: the login, impersonation, and the rights that [`super::table`] lists for
+//! the call.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use super::{
 /// The checks of one request, and what they have found out. The audit log reads this, after a refusal too.
 #[derive(Default)]
 pub(super) struct Admission {
-    /// Whether to find the rights of an administrator's request too, which no decision needs.
+    /// Whether the server has an audit log. The log needs `rights` even for an administrator, whose rights are not
+    /// checked.
     pub is_audited: bool,
     /// The user who has logged in.
     pub user: Option<Arc<User>>,
@@ -64,7 +66,7 @@ impl Admission {
         Ok(caller)
     }
 
-    /// The user whose rights count.
+    /// The user to authorize: the impersonated user if there is one, and otherwise the user who has logged in.
     async fn find_user(&mut self, access: &Access, login: &Login, head: &Parts) -> Result<Arc<User>, Status> {
         let user = access.identify(login, &head.headers).await?;
         self.user = Some(Arc::clone(&user));
@@ -80,7 +82,7 @@ impl Admission {
         if caller.is_master() { Ok(()) } else { access.check(&caller.user, &self.rights) }
     }
 
-    /// Reads something from the first message, which stays in the body.
+    /// Applies the decoder `read` to the request's first message. The message stays in the body for the service.
     async fn read<T>(
         &mut self,
         body: &mut Body,

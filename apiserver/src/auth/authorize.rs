@@ -16,7 +16,8 @@ impl Access {
     /// Checks that a user has all these rights.
     ///
     /// # Errors
-    /// PERMISSION_DENIED for the first right that is missing, with a role that has it. An empty list is refused too.
+    /// PERMISSION_DENIED for the first missing right; the message names a role that would grant it. An empty `rights`
+    /// is refused too.
     pub fn check(&self, user: &User, rights: &[Right]) -> Result<(), Status> {
         if rights.is_empty() {
             return Err(Status::permission_denied("the request names no object, so no role allows it"));
@@ -50,7 +51,7 @@ impl Access {
         }
         let wanted = match resource {
             "nodes" => return name == node,
-            // A watch by name would go on with a later pod of this name on another node.
+            // A node may only `get` a pod by name. A watch would also show a later pod of that name on another node.
             "pods" if verb == "get" => {
                 return self.cache.get(Kind::Pod, &format!("{namespace}/{name}")).is_some_and(|pod| pod.node() == node);
             }

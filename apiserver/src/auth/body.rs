@@ -16,7 +16,7 @@ use tonic::{
 
 use crate::wire::REQUEST_LIMIT_BYTES;
 
-/// Bytes before each message: whether it is compressed, and its length.
+/// Size of the prefix of each gRPC message: one byte that says whether it is compressed, and four for its length.
 pub const HEAD: usize = 5;
 
 /// Whether the body of a request has messages of gRPC.

@@ -8,7 +8,8 @@ use tonic::Status;
 /// The login that a connection has by itself. A request can also bring a bearer token.
 #[derive(Debug, Clone)]
 pub enum Login {
-    /// The connection came through the plain port, which only the machine's root or the operator's network can reach.
+    /// The port without TLS has admitted the client, which therefore has all rights. That port admits root on this
+    /// machine, or everybody if the operator has named its address.
     Root,
     /// The client has shown a valid certificate.
     Certificate(Arc<Certificate>),
@@ -29,7 +30,7 @@ pub struct Peer {
     pub login: Login,
 }
 
-/// The caller of a request. The guard adds it to the extensions of each request that it lets through.
+/// The caller of a request. The middleware in [`super::guard`] adds it to each request that it lets through.
 #[derive(Debug, Clone)]
 pub struct Caller {
     /// The user.

@@ -1,7 +1,8 @@
 //! Accepts connections, and finds out who is at the other end.
 //!
-//! The secure port speaks TLS. The plain port is for programs of the first release, see [`PlainRule`]. A client that is
-//! not let in still gets an answer to its requests, which says why and what to do.
+//! A *door* is a listening port. The secure port speaks TLS. The plain port has no TLS and exists for programs of
+//! version 0.1.0, see [`PlainRule`]. A refused client keeps its connection, so that its requests get an error with the
+//! reason.
 
 use std::{
     io,
@@ -27,11 +28,11 @@ use super::caller::{Login, Peer};
 use crate::plain_door;
 
 /// Time limit for the TLS handshake of a client.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after a failed accept. It usually fails because the process has too many open files.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Number of accepted connections that wait for the server to take them.
-const ACCEPTED: usize = 64;
+const ACCEPT_QUEUE_LENGTH: usize = 64;
 /// The first byte of every TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
 
@@ -80,7 +81,7 @@ impl Doors {
     /// Makes an empty collection, and the stream of its connections for the server.
     #[must_use]
     pub fn new() -> (Doors, mpsc::Receiver<io::Result<Connection>>) {
-        let (sender, receiver) = mpsc::channel(ACCEPTED);
+        let (sender, receiver) = mpsc::channel(ACCEPT_QUEUE_LENGTH);
         (Doors { sender }, receiver)
     }
 
@@ -131,12 +132,12 @@ impl Door {
         };
         let mut first = [0];
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        timeout(HANDSHAKE, stream.peek(&mut first)).await.map_err(late)??;
+        timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await.map_err(late)??;
         if first != [TLS_HANDSHAKE] {
             return plain(stream, Login::WithoutTls);
         }
         let acceptor = TlsAcceptor::from(Arc::clone(config));
-        let stream = timeout(HANDSHAKE, acceptor.accept(stream)).await.map_err(late)??;
+        let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.map_err(late)??;
         let login = match stream.get_ref().1.peer_certificates() {
             None | Some([]) => Login::None,
             Some(shown) => match clients.check(shown, SystemTime::now()) {
@@ -169,7 +170,8 @@ macro_rules! inner {
 
 impl AsyncRead for Connection {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        // A connection ends with its certificate. A daemon then connects again, and shows its renewed one.
+        // The server closes a connection when the client's certificate expires. An agent or a scheduler then connects
+        // again with its renewed certificate.
         if matches!(&self.peer.login, Login::Certificate(shown) if shown.not_after < SystemTime::now()) {
             return Poll::Ready(Err(io::Error::other("the client's certificate has expired")));
         }

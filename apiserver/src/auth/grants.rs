@@ -46,7 +46,8 @@ impl Access {
             Kind::ClusterRole => {
                 policy.may_write_cluster_role(user, old.and_then(|old| old.read().ok()).as_ref(), &new.read()?)
             }
-            // Both kinds have the same fields. A change of the metadata alone grants nothing.
+            // Both kinds of bindings have the same fields, so both are read as `RoleBinding`. A change of the metadata
+            // alone grants nothing and needs no check.
             Kind::RoleBinding | Kind::ClusterRoleBinding if old.is_none_or(|old| old.content != new.content) => {
                 let namespace = if kind.namespaced() { new.meta().namespace.as_str() } else { "" };
                 policy.may_bind(user, namespace, &new.read::<RoleBinding>()?.role_ref)
@@ -56,7 +57,8 @@ impl Access {
     }
 }
 
-/// Refuses content with a second kind or second metadata. The check of rights would read one, and the store the other.
+/// A document keeps `apiVersion`, `kind` and `metadata` apart from its JSON content. This refuses content that repeats
+/// them, because the check of rights would read one value and the store would use the other.
 fn check_content(document: &Document) -> Result<(), ApiError> {
     let fields = document.fields().unwrap_or_default();
     match ["apiVersion", "kind", "metadata"].into_iter().find(|name| fields.contains_key(*name)) {

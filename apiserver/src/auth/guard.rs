@@ -23,7 +23,8 @@ use tower::Layer;
 use super::{Access, Caller, admit::Admission, audit::AuditLog, body::is_grpc, plain_http, reviews::Review};
 use crate::notes;
 
-/// Most warnings in one answer, and the most characters of each. Clients accept 8 KiB of headers or more.
+/// Maximum number of warnings in one answer, and of characters in each. Warnings are sent as headers, and some clients
+/// accept only 8 KiB of headers.
 const WARNINGS: (usize, usize) = (4, 1_500);
 
 /// Puts the guard before all services.
@@ -37,7 +38,8 @@ struct Shared {
 }
 
 impl GuardLayer {
-    /// A guard that decides by `access`. `open_port`: the address of a plain port at which everybody gets in.
+    /// A guard that decides by `access`. `open_port` is the address of a port that needs no login, if there is one.
+    /// Answers to List carry it in a header, so that clients can warn about it.
     #[must_use]
     pub fn new(access: Arc<Access>, audit: Option<AuditLog>, open_port: Option<SocketAddr>) -> GuardLayer {
         let open_port = open_port.and_then(|address| address.to_string().parse().ok());
@@ -74,7 +76,8 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        // The service that was polled must take this request, so the clone stays here.
+        // Only the instance on which `poll_ready` was called is ready. So it takes the request, and its clone stays in
+        // `self`.
         let clone = self.clone();
         Box::pin(std::mem::replace(self, clone).answer(request))
     }

@@ -29,7 +29,8 @@ impl Access {
                 Err(refusal)
             }
             Login::Certificate(certificate) => {
-                // Administrators must get in while the store is down, to repair it.
+                // Administrators skip these checks, which need data from the store: they must be able to log in and
+                // repair a store that is down.
                 if !certificate.user.is_in(MASTERS) {
                     self.roles.known().await?;
                     self.check_revoked(certificate)?;

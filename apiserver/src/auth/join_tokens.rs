@@ -51,7 +51,7 @@ pub struct TokenRecord {
     /// The name of the daemon that the token is for.
     #[prost(string, tag = "2")]
     pub daemon: String,
-    /// The end of the token, seconds since 1970.
+    /// When the token expires, in seconds since 1970.
     #[prost(int64, tag = "3")]
     pub expires_s: i64,
     /// The number of machines that may use the token.
@@ -70,8 +70,8 @@ impl TokenRecord {
         TokenRecord { secret_hash: hash(token), daemon, expires_s, uses, machines: Vec::new() }
     }
 
-    /// Decides whether a machine may use the token now. Returns the daemon that the token is for, and whether the
-    /// record has changed.
+    /// Checks that a machine may use the token now, and records the use. Returns the daemon that the token is for, and
+    /// whether the record has changed. A repeated request of the same machine does not change it.
     ///
     /// # Errors
     /// The reason why the machine may not use it.

@@ -63,7 +63,7 @@ impl Access {
         self.cache.trouble()
     }
 
-    /// Checks that a certificate is not one of a node that was deleted after its issue.
+    /// Refuses a node's certificate if the node was deleted after the certificate was issued.
     fn check_revoked(&self, certificate: &Certificate) -> Result<(), Status> {
         let Some(node) = certificate.user.node_name() else { return Ok(()) };
         let issued = certificate.issued.duration_since(std::time::SystemTime::UNIX_EPOCH).unwrap_or_default();

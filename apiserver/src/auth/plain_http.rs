@@ -9,7 +9,8 @@ pub const ISSUER: &str = "/.well-known/openid-configuration";
 /// The keys with which other services check these tokens.
 pub const KEYS: &str = "/openid/v1/jwks";
 
-/// The answer to a request with a login; `None` for other paths.
+/// The answer for the paths [`ISSUER`] and [`KEYS`], which need a login. `None` for other paths, and while this server
+/// has no key for tokens.
 #[must_use]
 pub fn with_login(path: &str, tokens: Option<&TokenKey>) -> Option<http::Response<Body>> {
     let tokens = tokens?;

@@ -1,4 +1,5 @@
-//! Kubernetes' reviews as JSON over HTTPS. With them other services ask whose a token is, and what a user may do.
+//! Serves Kubernetes' TokenReview and access reviews as JSON over HTTPS. With them, other services ask which user a
+//! token belongs to, and what a user may do.
 
 use http_body_util::{BodyExt, Limited};
 use minipod_identity::{
@@ -23,7 +24,7 @@ const LIMIT_BYTES: usize = 1 << 20;
 /// The kinds of reviews.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Review {
-    /// Asks whose a token is.
+    /// Asks which user a token belongs to.
     Token,
     /// Asks what any user may do.
     SubjectAccess,
@@ -153,10 +154,10 @@ fn access_status(access: &Access, user: &User, spec: &Spec) -> Result<Json, Stat
 }
 
 impl Access {
-    /// Says whose a token is. The token must be for one of these services; none: for the API server.
+    /// Finds the user of a token. The token must be valid for one of `audiences`; an empty list means the API server.
     pub async fn review_token(&self, token: &str, mut audiences: Vec<String>) -> ReviewTokenResponse {
         let wanted: Vec<&str> = audiences.iter().map(String::as_str).collect();
-        // The tokens of the provider are logins for the API server alone.
+        // A token of the OpenID Connect provider is valid only for the API server, so other audiences skip this check.
         let of_provider =
             if wanted.is_empty() || wanted.contains(&API) { self.user_of_provider(token).await } else { None };
         let found = match of_provider {

@@ -1,4 +1,5 @@
-//! The roles and bindings by which this server decides. They come from the cache.
+//! Builds the *policy* by which this server authorizes requests, from the RBAC roles and bindings in its cache of the
+//! store.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -16,21 +17,21 @@ use crate::cache::Cache;
 /// The kinds of roles and bindings.
 pub const KINDS: [Kind; 4] = [Kind::Role, Kind::ClusterRole, Kind::RoleBinding, Kind::ClusterRoleBinding];
 /// How long a request waits for a server that has just started to read its store.
-const FIRST_READ: Duration = Duration::from_secs(2);
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The roles and bindings of the cluster.
 pub struct Roles {
     cache: Arc<Cache>,
     /// `None` until the cache has the content of the store.
     policy: watch::Sender<Option<Arc<Policy>>>,
-    /// The lock also keeps an older policy from replacing a newer one.
+    /// Locked during a whole [`Roles::refresh`], so that a slow call cannot replace a newer policy with an older one.
     source: Mutex<Source>,
 }
 
-/// What the present policy was made from.
+/// The inputs of the present policy. A refresh does nothing while they are unchanged.
 #[derive(Default)]
 struct Source {
-    /// The revisions of all roles and bindings; `None`: the policy has to be made in any case.
+    /// The revisions of all roles and bindings. `None` forces the next refresh to build a policy.
     revisions: Option<Vec<i64>>,
     are_defaults_stored: bool,
 }
@@ -46,7 +47,7 @@ impl Roles {
         self.policy.borrow().clone().unwrap_or_default()
     }
 
-    /// Tells of each new policy.
+    /// Subscribes to changes of the policy.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<Option<Arc<Policy>>> {
         self.policy.subscribe()
@@ -55,7 +56,7 @@ impl Roles {
     /// Checks that the server has read its store. Before that it knows neither roles nor revoked certificates.
     pub(super) async fn known(&self) -> Result<(), Status> {
         if self.policy.borrow().is_some()
-            || tokio::time::timeout(FIRST_READ, self.changes().wait_for(Option::is_some)).await.is_ok()
+            || tokio::time::timeout(FIRST_READ_TIMEOUT, self.changes().wait_for(Option::is_some)).await.is_ok()
         {
             return Ok(());
         }
@@ -71,7 +72,8 @@ impl Roles {
         }
         source.revisions = revisions;
         let mut cluster = cluster_objects(cache);
-        // The default objects that the server is about to create count already, so that nobody waits for the write.
+        // The server writes the default roles and bindings at its start. The policy includes them before that, so that
+        // requests need not wait for the write.
         if !source.are_defaults_stored {
             let missing = reconcile(&cluster, &defaults()).create;
             cluster.roles.extend(missing.roles);

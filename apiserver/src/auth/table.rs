@@ -33,7 +33,8 @@ pub struct Right {
     pub namespace: String,
     /// The object's name; empty if the call is not about one object.
     pub name: String,
-    /// For a list or watch of pods: the one node whose pods it selects. That node needs no role.
+    /// For a list or watch that selects the pods of one node: the node's name. That node may make the call without a
+    /// role.
     pub pods_of_node: String,
 }
 
@@ -52,9 +53,10 @@ pub enum Needs {
     Nothing,
     /// Any login.
     Login,
-    /// The caller's own certificate. A token or impersonation must not lead to a login that outlasts it.
+    /// The caller's own certificate. This protects the renewal of certificates: a short-lived token or an impersonation
+    /// must not yield a long-lived certificate.
     Certificate,
-    /// The right for this review, which is no call of gRPC.
+    /// The right to create this review (such as a TokenReview). Reviews come as JSON over HTTPS, not as gRPC.
     Review(Review),
     /// All rights that the function reads from the call's first message.
     Rights(fn(&[u8]) -> Result<Vec<Right>, DecodeError>),
@@ -62,8 +64,8 @@ pub enum Needs {
     Node(fn(&[u8]) -> Result<String, DecodeError>),
     /// The certificate of any node. The service checks that the call belongs to the node.
     AnyNode,
-    /// The group `system:masters`, which the certificates of API servers have. The service also checks a key from the
-    /// store. That key alone is not enough, because every snapshot has it.
+    /// The group `system:masters`, which the certificates of API servers have. The service also checks a secret that
+    /// API servers share through the store. That secret alone is not enough, because every backup of the store has it.
     ApiServer,
 }
 
@@ -186,7 +188,7 @@ pub fn needs(path: &str) -> Option<Needs> {
             "Images/Save" => Rights(|_| Ok(vec![own("get", "images")])),
             "Images/Prune" | "Images/Remove" => Rights(|_| Ok(vec![own("delete", "images")])),
             "Stores/Status" => Rights(|_| Ok(vec![own("get", "stores")])),
-            // A snapshot has everything, Secrets too.
+            // The verb is not `get`, because a snapshot contains all data, including Secrets.
             "Stores/Snapshot" => Rights(|_| Ok(vec![own("create", "stores")])),
             "Stores/AddMember" | "Stores/RemoveMember" => Rights(|_| Ok(vec![own("update", "stores")])),
 
@@ -216,8 +218,9 @@ pub fn needs(path: &str) -> Option<Needs> {
             }),
             "Nodes/Tunnel" => AnyNode,
             "ClusterKeys/Rotate" => Rights(|_| Ok(vec![own("update", "clusterkeys")])),
-            // The verb is not `get`, so that a role that reads everything does not get the key of the CA. The key in
-            // the request of an API server is not enough, because every snapshot of the store has it.
+            // These calls return the CA's private key. The verb is not `get`, so that a role that may read everything
+            // does not allow them. API servers need the right too: the secret in their requests is no proof, because
+            // every backup of the store has it.
             "ClusterKeys/Export" | "Relays/SharedFiles" => Rights(|_| Ok(vec![own("export", "clusterkeys")])),
             "Relays/Relay" | "Relays/KeyState" | "StorePeers/Status" => ApiServer,
             _ => return None,
@@ -233,7 +236,8 @@ pub fn needs(path: &str) -> Option<Needs> {
     ["/grpc.health.v1.Health/", "/grpc.reflection."].iter().any(|prefix| path.starts_with(prefix)).then_some(Login)
 }
 
-/// The holder of a join token can become its daemon. An API server gets the key of the CA, and with it every right.
+/// The rights to create a join token. A token lets its holder log in as a scheduler or an API server, so the creator
+/// must already have that power. For an API server this means every right, because it gets the CA's key.
 fn join_token(bytes: &[u8]) -> Result<Vec<Right>, DecodeError> {
     let of_daemon = match Daemon::parse(&CreateJoinTokenRequest::decode(bytes)?.daemon) {
         Some(Daemon::ApiServer) => Some(Right::new("*", "*", "*")),

@@ -19,14 +19,14 @@ use super::Access;
 /// How long a request waits for an account or a pod that another API server may have created a moment ago.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
-/// A token that somebody wants.
+/// The parameters of a new token.
 #[derive(Debug, Clone, Default)]
 pub struct WantedToken {
-    /// The service account and the object that the token ends with.
+    /// The service account, and optionally a pod, Secret or node. The token is valid only while these objects exist.
     pub objects: Bound,
     /// The services that will check the token; empty: the API server.
     pub audiences: Vec<String>,
-    /// Seconds until the token ends; 0: one hour.
+    /// Seconds until the token expires; 0: one hour.
     pub seconds: i64,
 }
 
@@ -60,7 +60,8 @@ impl Access {
         Ok(TokenResponse { token, authority, expires: Some(Time::from_unix(claims.exp, 0)) })
     }
 
-    /// Checks a token for one of these services; none: for the API server. The objects of the token must exist.
+    /// Checks that a token is valid for one of `audiences` (empty: the API server), and that the objects it is bound to
+    /// still exist.
     ///
     /// # Errors
     /// The reason why the token is no login.
@@ -91,7 +92,7 @@ impl Access {
             (Kind::ServiceAccount, Some(&objects.serviceaccount)),
             (Kind::Pod, objects.pod.as_ref()),
             (Kind::Secret, objects.secret.as_ref()),
-            // A pod's token names the pod's node too, but ends with the pod alone.
+            // A pod's token also names the pod's node, but stays valid if only the node is deleted.
             (Kind::Node, objects.node.as_ref().filter(|_| objects.pod.is_none())),
         ];
         let named = all.into_iter().filter_map(|(kind, id)| Some((kind, id?)));

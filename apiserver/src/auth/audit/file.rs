@@ -7,11 +7,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A file that only its owner can read. The bytes of one write stay together.
+/// A log file that only its owner can read. One write is never split between two files.
 pub struct RotatingFile {
     path: PathBuf,
     file: File,
-    /// 0: no limit.
+    /// The size at which a new file begins; 0: no limit.
     limit_bytes: u64,
     /// The number of full files to keep; 0: all.
     backups: usize,
@@ -50,7 +50,7 @@ impl Write for RotatingFile {
             self.rotate()?;
             size = 0;
         }
-        // On a full disk half a line would spoil the next one too.
+        // Undo a partial write, as on a full disk. Otherwise the next line would be appended to half a line.
         self.file.write_all(bytes).inspect_err(|_| drop(self.file.set_len(size)))?;
         Ok(bytes.len())
     }

@@ -1,4 +1,4 @@
-//! The Policy of `audit.k8s.io/v1`. The first rule that matches a request says how much the log gets. Pure.
+//! The Policy of `audit.k8s.io/v1`. The first rule that matches a request says how much the audit log records. No I/O.
 
 use minipod_identity::User;
 use minipod_proto::manifest;
@@ -34,12 +34,12 @@ pub struct Policy {
     omit_stages: Vec<Stage>,
     #[serde(rename = "metadata")]
     _metadata: IgnoredAny,
-    /// Objects have no managed fields here.
+    /// Accepted and ignored, because minipod's objects have no `managedFields`.
     #[serde(rename = "omitManagedFields")]
     _omit_managed_fields: bool,
 }
 
-/// An empty list matches everything.
+/// A rule matches a request if each of its lists does. An empty list matches everything.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct Rule {
@@ -65,7 +65,7 @@ struct Resources {
 }
 
 /// A request as the rules see it.
-pub struct Asked<'a> {
+pub struct RequestAttributes<'a> {
     pub user: &'a User,
     pub verb: &'a str,
     pub path: &'a str,
@@ -74,7 +74,7 @@ pub struct Asked<'a> {
 }
 
 impl Policy {
-    /// The policy without a file: the outcome of every request.
+    /// The default policy. It logs the metadata and the outcome of every request.
     pub fn everything() -> Policy {
         let rules = vec![Rule { level: Some(Level::Metadata), ..Rule::default() }];
         Policy { rules, omit_stages: vec![Stage::RequestReceived], ..Policy::default() }
@@ -105,8 +105,8 @@ impl Policy {
     }
 
     /// The level of a request, and the stages without an event; `None` if the request stays out of the log.
-    pub fn decide(&self, asked: &Asked) -> Option<(Level, Vec<Stage>)> {
-        let rule = self.rules.iter().find(|rule| rule.matches(asked))?;
+    pub fn decide(&self, request: &RequestAttributes) -> Option<(Level, Vec<Stage>)> {
+        let rule = self.rules.iter().find(|rule| rule.matches(request))?;
         let level = rule.level.filter(|level| *level != Level::None)?;
         Some((level, [&self.omit_stages[..], &rule.omit_stages].concat()))
     }
@@ -117,37 +117,38 @@ impl Rule {
         !self.resources.is_empty() || !self.namespaces.is_empty()
     }
 
-    fn matches(&self, asked: &Asked) -> bool {
-        let is_path =
-            |own: &String| own.strip_suffix('*').map_or(own == asked.path, |start| asked.path.starts_with(start));
-        let is_target = match asked.object {
-            None => !self.is_for_objects() && admits(&self.paths, is_path),
+    fn matches(&self, request: &RequestAttributes) -> bool {
+        let is_path = |pattern: &String| {
+            pattern.strip_suffix('*').map_or(pattern == request.path, |start| request.path.starts_with(start))
+        };
+        let is_target = match request.object {
+            None => !self.is_for_objects() && is_empty_or_any(&self.paths, is_path),
             Some(object) => {
                 self.paths.is_empty()
-                    && admits(&self.namespaces, |namespace| *namespace == object.namespace)
-                    && admits(&self.resources, |resources| resources.matches(object))
+                    && is_empty_or_any(&self.namespaces, |namespace| *namespace == object.namespace)
+                    && is_empty_or_any(&self.resources, |resources| resources.matches(object))
             }
         };
         is_target
-            && admits(&self.users, |name| *name == asked.user.name)
-            && admits(&self.user_groups, |group| asked.user.is_in(group))
-            && admits(&self.verbs, |verb| verb == asked.verb)
+            && is_empty_or_any(&self.users, |name| *name == request.user.name)
+            && is_empty_or_any(&self.user_groups, |group| request.user.is_in(group))
+            && is_empty_or_any(&self.verbs, |verb| verb == request.verb)
     }
 }
 
 impl Resources {
     fn matches(&self, object: &Right) -> bool {
-        let is_resource = |own: &String| match own.split_once('/') {
-            None => own == "*" || (*own == object.resource && object.subresource.is_empty()),
+        let is_resource = |pattern: &String| match pattern.split_once('/') {
+            None => pattern == "*" || (*pattern == object.resource && object.subresource.is_empty()),
             Some((resource, "*")) => resource == object.resource,
             Some((resource, part)) => (resource == "*" || resource == object.resource) && part == object.subresource,
         };
         (self.group == "*" || self.group == object.group)
-            && admits(&self.resources, is_resource)
-            && admits(&self.resource_names, |name| *name == object.name)
+            && is_empty_or_any(&self.resources, is_resource)
+            && is_empty_or_any(&self.resource_names, |name| *name == object.name)
     }
 }
 
-fn admits<T>(list: &[T], matches: impl Fn(&T) -> bool) -> bool {
+fn is_empty_or_any<T>(list: &[T], matches: impl Fn(&T) -> bool) -> bool {
     list.is_empty() || list.iter().any(matches)
 }

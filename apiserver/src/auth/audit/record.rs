@@ -1,4 +1,5 @@
-//! Follows a request from the guard's decision to the end of its answer, and makes its events.
+//! Writes the audit events of one request, from its authorization (by [`crate::auth::guard`]) to the end of its answer.
+//! Each *target*, an object that the request is about, gets its own events.
 
 use std::{
     pin::Pin,
@@ -21,7 +22,7 @@ use tonic::{
 
 use super::{
     AuditLog,
-    policy::{Asked, Level, Stage},
+    policy::{Level, RequestAttributes, Stage},
     targets::{self, Target},
 };
 use crate::{
@@ -30,13 +31,13 @@ use crate::{
 };
 
 /// Most objects of one request in the log. The services refuse a request with more.
-const MOST_TARGETS: usize = 8_192;
+const MAX_TARGETS: usize = 8_192;
 /// Most objects of a refused request in the log, so that a user without rights cannot flood it with few requests.
-const MOST_REFUSED: usize = 8;
-/// Most characters of a text that the caller has chosen.
-const MOST_CHARS: usize = 1_024;
+const MAX_REFUSED_TARGETS: usize = 8;
+/// Texts that come from the caller, such as names, are truncated to this many characters.
+const MAX_CHARS: usize = 1_024;
 /// The calls that can last long. They have an event when their answer begins.
-const LONG: [&str; 8] = ["Watch", "Logs", "Exec", "Attach", "PortForward", "Copy", "Session", "Answer"];
+const LONG_RUNNING_CALLS: [&str; 8] = ["Watch", "Logs", "Exec", "Attach", "PortForward", "Copy", "Session", "Answer"];
 
 /// A request that has not ended. Dropping it writes the last events, so a caller who leaves early is in the log too.
 pub(in crate::auth) struct Record {
@@ -54,7 +55,7 @@ pub(in crate::auth) struct Record {
 
 /// A target that the policy wants in the log.
 struct Entry {
-    /// Its place in the request.
+    /// The target's position in the request, which is also that of its result in the answer to CreateMany.
     index: usize,
     target: Target,
     level: Level,
@@ -74,30 +75,31 @@ impl AuditLog {
     pub(in crate::auth) fn begin(
         self: &Arc<Self>,
         head: &Parts,
-        found: Admission,
+        admission: Admission,
         refusal: Option<&Status>,
     ) -> Option<Box<Record>> {
         let (path, method) = (head.uri.path(), head.method.as_str().to_ascii_lowercase());
         let call = path.strip_prefix("/minipod.v1.Objects/").unwrap_or_default();
-        let user = found.user.unwrap_or_else(|| User::anonymous().into());
-        let allowed = found.rights.first().filter(|_| refusal.is_none());
-        let all = allowed.and_then(|right| targets::of_message(call, &found.message, right));
-        let all = all.unwrap_or_else(|| targets::of_rights(found.rights));
+        let user = admission.user.unwrap_or_else(|| User::anonymous().into());
+        let allowed = admission.rights.first().filter(|_| refusal.is_none());
+        let all = allowed.and_then(|right| targets::of_message(call, &admission.message, right));
+        let all = all.unwrap_or_else(|| targets::of_rights(admission.rights));
         let entries = all.into_iter().enumerate().filter_map(|(index, target)| {
             let object = target.right.as_ref();
             let verb = object.map_or(method.as_str(), |right| right.verb);
-            let (level, omitted) = self.policy.decide(&Asked { user: &user, verb, path, object })?;
+            let (level, omitted) = self.policy.decide(&RequestAttributes { user: &user, verb, path, object })?;
             Some(Entry { index, target, level, omitted })
         });
-        let entries: Vec<Entry> = entries.take(if refusal.is_some() { MOST_REFUSED } else { MOST_TARGETS }).collect();
+        let entries: Vec<Entry> =
+            entries.take(if refusal.is_some() { MAX_REFUSED_TARGETS } else { MAX_TARGETS }).collect();
         if entries.is_empty() {
             return None;
         }
         let record = Box::new(Record {
             log: Arc::clone(self),
-            common: common_fields(head, &user, found.impersonated.as_deref(), refusal),
+            common: common_fields(head, &user, admission.impersonated.as_deref(), refusal),
             entries,
-            is_long: path.rsplit('/').next().is_some_and(|name| LONG.contains(&name)),
+            is_long: path.rsplit('/').next().is_some_and(|name| LONG_RUNNING_CALLS.contains(&name)),
             status: status_of(Code::Cancelled, ""),
             answer_type: AnswerType::of(call),
             answer: Vec::new(),
@@ -130,11 +132,11 @@ fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal
         "apiVersion": "audit.k8s.io/v1",
         "auditID": uuid::Uuid::new_v4().to_string(),
         // The query stays out, because some clients put tokens there.
-        "requestURI": cut(head.uri.path()),
-        "verb": cut(head.method.as_str()).to_ascii_lowercase(),
+        "requestURI": truncate(head.uri.path()),
+        "verb": truncate(head.method.as_str()).to_ascii_lowercase(),
         "user": shown(user),
         "sourceIPs": sources,
-        "userAgent": cut(head.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default()),
+        "userAgent": truncate(head.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default()),
         "requestReceivedTimestamp": now(),
         "annotations": {"authorization.k8s.io/decision": if refusal.is_some() { "forbid" } else { "allow" }},
     });
@@ -142,7 +144,7 @@ fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal
         fields["impersonatedUser"] = shown(other);
     }
     if let Some(refusal) = refusal {
-        fields["annotations"]["authorization.k8s.io/reason"] = cut(refusal.message()).into();
+        fields["annotations"]["authorization.k8s.io/reason"] = truncate(refusal.message()).into();
     }
     if peer.is_some_and(|peer| matches!(peer.login, Login::Root)) {
         fields["annotations"]["minipod.dev/port"] = "plain".into();
@@ -165,7 +167,7 @@ impl Record {
         if self.is_long {
             self.write(Stage::ResponseStarted);
         }
-        answer.map(|body| Body::new(Followed { body, record: Some(self) }))
+        answer.map(|body| Body::new(AuditedBody { body, record: Some(self) }))
     }
 
     /// Writes an event for each target.
@@ -184,7 +186,7 @@ impl Record {
         event["level"] = json!(entry.level);
         event["stage"] = json!(stage);
         event["stageTimestamp"] = json!(now());
-        // Only the answer has a name that the server has generated.
+        // Prefer the name in the answer: with `generateName`, the request has none.
         let name = answer.map(|object| &object.meta().name).or(result.map(|result| &result.name));
         self.describe(&mut event, &entry.target, name.filter(|name| !name.is_empty()));
         if stage == Stage::RequestReceived {
@@ -218,13 +220,13 @@ impl Record {
         ];
         event["verb"] = right.verb.into();
         event["objectRef"] =
-            fields.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key, cut(text))).collect();
+            fields.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key, truncate(text))).collect();
         if target.is_dry_run {
             event["annotations"]["minipod.dev/dry-run"] = "true".into();
         }
-        let is_meant =
+        let is_about_target =
             |one: &&Violation| right.resource == "pods" && one.namespace == right.namespace && one.pod == *name;
-        if let Some(violation) = self.violations.iter().find(is_meant) {
+        if let Some(violation) = self.violations.iter().find(is_about_target) {
             event["annotations"]["pod-security.kubernetes.io/audit-violations"] = violation.text.as_str().into();
         }
     }
@@ -245,13 +247,13 @@ fn status_of(code: Code, message: &str) -> Json {
         status["reason"] = reason.into();
     }
     if code == Code::PermissionDenied {
-        status["message"] = cut(message).into();
+        status["message"] = truncate(message).into();
     }
     status
 }
 
-fn cut(text: &str) -> String {
-    text.chars().take(MOST_CHARS).collect()
+fn truncate(text: &str) -> String {
+    text.chars().take(MAX_CHARS).collect()
 }
 
 fn now() -> MicroTime {
@@ -259,12 +261,12 @@ fn now() -> MicroTime {
 }
 
 /// The body of an answer in gRPC. Its trailers have the outcome.
-struct Followed {
+struct AuditedBody {
     body: Body,
     record: Option<Box<Record>>,
 }
 
-impl http_body::Body for Followed {
+impl http_body::Body for AuditedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -276,7 +278,8 @@ impl http_body::Body for Followed {
             }
             if let Some(status) = frame.trailers_ref().and_then(Status::from_header_map) {
                 record.status = status_of(status.code(), status.message());
-                // The log has the outcome before the caller does.
+                // Dropping the record writes the last events. So they are in the log before the caller sees the
+                // outcome.
                 self.record = None;
             }
         }

@@ -1,4 +1,5 @@
-//! Finds the objects that a request is about. Content of requests and answers gets into the log only through this file.
+//! Finds the objects that a request is about (its *targets*), for the audit log. The content of requests and answers
+//! reaches the log only through this file, which keeps Secrets out.
 
 use minipod_proto::{
     Kind,
@@ -12,7 +13,7 @@ use crate::auth::table::{Right, of_object};
 /// An object that a request is about.
 #[derive(Default)]
 pub struct Target {
-    /// `None` for a request that is not about objects.
+    /// The right that the request needs, which names the verb and the object. `None`: the request is not about objects.
     pub right: Option<Right>,
     pub is_dry_run: bool,
     object: Option<Object>,
@@ -34,43 +35,45 @@ pub fn of_rights(rights: Vec<Right>) -> Vec<Target> {
     rights.into_iter().map(|right| Target { right: Some(right), ..Target::default() }).collect()
 }
 
-/// The targets of a call of the service Objects, if its message says more than its rights. `right`: the first of these.
+/// Reads the targets from the message of a call of the service Objects. `right` is the first right that the call needs.
+/// `None` if the message adds nothing to [`of_rights`].
 pub fn of_message(call: &str, message: &[u8], right: &Right) -> Option<Vec<Target>> {
-    let whole = |object: Object, is_dry_run| {
+    let target_with_object = |object: Object, is_dry_run| {
         let right = Right { name: object.meta().name.clone(), ..of_object(right.verb, right.subresource, &object) };
         Target { right: Some(right), is_dry_run, object: Some(object), patch: None }
     };
-    let named = |is_dry_run| Target { right: Some(right.clone()), is_dry_run, ..Target::default() };
+    let target_by_name = |is_dry_run| Target { right: Some(right.clone()), is_dry_run, ..Target::default() };
     Some(match call {
         "Create" => {
             let request = CreateRequest::decode(message).ok()?;
-            vec![whole(request.object?, request.dry_run)]
+            vec![target_with_object(request.object?, request.dry_run)]
         }
         "CreateMany" => {
             let request = CreateManyRequest::decode(message).ok()?;
-            request.objects.into_iter().map(|object| whole(object, request.dry_run)).collect()
+            request.objects.into_iter().map(|object| target_with_object(object, request.dry_run)).collect()
         }
         "Update" | "UpdateStatus" | "UpdateEphemeralContainers" => {
             let request = UpdateRequest::decode(message).ok()?;
-            vec![whole(request.object?, request.dry_run)]
+            vec![target_with_object(request.object?, request.dry_run)]
         }
         "Patch" => {
             let request =
-                PatchRequest::decode(message).ok().filter(|request| is_shown(Kind::from_name(&request.kind)))?;
-            vec![Target { patch: serde_json::from_slice(&request.merge_patch).ok(), ..named(false) }]
+                PatchRequest::decode(message).ok().filter(|request| may_log(Kind::from_name(&request.kind)))?;
+            vec![Target { patch: serde_json::from_slice(&request.merge_patch).ok(), ..target_by_name(false) }]
         }
-        "Resize" => vec![named(ResizeRequest::decode(message).ok()?.dry_run)],
-        "Evict" => vec![named(EvictRequest::decode(message).ok()?.dry_run)],
+        "Resize" => vec![target_by_name(ResizeRequest::decode(message).ok()?.dry_run)],
+        "Evict" => vec![target_by_name(EvictRequest::decode(message).ok()?.dry_run)],
         _ => return None,
     })
 }
 
 /// An object as JSON, if the log may have it.
 pub fn shown(object: &Object) -> Option<Json> {
-    is_shown(object.kind_of()).then(|| serde_json::to_value(object).ok()).flatten()
+    may_log(object.kind_of()).then(|| serde_json::to_value(object).ok()).flatten()
 }
 
-/// An unknown kind may be a misspelt Secret.
-fn is_shown(kind: Option<Kind>) -> bool {
+/// Whether the log may have the content of this kind. Secrets stay out, and so does an unknown kind, which may be a
+/// misspelt `Secret`.
+fn may_log(kind: Option<Kind>) -> bool {
     kind.is_some_and(|kind| kind != Kind::Secret)
 }

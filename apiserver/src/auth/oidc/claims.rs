@@ -1,4 +1,4 @@
-//! Finds the user in the claims of a token whose signature is good. Pure.
+//! Finds the user in the claims of an OpenID Connect token. The caller has verified the signature. No I/O.
 
 use minipod_identity::User;
 use serde_json::Value as Json;
@@ -7,15 +7,15 @@ use super::OidcArgs;
 
 /// How far the provider's clock may be ahead, seconds.
 const CLOCK_SKEW_S: i64 = 300;
-/// Names with this beginning belong to the cluster. Who may name a group at the provider must not become a node or an
-/// administrator by that.
+/// Tokens cannot give users or groups with this prefix, which the cluster reserves. Otherwise anybody who can create a
+/// group at the provider could become a node or an administrator.
 const RESERVED: &str = "system:";
 
 /// The user, or the reason why the token is no login.
 pub fn user(args: &OidcArgs, claims: &Json, now_s: i64) -> Result<User, String> {
     check(args, claims, now_s)?;
     let groups = match &args.oidc_groups_claim {
-        Some(claim) => texts(&claims[claim]).ok_or_else(|| wrong(claims, claim, "a text or a list of texts"))?,
+        Some(claim) => texts(&claims[claim]).ok_or_else(|| claim_error(claims, claim, "a text or a list of texts"))?,
         None => Vec::new(),
     };
     let prefix = args.oidc_groups_prefix.as_deref().unwrap_or_default();
@@ -26,16 +26,16 @@ pub fn user(args: &OidcArgs, claims: &Json, now_s: i64) -> Result<User, String> 
 fn check(args: &OidcArgs, claims: &Json, now_s: i64) -> Result<(), String> {
     let client = args.oidc_client_id.as_deref().unwrap_or_default();
     if !texts(&claims["aud"]).is_some_and(|audiences| audiences.contains(&client)) {
-        return Err(wrong(claims, "aud", client));
+        return Err(claim_error(claims, "aud", client));
     }
-    if claims["exp"].as_f64().ok_or_else(|| wrong(claims, "exp", "a time"))? <= now_s as f64 {
+    if claims["exp"].as_f64().ok_or_else(|| claim_error(claims, "exp", "a time"))? <= now_s as f64 {
         return Err("the token has expired; log in at the provider again".to_owned());
     }
     if claims["nbf"].as_f64().is_some_and(|begin| begin > (now_s + CLOCK_SKEW_S) as f64) {
         return Err("the token is not valid yet; compare the clocks of the provider and the API server".to_owned());
     }
     match args.oidc_required_claim.iter().find(|(claim, value)| claims[claim] != *value) {
-        Some((claim, value)) => Err(wrong(claims, claim, value)),
+        Some((claim, value)) => Err(claim_error(claims, claim, value)),
         None => Ok(()),
     }
 }
@@ -43,9 +43,9 @@ fn check(args: &OidcArgs, claims: &Json, now_s: i64) -> Result<(), String> {
 fn name(args: &OidcArgs, claims: &Json) -> Result<String, String> {
     let claim = args.oidc_username_claim.as_deref().unwrap_or("sub");
     let name = claims[claim].as_str().filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| wrong(claims, claim, "the user's name"))?;
+    let name = name.ok_or_else(|| claim_error(claims, claim, "the user's name"))?;
     if claim == "email" && claims.get("email_verified").is_some_and(|verified| verified.as_bool() != Some(true)) {
-        return Err(wrong(claims, "email_verified", "true"));
+        return Err(claim_error(claims, "email_verified", "true"));
     }
     let name = match args.oidc_username_prefix.as_deref().unwrap_or_default() {
         "" if claim != "email" => format!("{}#{name}", args.oidc_issuer.as_deref().unwrap_or_default()),
@@ -53,7 +53,7 @@ fn name(args: &OidcArgs, claims: &Json) -> Result<String, String> {
         prefix => format!("{prefix}{name}"),
     };
     if name.starts_with(RESERVED) {
-        return Err(wrong(claims, claim, "a name that does not begin with system:"));
+        return Err(claim_error(claims, claim, "a name that does not begin with system:"));
     }
     Ok(name)
 }
@@ -67,6 +67,6 @@ fn texts(claim: &Json) -> Option<Vec<&str>> {
     }
 }
 
-fn wrong(claims: &Json, claim: &str, wanted: &str) -> String {
+fn claim_error(claims: &Json, claim: &str, wanted: &str) -> String {
     format!("the token's claim {claim}: found {}: want {wanted}", claims[claim])
 }

@@ -12,7 +12,7 @@ pub struct Jwt<'a> {
     signature: Vec<u8>,
 }
 
-/// A public key of the provider.
+/// A public key of the OpenID Connect provider that issues the tokens.
 pub struct Key {
     id: Json,
     numbers: Numbers,
@@ -32,7 +32,7 @@ impl Jwt<'_> {
     }
 
     pub fn is_signed_by(&self, key: &Key) -> bool {
-        // `crit` lists extensions that the reader must know, and this one knows none.
+        // `crit` lists extensions that a verifier must understand. This code supports none, so it refuses such a token.
         if self.head.get("crit").is_some() || self.head.get("kid").is_some_and(|id| *id != key.id) {
             return false;
         }

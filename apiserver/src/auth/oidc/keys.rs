@@ -17,11 +17,12 @@ use super::jwt::{Jwt, Key};
 use crate::auth::{FlagError, plain_http::ISSUER};
 
 /// Shortest pause between two fetches, so that forged tokens cannot flood the provider.
-const PAUSE: Duration = Duration::from_secs(2);
-/// The age at which the server fetches the keys again, so that a withdrawn key ends.
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(2);
+/// The age at which the server fetches the keys again, so that it stops accepting a key that the provider has
+/// withdrawn.
 const MAX_AGE: Duration = Duration::from_secs(300);
 /// Time limit for each answer of the provider.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest answer of the provider, bytes. A key has about 2 KiB.
 const LIMIT_BYTES: usize = 1 << 20;
 
@@ -31,13 +32,13 @@ pub struct Keys {
     client: Client,
     /// The keys of the last fetch that succeeded. They stay in use while the provider is down.
     known: RwLock<Vec<Key>>,
-    /// The request that fetches holds this lock.
-    last: Mutex<Fetch>,
+    /// The last attempt to fetch the keys. Locked during a fetch, so that only one runs at a time.
+    last_fetch: Mutex<Fetch>,
 }
 
 #[derive(Default)]
 struct Fetch {
-    at: Option<Instant>,
+    finished_at: Option<Instant>,
     error: Option<String>,
 }
 
@@ -50,22 +51,22 @@ impl Keys {
             Some(file) => FlagError::new("oidc-ca-file", file.display(), error),
             None => FlagError::new("oidc-issuer", issuer, format!("{error}; name its CA with --oidc-ca-file")),
         })?;
-        Ok(Keys { issuer: issuer.to_owned(), client, known: RwLock::default(), last: Mutex::default() })
+        Ok(Keys { issuer: issuer.to_owned(), client, known: RwLock::default(), last_fetch: Mutex::default() })
     }
 
     /// Checks that the provider has signed a token.
     pub async fn verify(&self, token: &Jwt<'_>) -> Result<(), Status> {
         // Other requests go on with the known keys while one fetches.
-        if let Ok(mut last) = self.last.try_lock() {
-            self.refresh(&mut last, MAX_AGE).await;
+        if let Ok(mut last_fetch) = self.last_fetch.try_lock() {
+            self.refresh(&mut last_fetch, MAX_AGE).await;
         }
         if self.has_signed(token) {
             return Ok(());
         }
         let error = {
-            let mut last = self.last.lock().await;
-            self.refresh(&mut last, PAUSE).await;
-            last.error.clone()
+            let mut last_fetch = self.last_fetch.lock().await;
+            self.refresh(&mut last_fetch, MIN_FETCH_INTERVAL).await;
+            last_fetch.error.clone()
         };
         match error {
             _ if self.has_signed(token) => Ok(()),
@@ -81,16 +82,16 @@ impl Keys {
         self.known.read().unwrap_or_else(PoisonError::into_inner).iter().any(|key| token.is_signed_by(key))
     }
 
-    /// Fetches the keys if the last attempt is older than `age`. A fetch whose caller leaves does not count, or such
-    /// callers could keep a withdrawn key alive.
-    async fn refresh(&self, last: &mut Fetch, age: Duration) {
-        if last.at.is_some_and(|at| at.elapsed() < age) {
+    /// Fetches the keys if the last attempt is older than `age`. Only a finished attempt is recorded. Otherwise clients
+    /// that cancel their requests could prevent every refresh, and a withdrawn key would stay valid.
+    async fn refresh(&self, last_fetch: &mut Fetch, age: Duration) {
+        if last_fetch.finished_at.is_some_and(|finished_at| finished_at.elapsed() < age) {
             return;
         }
         let fetched = self.fetch().await.map(|keys| *self.known.write().unwrap_or_else(PoisonError::into_inner) = keys);
         let error =
             fetched.err().inspect(|error| tracing::warn!(issuer = self.issuer, error, "no keys of the provider"));
-        *last = Fetch { at: Some(Instant::now()), error };
+        *last_fetch = Fetch { finished_at: Some(Instant::now()), error };
     }
 
     async fn fetch(&self) -> Result<Vec<Key>, String> {
@@ -122,7 +123,7 @@ fn client(issuer: &Url, ca_file: Option<&Path>) -> Result<Client, Box<dyn std::e
     let trust = ca_file.map(std::fs::read_to_string).transpose()?.map_or(Trust::System, Trust::Authorities);
     let mut tls = Arc::unwrap_or_clone(tls::client(&trust, None)?);
     tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let client = Client::builder().tls_backend_preconfigured(tls).https_only(true).timeout(PATIENCE);
+    let client = Client::builder().tls_backend_preconfigured(tls).https_only(true).timeout(REQUEST_TIMEOUT);
     // The proxy of HTTPS_PROXY cannot reach a provider on this machine's loopback.
     let is_local = matches!(issuer.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
     Ok(if is_local { client.no_proxy() } else { client }.build()?)
