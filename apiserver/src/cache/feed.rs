@@ -1,4 +1,7 @@
 //! Keeps the cache up to date: it lists the store once, and then follows the store's watch.
+//!
+//! A *locked* Secret is one that this server cannot decrypt. Only a list updates the set of locked Secrets. So the task
+//! lists again when such a Secret changes, or when a key arrives that may decrypt it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +14,7 @@ use crate::storage::{PREFIX, Storage, StoreError};
 /// events. So it knows these changes, and clients can resume the watches that they had before the restart.
 const LOOK_BACK: i64 = 8_192;
 
-/// How often watchers get a bookmark.
+/// How often watchers get a bookmark, an event that only reports the present revision.
 const BOOKMARK: Duration = Duration::from_secs(10);
 
 /// The next step.
@@ -53,7 +56,7 @@ async fn run(cache: &Cache, storage: &Storage) {
                 keys.mark_unchanged();
                 list(cache, storage).await.map(|()| Step::Watch)
             }
-            // The watch may be dropped anywhere, because the list replaces everything.
+            // Cancelling `watch` is safe, because the list that follows replaces the whole cache.
             Step::Watch => tokio::select! {
                 ended = watch(cache, storage, &mut backoff) => ended.map(|()| Step::List),
                 _ = keys.changed(), if !cache.locked().is_empty() => Ok(Step::List),
@@ -100,7 +103,7 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Follows the store until the locked Secrets change.
+/// Applies the store's changes to the cache. Returns `Ok` when a change affects a locked Secret and needs a new list.
 async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Result<(), StoreError> {
     storage.cluster().await?;
     let locked = cache.locked();
@@ -108,7 +111,7 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
     loop {
         let trouble = cache.trouble().is_some();
         if trouble {
-            // An idle watch sends nothing. So one read shows that the store answers.
+            // A watch is silent while nothing changes, so it cannot show that the store is back. A read shows it.
             storage.revision().await?;
             cache.set_trouble(None);
             tracing::info!(revision = cache.revision(), "the store's changes are followed");

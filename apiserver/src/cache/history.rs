@@ -1,8 +1,8 @@
 //! Keeps past changes, as encoded bytes, so that a watch can resume after a broken connection.
 //!
 //! A decoded object takes about ten times the memory of its encoded bytes, so the history has only the bytes, and a
-//! resumed watch decodes them again. The counters of rules between pods read changes many times a second. For them the
-//! latest changes also stay decoded while such rules are checked ([`Recent`]).
+//! resumed watch decodes them again. The code that checks rules between pods, such as anti-affinity, reads changes many
+//! times a second. While it does, the latest changes also stay decoded ([`Recent`]).
 
 use std::{
     collections::VecDeque,

@@ -1,4 +1,5 @@
-//! The leases of nodes, as this server has seen them.
+//! The leases of nodes, as this server has seen them. A lease is the promise not to move a node's pods to other nodes
+//! for some time. Only *movable* pods, which are created again when their node is lost, need one.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,7 @@ pub struct LeaseSeen {
     pub revision: i64,
     /// The boot id of the machine that has the lease.
     pub boot_id: String,
-    at: Instant,
+    seen_at: Instant,
     lasts: Duration,
 }
 
@@ -34,14 +35,14 @@ impl LeaseSeen {
         LeaseSeen {
             revision,
             boot_id: record.boot_id,
-            at: Instant::now(),
+            seen_at: Instant::now(),
             lasts: Duration::from_millis(record.lasts_ms),
         }
     }
 
     /// How long the lease lasts from now on.
     pub fn rest(&self) -> Duration {
-        self.lasts.saturating_sub(self.at.elapsed())
+        self.lasts.saturating_sub(self.seen_at.elapsed())
     }
 }
 
@@ -51,8 +52,8 @@ impl Cache {
         self.read().leases.get(node).cloned()
     }
 
-    /// The leases that have ended, of nodes without a ledger, each with its revision. Such a node is deleted and has no
-    /// pods.
+    /// The expired leases that can be deleted, as node name and revision. Their nodes have no ledger (record of used
+    /// resources) any more, which means that they are deleted and have no pods.
     pub fn orphaned_leases(&self) -> Vec<(String, i64)> {
         let state = self.read();
         let orphaned =

@@ -1,6 +1,8 @@
-//! The Secrets that this server cannot decrypt. The cache has only their names. No reader may take them for missing.
+//! *Locked* Secrets are those that this server cannot decrypt. Its cache of the store has only their names. Readers
+//! must get an error for them, and must not conclude that they do not exist.
 //!
-//! They change only with a new list of the store, which ends all watches. So a watch that has begun misses nothing.
+//! The set changes only when the cache reloads the whole store, which ends all watches. So a watch needs to be checked
+//! only when it begins.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -43,7 +45,7 @@ impl Locked {
         self.0.contains(secret)
     }
 
-    /// The first locked Secret of a namespace; empty: of any namespace.
+    /// The first locked Secret in `namespace`, or in any namespace if `namespace` is empty.
     pub fn first_in(&self, namespace: &str) -> Option<&str> {
         let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
         self.0.range(prefix.clone()..).next().map(String::as_str).filter(|secret| secret.starts_with(&prefix))
@@ -67,7 +69,8 @@ impl Cache {
         Err(ApiError::Unavailable("the Secrets that this API server can decrypt have just changed; try again".into()))
     }
 
-    /// Calls `read`, which lists or begins to watch a kind in a namespace (empty: in all), if no object would be missing.
+    /// Calls `read` only if no locked Secret would be missing from its result. `read` lists or begins to watch `kind`
+    /// in `namespace` (empty: in all namespaces).
     ///
     /// # Errors
     /// UNAVAILABLE if this server cannot decrypt one of the objects.

@@ -1,6 +1,8 @@
 //! A copy of the store's objects in memory, and the watches on these objects.
 //!
-//! One task ([`feed`]) follows the store in the order of its revisions and is the only writer. Readers get `Arc`s.
+//! One task ([`feed`]) follows the store in the order of its revisions and is the only writer. Readers get `Arc`s. The
+//! cache also has the servers' own records, such as each node's *ledger* (its allocatable and used resources) and
+//! *session* (which API server its agent is connected to).
 //!
 //! Each change is decoded once. A watch event carries the store's own bytes with the resourceVersion appended, which
 //! protobuf merges into the message. So no event is encoded again, however many watchers get it. Watchers are indexed
@@ -54,9 +56,9 @@ pub struct ReplicaSeen {
     pub address: String,
     /// Nodes whose sessions it holds.
     pub nodes: Vec<String>,
-    /// The address at which other API servers call it; empty if it does not tell.
+    /// The address at which other API servers call it; empty for a server of version 0.1.0.
     pub relay: String,
-    /// The secret that they send with these calls.
+    /// The secret that other API servers must send with their calls to it.
     pub key: String,
     /// The address of its secure port, `HOST:PORT`; empty if it has none.
     pub secure: String,
@@ -77,15 +79,16 @@ pub struct SessionSeen {
     pub at: Instant,
 }
 
-/// The keys that protect rules between pods, as of one revision. Bindings compare them, see
+/// The store keys that protect rules between pods, such as anti-affinity, as of one revision. Two bindings that could
+/// break a rule together use the same *conflict key*, so that one of their transactions fails. See
 /// [`crate::rules::registered_rules`].
 #[derive(Debug, Clone)]
 pub struct RuleKeys {
     /// The revision of the cache when the keys were read.
     pub revision: i64,
-    /// The announced selectors of all rules.
+    /// The label selectors of all rules that are registered in the store.
     pub registered_rules: Arc<RegisteredRules>,
-    /// The revision at which the announcements were written last; 0: never.
+    /// The revision at which `registered_rules` was written last; 0: never.
     pub announced_at: i64,
     /// The revision of each conflict key's last write; 0: never.
     pub conflict_keys: [i64; CONFLICT_KEYS],
@@ -93,7 +96,7 @@ pub struct RuleKeys {
     pub held: [Option<Held>; CONFLICT_KEYS],
 }
 
-/// A server's hold on a conflict key.
+/// The reservation of a conflict key by an API server whose bindings keep losing against those of faster servers.
 #[derive(Debug, Clone)]
 pub struct Held {
     /// The id of the server's binder.
@@ -206,7 +209,8 @@ impl Cache {
         let _ = self.revision.subscribe().wait_for(|known| *known > revision).await;
     }
 
-    /// Waits until the record of the encryption, or the locked Secrets, may have changed. For one task only. Cancel safe.
+    /// Waits until the store's encryption settings, or the set of Secrets that this server cannot decrypt, may have
+    /// changed. Only one task may call this, because a change wakes only one. Cancel safe.
     pub async fn encryption_changed(&self) {
         self.encryption.notified().await;
     }
@@ -370,7 +374,8 @@ impl Cache {
         self.pending_writes.clear();
         let mut state = self.write();
         state.replace(decoded, revision);
-        // `check_locked` compares addresses, so an equal set stays.
+        // Keep the old `Arc` if the set is equal: `check_locked` compares pointers, and would take a new one for a
+        // change.
         if state.locked != locked {
             state.locked = locked;
         }

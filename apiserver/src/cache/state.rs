@@ -1,4 +1,5 @@
-//! The content of the cache. Pure; [`super::Cache`] keeps it under a lock.
+//! The content of the cache: the store's objects, the API servers' own records, and the open watches. No I/O;
+//! [`super::Cache`] keeps it under a lock.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque, btree_map},
@@ -47,8 +48,8 @@ pub struct Change {
 }
 
 impl Change {
-    /// Splits a write that replaces an object by another one of its name, as the move of a pod does. Watchers see a
-    /// deletion and a creation.
+    /// If a write replaces an object by one with the same name and another uid, splits the change into a deletion and a
+    /// creation. This happens when a pod moves away from a lost node.
     fn per_object(mut self) -> impl Iterator<Item = Change> {
         let (revision, after) = (self.revision, self.after.as_ref());
         let replaced =
@@ -69,7 +70,7 @@ impl Change {
     }
 }
 
-/// For a change without any state, which never occurs.
+/// A placeholder, so that [`Change::last`] need not panic. It is never used, because every change has a state.
 static NOTHING: std::sync::LazyLock<Arc<Entry>> = std::sync::LazyLock::new(|| {
     let object = Object::empty(Kind::Pod);
     Arc::new(Entry { object, key: String::new(), inner: bytes::Bytes::new(), revision: 0, spec_revision: 0 })
@@ -97,19 +98,19 @@ pub(super) struct State {
     pub pods_by_node: HashMap<String, BTreeSet<String>>,
     pub ledgers: HashMap<String, (Arc<Ledger>, i64)>,
     pub replicas: HashMap<String, ReplicaSeen>,
-    /// By node.
+    /// The API server that each node's agent is connected to, by node name.
     pub sessions: HashMap<String, SessionSeen>,
-    /// By node.
+    /// The leases, during which a node's pods must not move to other nodes, by node name.
     pub leases: HashMap<String, LeaseSeen>,
-    /// By node.
+    /// The machine and the revoked certificates of each node, by node name.
     pub identities: HashMap<String, NodeIdentity>,
     /// Counts of the pods of disruption budgets.
     pub counts: Counts,
-    /// The announced selectors of rules between pods, and the revision of the last announcement.
+    /// The selectors of the rules between pods, such as anti-affinity, and the revision of their last write.
     pub registered_rules: (Arc<RegisteredRules>, i64),
-    /// The revision of each conflict key's last write; 0: never.
+    /// The revision of each conflict key's last write; 0: never. See [`super::RuleKeys`] for conflict keys.
     pub conflict_keys: [i64; CONFLICT_KEYS],
-    /// The holds on conflict keys, by key.
+    /// The API server that has reserved each conflict key, if any.
     pub held: [Option<Held>; CONFLICT_KEYS],
     /// The revision at which the labels of any namespace changed last.
     pub namespaces_relabelled: i64,
@@ -167,10 +168,10 @@ pub struct NodeIdentity {
 /// A change with its value decoded.
 pub(super) struct Decoded {
     revision: i64,
-    what: What,
+    content: Record,
 }
 
-enum What {
+enum Record {
     Object(Kind, String, Option<Arc<Entry>>),
     Ledger(String, Option<Arc<Ledger>>),
     Replica(String, Option<ReplicaSummary>),
@@ -189,66 +190,69 @@ pub(super) fn decode_items(items: Vec<Item>) -> Vec<Decoded> {
 
 pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<Decoded> {
     let decoded = |event: &RawEvent| {
-        recognise(event, pending).or_else(|| decode(&event.key, event.value.as_deref(), event.revision))
+        take_own_write(event, pending).or_else(|| decode(&event.key, event.value.as_deref(), event.revision))
     };
     events.iter().filter_map(decoded).collect()
 }
 
 /// Takes the decoded form of an event's value, if this server wrote the value itself.
-fn recognise(event: &RawEvent, pending: &PendingWrites) -> Option<Decoded> {
+fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<Decoded> {
     let (decoded, value) = pending.take(&event.key, event.value.as_deref()?)?;
-    let what = match (keys::parse(&event.key), decoded) {
+    let content = match (keys::parse(&event.key), decoded) {
         (Parsed::Object(kind, key), DecodedValue::Object(object)) => {
             let entry = Entry::from_decoded(kind, key, *object, value, event.revision);
-            What::Object(kind, key.to_owned(), Some(Arc::new(entry)))
+            Record::Object(kind, key.to_owned(), Some(Arc::new(entry)))
         }
-        (Parsed::Ledger(node), DecodedValue::Ledger(ledger)) => What::Ledger(node.to_owned(), Some(ledger)),
+        (Parsed::Ledger(node), DecodedValue::Ledger(ledger)) => Record::Ledger(node.to_owned(), Some(ledger)),
         _ => return None,
     };
-    Some(Decoded { revision: event.revision, what })
+    Some(Decoded { revision: event.revision, content })
 }
 
 fn decode(key: &[u8], value: Option<&[u8]>, revision: i64) -> Option<Decoded> {
-    let what = match keys::parse(key) {
+    let content = match keys::parse(key) {
         Parsed::Object(kind, key) => {
             let entry = value.map(|value| Entry::decode(kind, key, value, revision)).transpose();
             // An object that cannot be decoded is invisible until the next write of its key.
             let entry = entry.inspect_err(|error| tracing::error!(%error, "an object is not served")).ok()?;
-            What::Object(kind, key.to_owned(), entry.map(Arc::new))
+            Record::Object(kind, key.to_owned(), entry.map(Arc::new))
         }
         Parsed::Ledger(node) => {
             let ledger = value.map(|value| Ledger::decode(value).map(Arc::new)).transpose();
-            What::Ledger(node.to_owned(), ledger.inspect_err(|error| tracing::error!(node, %error, "ledger")).ok()?)
+            Record::Ledger(node.to_owned(), ledger.inspect_err(|error| tracing::error!(node, %error, "ledger")).ok()?)
         }
         Parsed::Replica(id) => {
             let summary = value.map(ReplicaSummary::decode).transpose();
-            What::Replica(id.to_owned(), summary.inspect_err(|error| tracing::warn!(id, %error, "replica")).ok()?)
+            Record::Replica(id.to_owned(), summary.inspect_err(|error| tracing::warn!(id, %error, "replica")).ok()?)
         }
         Parsed::Session(node) => {
             let record = value.map(SessionRecord::decode).transpose();
-            What::Session(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "session")).ok()?)
+            Record::Session(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "session")).ok()?)
         }
         Parsed::NodeLease(node) => {
             let record = value.map(LeaseRecord::decode).transpose();
-            What::NodeLease(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "lease")).ok()?)
+            Record::NodeLease(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "lease")).ok()?)
         }
         Parsed::NodeIdentity(node) => {
             let record = value.map(NodeIdentity::decode).transpose();
-            What::NodeIdentity(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "identity")).ok()?)
+            Record::NodeIdentity(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "identity")).ok()?)
         }
-        // If the announcements cannot be decoded, they may match any pod.
-        Parsed::RegisteredRules => What::RegisteredRules(value.map(|value| {
+        // If the registered rules cannot be decoded, the safe assumption is that they match every pod.
+        Parsed::RegisteredRules => Record::RegisteredRules(value.map(|value| {
             RegisteredRules::decode(value).unwrap_or_else(|error| {
                 tracing::error!(%error, "the announcements of rules cannot be read: every binding writes the same conflict key");
                 RegisteredRules::everything()
             })
         })),
         Parsed::ConflictKey(number) => {
-            What::ConflictKey(number.parse().ok().filter(|number| *number < CONFLICT_KEYS)?, value.map(<[u8]>::to_vec))
+            Record::ConflictKey(
+                number.parse().ok().filter(|number| *number < CONFLICT_KEYS)?,
+                value.map(<[u8]>::to_vec),
+            )
         }
         Parsed::PodCidr(_) | Parsed::Unknown => return None,
     };
-    Some(Decoded { revision, what })
+    Some(Decoded { revision, content })
 }
 
 impl KindState {
@@ -430,28 +434,29 @@ impl State {
         self.namespaces_relabelled = revision;
         self.revision = revision;
         for one in decoded {
-            match one.what {
-                What::Object(kind, key, Some(entry)) => {
+            match one.content {
+                Record::Object(kind, key, Some(entry)) => {
                     self.index_pod(kind, &key, None, Some(&entry));
                     self.kinds[kind as usize].objects.insert(key, entry);
                 }
-                other => self.apply_aside(other, one.revision),
+                other => self.apply_internal_record(other, one.revision),
             }
         }
-        // This comes last, because a budget may be listed before its pods.
+        // Count the pods of the disruption budgets only now, because the list may have a budget before its pods.
         let budgets: Vec<Arc<Entry>> = self.kind(Kind::PodDisruptionBudget).objects.values().cloned().collect();
         budgets.iter().for_each(|entry| self.count(None, Some(entry)));
     }
 
-    /// Returns the number of watchers that were cut.
+    /// Applies changes and sends their events. Returns the number of watches that it has ended, because their clients
+    /// were too slow or gone.
     pub fn apply(&mut self, decoded: Vec<Decoded>, revision: i64) -> u64 {
         let mut cut = 0;
         let mut decoded = decoded.into_iter().peekable();
         while let Some(first) = decoded.next() {
             let at = first.revision;
-            let mut group = vec![first.what];
+            let mut group = vec![first.content];
             while let Some(next) = decoded.next_if(|next| next.revision == at) {
-                group.push(next.what);
+                group.push(next.content);
             }
             // After a break of the feed, the store may repeat changes that the cache has already.
             if at > self.revision {
@@ -463,11 +468,11 @@ impl State {
         cut
     }
 
-    fn apply_transaction(&mut self, group: Vec<What>, revision: i64) -> u64 {
+    fn apply_transaction(&mut self, group: Vec<Record>, revision: i64) -> u64 {
         let mut pending: HashMap<(Kind, u64), Vec<Delivery>> = HashMap::new();
-        for what in group {
-            let What::Object(kind, key, entry) = what else {
-                self.apply_aside(what, revision);
+        for content in group {
+            let Record::Object(kind, key, entry) = content else {
+                self.apply_internal_record(content, revision);
                 continue;
             };
             let Some(change) = self.change_object(kind, key, entry, revision) else { continue };
@@ -514,7 +519,7 @@ impl State {
                 let (before, after) = (present.get(), &entry);
                 let (old, new) = (before.object.meta(), after.object.meta());
                 let same_spec = old.uid == new.uid && old.generation == new.generation;
-                // This always works, because nobody else has the new entry yet.
+                // `get_mut` always succeeds, because the new entry is not shared yet.
                 if let Some(after) = Arc::get_mut(&mut entry).filter(|_| same_spec) {
                     after.spec_revision = before.spec_revision;
                 }
@@ -573,40 +578,40 @@ impl State {
         }
     }
 
-    fn apply_aside(&mut self, what: What, revision: i64) {
-        match what {
-            What::Ledger(node, Some(ledger)) => drop(self.ledgers.insert(node, (ledger, revision))),
-            What::Ledger(node, None) => drop(self.ledgers.remove(&node)),
-            What::Replica(id, Some(summary)) => {
+    fn apply_internal_record(&mut self, content: Record, revision: i64) {
+        match content {
+            Record::Ledger(node, Some(ledger)) => drop(self.ledgers.insert(node, (ledger, revision))),
+            Record::Ledger(node, None) => drop(self.ledgers.remove(&node)),
+            Record::Replica(id, Some(summary)) => {
                 let ReplicaSummary { address, nodes, relay, key, secure } = summary;
                 let seen = ReplicaSeen { address, nodes, relay, key, secure, at: Instant::now(), revision };
                 drop(self.replicas.insert(id, seen));
             }
-            What::Replica(id, None) => drop(self.replicas.remove(&id)),
-            What::Session(node, Some(record)) => {
+            Record::Replica(id, None) => drop(self.replicas.remove(&id)),
+            Record::Session(node, Some(record)) => {
                 drop(
                     self.sessions.insert(node, SessionSeen { record: Arc::new(record), revision, at: Instant::now() }),
                 );
             }
-            What::Session(node, None) => drop(self.sessions.remove(&node)),
-            What::NodeLease(node, Some(record)) => drop(self.leases.insert(node, LeaseSeen::new(record, revision))),
-            What::NodeLease(node, None) => drop(self.leases.remove(&node)),
-            What::NodeIdentity(node, Some(record)) => drop(self.identities.insert(node, record)),
-            What::NodeIdentity(node, None) => drop(self.identities.remove(&node)),
-            What::RegisteredRules(Some(registered_rules)) => {
+            Record::Session(node, None) => drop(self.sessions.remove(&node)),
+            Record::NodeLease(node, Some(record)) => drop(self.leases.insert(node, LeaseSeen::new(record, revision))),
+            Record::NodeLease(node, None) => drop(self.leases.remove(&node)),
+            Record::NodeIdentity(node, Some(record)) => drop(self.identities.insert(node, record)),
+            Record::NodeIdentity(node, None) => drop(self.identities.remove(&node)),
+            Record::RegisteredRules(Some(registered_rules)) => {
                 self.registered_rules = (Arc::new(registered_rules), revision)
             }
-            What::RegisteredRules(None) => self.registered_rules = (Arc::default(), 0),
-            What::ConflictKey(number, whose) => {
+            Record::RegisteredRules(None) => self.registered_rules = (Arc::default(), 0),
+            Record::ConflictKey(number, holder) => {
                 if let (Some(conflict_key), Some(held)) =
                     (self.conflict_keys.get_mut(number), self.held.get_mut(number))
                 {
-                    *conflict_key = if whose.is_some() { revision } else { 0 };
-                    let whose = whose.filter(|whose| !whose.is_empty());
-                    *held = whose.map(|by| Held { by: by.into(), seen: Instant::now() });
+                    *conflict_key = if holder.is_some() { revision } else { 0 };
+                    let holder = holder.filter(|holder| !holder.is_empty());
+                    *held = holder.map(|by| Held { by: by.into(), seen: Instant::now() });
                 }
             }
-            What::Object(..) => {}
+            Record::Object(..) => {}
         }
     }
 }
