@@ -1,4 +1,5 @@
-//! Gets the files that all API servers of a cluster share.
+//! Gets the *shared files*, which must be equal on all API servers of a cluster: the certificate and key of the
+//! certificate authority (CA), the key that signs tokens, and the keys that encrypt Secrets.
 //!
 //! The store has the certificate of the cluster's CA. The first server writes it. A server with other files, or without
 //! any, gets them from another API server.
@@ -30,7 +31,7 @@ enum Step {
     Fetch,
 }
 
-/// `own` and `stored` are the fingerprints of CAs.
+/// `own` is the fingerprint of the CA in this server's files, and `stored` that of the CA in the store.
 fn next_step(own: Option<[u8; 32]>, stored: Option<[u8; 32]>) -> Step {
     match (own, stored) {
         (Some(own), Some(stored)) if own == stored => Step::Use,
@@ -41,7 +42,7 @@ fn next_step(own: Option<[u8; 32]>, stored: Option<[u8; 32]>) -> Step {
 }
 
 impl Keeper {
-    /// Returns the cluster's shared files. If the cluster has none yet, this server's files become them.
+    /// Returns the cluster's shared files. If the cluster has none yet, it adopts this server's files.
     ///
     /// # Errors
     /// When this server cannot get the files now.
@@ -68,8 +69,8 @@ impl Keeper {
             Some(given) => Some(given.read()?),
             None => self.directory().read()?,
         };
-        let print = own.as_ref().map(|own| fingerprint(&own.authority_certificate)).transpose();
-        Ok((next_step(print.map_err(PkiError::from)?, stored), own))
+        let own_fingerprint = own.as_ref().map(|own| fingerprint(&own.authority_certificate)).transpose();
+        Ok((next_step(own_fingerprint.map_err(PkiError::from)?, stored), own))
     }
 
     /// Whether the cluster has a CA, and neither this server's files nor another server have its key.
@@ -89,7 +90,8 @@ impl Keeper {
         ApiError::Unavailable(format!("{} lacks the CA of this cluster: {PUT_BACK}", self.settings.dir.display()))
     }
 
-    /// Makes new files. A server that cannot save them makes none, because its Secrets would end with its process.
+    /// Creates and saves new shared files. If saving fails, a new cluster leaves its Secrets unencrypted: with a key
+    /// that is only in memory, they would be unreadable after a restart.
     async fn create(&self) -> Result<(), ApiError> {
         let Err(error) = self.directory().write_first(&create(SystemTime::now())?) else { return Ok(()) };
         let (record, unchanged) = self.storage.encryption().await?;
@@ -150,8 +152,8 @@ impl Keeper {
     }
 }
 
-/// The key that encrypts the key for tokens in the store. So servers that get the same CA by flags need not reach each
-/// other to agree on it.
+/// Derives an encryption key from the CA's private key. The store has the token key encrypted with it. So servers that
+/// get the same CA by flags can read the token key without reaching each other.
 fn key_of_authority(files: &SharedFiles) -> Result<Key, PkiError> {
     Ok(Key::derive(&Authority::from_pem(&files.authority_certificate, &files.authority_key)?.key()))
 }

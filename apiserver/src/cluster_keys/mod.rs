@@ -1,4 +1,5 @@
-//! Makes all API servers of a cluster have the same CA and the same keys for Secrets.
+//! Gives all API servers of a cluster the same *shared files*: the certificate authority (CA), the key that signs
+//! tokens, and the keys that encrypt Secrets.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -6,8 +7,9 @@
 //! | `peers.rs` | finds the other API servers, and calls them |
 //! | `rotation.rs` | encrypts all Secrets with a new key |
 //!
-//! The store says which keys are needed, and each server fetches what it lacks. So a server that was away takes the
-//! same steps as one that runs during a rotation.
+//! A *rotation* encrypts all Secrets with a new key. A *purge* then rewrites the store's files, so that the old values
+//! leave the disk. The store's *encryption record* ([`Encryption`]) names the needed keys and the revision to purge.
+//! Each server follows that record, so a server that was down during a rotation needs no special steps.
 
 mod authority;
 mod peers;
@@ -46,11 +48,11 @@ pub struct Keeper {
     pub dialer: Dialer,
     /// How other API servers find this one.
     pub identity: Identity,
-    /// The place of the keys in memory.
+    /// The keys that this server has in memory.
     pub slot: PkiSlot,
-    /// The places of the keys on the disk.
+    /// The paths of the key files.
     pub settings: Settings,
-    /// `--node-grace`. API servers write their summaries at least three times in this time.
+    /// `--node-grace`. A running API server writes a sign of life into the store at least three times in this time.
     pub grace: Duration,
 }
 
@@ -93,7 +95,7 @@ impl Keeper {
         self.slot.keys.send_if_modified(|keys| keys.add(more));
     }
 
-    /// Does what the store's record of the encryption asks of this server.
+    /// Follows the encryption record: fetches the keys that this server lacks, and purges if a purge is due.
     ///
     /// # Errors
     /// When something is left to do, so that the caller has to try again.
@@ -122,7 +124,8 @@ impl Keeper {
         for files in self.files_of_peers().await {
             let mut keys = self.slot.keys.borrow().clone();
             if keys.add(&keys_of(&files)?) {
-                // The disk comes first, because a rotation goes on as soon as all servers use the key.
+                // Save a key before using it. A rotation encrypts Secrets with the key as soon as all servers use it,
+                // so by then it has to survive a restart.
                 warn_unsaved(self.directory().add_keys(&keys));
                 self.use_keys(&keys);
             }
@@ -130,7 +133,8 @@ impl Keeper {
         loaded
     }
 
-    /// Removes the values that were replaced up to a revision from the files of the embedded store, once.
+    /// Rewrites the files of the embedded store without the values that were replaced up to `revision`. The file
+    /// [`PURGED`] prevents a second purge for the same revision.
     async fn purge(&self, revision: i64) -> Result<(), ApiError> {
         if let Some(mark) = self.store_dir.as_ref().map(|dir| dir.join(PURGED))
             && revision != 0
@@ -159,7 +163,7 @@ impl Keeper {
     }
 }
 
-/// A server that cannot save fetched keys works with them all the same.
+/// Logs a failure to save fetched keys. The server goes on with the keys in memory.
 fn warn_unsaved(saved: Result<(), FilesError>) {
     if let Err(error) = saved {
         tracing::warn!(%error, "the cluster's keys are only in memory; after a restart this server needs another one that has them");

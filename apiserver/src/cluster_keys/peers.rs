@@ -1,4 +1,8 @@
-//! Finds the other API servers, and calls them.
+//! Finds the other API servers (*peers*), and asks them for their keys.
+//!
+//! Each server regularly writes a *summary* with its addresses into the store. The store is either an etcd, or
+//! *embedded*: then each API server runs one member of it. Servers of version 0.1.0, the *first release*, cannot read
+//! encrypted Secrets, so this module also detects them.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -21,7 +25,7 @@ use crate::{
 };
 
 /// Time limit for a call. The other server answers from memory.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// A server that runs writes its summary at least three times in this time, whatever its flags are.
 const LONGEST_SILENCE: Duration = Duration::from_secs(15);
 
@@ -69,18 +73,18 @@ impl Keeper {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let called = async { call(self.dialer.connect(url).await.map_err(Status::unavailable)?).await };
-        let answer = tokio::time::timeout(PATIENCE, called).await;
+        let answer = tokio::time::timeout(CALL_TIMEOUT, called).await;
         Ok(answer.map_err(|_| Status::deadline_exceeded("it has not answered"))??.into_inner())
     }
 
     /// The shared files of all other servers that answer.
     pub(super) async fn files_of_peers(&self) -> Vec<SharedFiles> {
-        let asked = self.peers().into_iter().map(|peer| async move {
+        let calls = self.peers().into_iter().map(|peer| async move {
             let (server, request) = (&peer.seen.relay, peer.request());
             let files = self.call(server, |channel| async { RelaysClient::new(channel).shared_files(request).await });
             files.await.inspect_err(|status| tracing::debug!(server, %status, "this API server has sent no keys")).ok()
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(calls).await.into_iter().flatten().collect()
     }
 
     pub(super) async fn state_of(&self, peer: &Peer) -> Result<KeyStateResponse, Status> {
@@ -88,7 +92,8 @@ impl Keeper {
             .await
     }
 
-    /// The other API servers that run. Fails if one of them could not get a new key.
+    /// The other API servers that run. Fails if one of them is unreachable or of version 0.1.0, because such a server
+    /// could not use a new key for Secrets.
     pub(super) async fn running_peers(&self) -> Result<Vec<Peer>, ApiError> {
         self.cache.reach(self.storage.revision().await?).await?;
         self.check_sessions().await?;
@@ -96,7 +101,7 @@ impl Keeper {
         for peer in self.peers() {
             if peer.is_of_first_release() {
                 let url = format!("http://{}", peer.seen.address);
-                // The servers of an embedded store are its members, see `absent_members`.
+                // With an embedded store, `absent_members` detects servers of version 0.1.0 instead.
                 if !self.members.is_own()
                     && (self.answers_as_first_release(&url).await || self.writes_summaries(&peer).await)
                 {
@@ -118,7 +123,8 @@ impl Keeper {
         Ok(running)
     }
 
-    /// A server of version 0.1.0 writes its first summary some seconds after its first session has begun.
+    /// Fails if a node is connected to a server of version 0.1.0 that has no summary yet. Such a server writes its
+    /// first summary some seconds after the first node connects. Until then, only the node's session record names it.
     async fn check_sessions(&self) -> Result<(), ApiError> {
         let replicas = self.cache.replicas();
         let sessions = self.cache.all(Kind::Node).into_iter().filter_map(|node| self.cache.session_of(&node.key));
@@ -126,7 +132,7 @@ impl Keeper {
             .filter(|seen| !replicas.contains_key(&seen.record.replica))
             .map(|seen| seen.record.relay.clone())
             .collect();
-        // With an embedded store these are the addresses of its members, which are asked anyway.
+        // With an embedded store, `absent_members` checks these servers instead.
         for relay in unknown.iter().filter(|_| !self.members.is_own()) {
             if self.answers_as_first_release(relay).await {
                 return Err(too_old(relay));
@@ -141,7 +147,8 @@ impl Keeper {
         answer.is_err_and(|status| status.code() == Code::Unimplemented)
     }
 
-    /// Waits until a server writes its next summary, or is overdue. The summary of a killed server stays for a while.
+    /// Whether a peer still runs: waits until it writes its next summary (true) or that summary is overdue (false). An
+    /// existing summary is no proof, because the summary of a killed server stays for a while.
     async fn writes_summaries(&self, peer: &Peer) -> bool {
         loop {
             match self.cache.replicas().get(&peer.id) {

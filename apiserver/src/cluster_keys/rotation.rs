@@ -1,5 +1,6 @@
-//! Encrypts all Secrets with a new key. A rotation may end after any step: all Secrets stay readable, and the next
-//! rotation does the rest.
+//! Encrypts all Secrets with a new key (a *rotation*). Then the store *purges* their old values: it rewrites its files
+//! without them. A rotation may be interrupted after any step: all Secrets stay readable, and the next rotation does
+//! the rest.
 
 use std::time::{Duration, Instant};
 
@@ -17,11 +18,12 @@ use crate::{
 };
 
 /// Time limit for the other servers to fetch the new key.
-const FETCH_PATIENCE: Duration = Duration::from_secs(20);
-/// Time limit for the members of an embedded store to write their files anew. They go on afterwards.
-const PURGE_PATIENCE: Duration = Duration::from_secs(120);
-/// Secrets that are written at the same time. They share a sync, and stay far below the store's limit for waiting bytes.
-const AT_ONCE: usize = 16;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a rotation waits for the members of an embedded store to purge. A slower purge still runs to its end.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Number of Secrets that are written at the same time. They share one disk sync, and stay far below the store's limit
+/// for the size of queued writes.
+const CONCURRENT_WRITES: usize = 16;
 
 const NEW_AUTHORITY: &str =
     "the cluster gets a new CA: take the new admin.conf, and let nodes and schedulers that had a login join again";
@@ -48,8 +50,7 @@ impl Keeper {
 
         let key = self.make_key()?;
         let guard = self.record(Encryption { next_key: Some(key.id), ..before }, guard).await?;
-        if let Some(late) = self.late_peers(&peers, FETCH_PATIENCE, |state| state.keys.contains(&key.id)).await.first()
-        {
+        if let Some(late) = self.late_peers(&peers, FETCH_TIMEOUT, |state| state.keys.contains(&key.id)).await.first() {
             self.record(before, guard).await?;
             let text = format!(
                 "the API server {late} has not fetched the new key from {}, so it is not used",
@@ -93,7 +94,7 @@ impl Keeper {
         Ok(self.storage.all(SECRETS, 0).await?.0)
     }
 
-    /// Replaces the record of the encryption. Returns a guard on the new one.
+    /// Replaces the store's record of the keys in use. Returns a guard that fails when another rotation changes it.
     async fn record(&self, record: Encryption, unchanged: Guard) -> Result<Guard, ApiError> {
         match self.storage.txn(vec![unchanged], vec![record.write()]).await? {
             Outcome::Done { revision } => Ok(Guard::new(ENCRYPTION, revision)),
@@ -103,17 +104,17 @@ impl Keeper {
         }
     }
 
-    /// Waits until all servers have reached a state. Returns the addresses of those that have not in time.
+    /// Waits until `is_reached` accepts the state of each peer. Returns the addresses of the peers that time out.
     async fn late_peers(
         &self,
         peers: &[Peer],
-        patience: Duration,
+        time_limit: Duration,
         is_reached: impl Fn(KeyStateResponse) -> bool,
     ) -> Vec<String> {
         let (begun, mut late) = (Instant::now(), Vec::new());
         for peer in peers {
             while !self.state_of(peer).await.is_ok_and(&is_reached) {
-                if begun.elapsed() > patience {
+                if begun.elapsed() > time_limit {
                     late.push(peer.seen.address.clone());
                     break;
                 }
@@ -147,11 +148,12 @@ impl Keeper {
             }
             let value = key.encrypt(&item.key, &item.value).map_err(PkiError::from)?;
             let guards = vec![Guard::new(item.key.clone(), item.revision), is_current.clone()];
-            // If a guard fails, somebody else has written the Secret with the new key, or the next rotation will.
+            // A failed guard needs no retry. Either a client has changed the Secret, which used the new key, or a newer
+            // rotation has begun and will encrypt it.
             self.storage.txn(guards, vec![Write::Put(item.key, value)]).await?;
             Ok(())
         };
-        let written = stream::iter(self.secrets().await?).map(encrypt).buffer_unordered(AT_ONCE);
+        let written = stream::iter(self.secrets().await?).map(encrypt).buffer_unordered(CONCURRENT_WRITES);
         written.try_fold(0, |count, ()| std::future::ready(Ok(count + 1))).await
     }
 
@@ -162,9 +164,9 @@ impl Keeper {
             let failed = failed.map(|error| format!("{}; run `etcdctl defrag` for this member", with_causes(&error)));
             return failed.chain([LOG_OF_ETCD.to_owned()]).collect();
         }
-        let mut late = self.late_peers(peers, PURGE_PATIENCE, |state| state.purged_revision >= revision).await;
+        let mut late = self.late_peers(peers, PURGE_TIMEOUT, |state| state.purged_revision >= revision).await;
         let mut own = self.slot.purged_revision.subscribe();
-        if tokio::time::timeout(PURGE_PATIENCE, own.wait_for(|purged| *purged >= revision)).await.is_err() {
+        if tokio::time::timeout(PURGE_TIMEOUT, own.wait_for(|purged| *purged >= revision)).await.is_err() {
             late.push(self.identity.address.clone());
         }
         late.iter()
