@@ -5,8 +5,9 @@
 //! file    one line for each key, oldest first: a number, a space, 32 bytes in base64
 //! ```
 //!
-//! No protobuf message begins with a zero. So plain and encrypted values can be told apart, and version 0.1.0 does not
-//! take an encrypted Secret for an empty one.
+//! A plain value is a protobuf message, which never begins with a zero byte. So the first byte shows whether a value is
+//! encrypted. It also makes minipod 0.1.0, which has no encryption, fail on the value instead of reading an empty
+//! Secret.
 
 use std::{fmt, str::FromStr};
 
@@ -24,7 +25,7 @@ const MAGIC: [u8; 2] = [0, 1];
 pub const PUT_BACK: &str = "start an API server that has the cluster's keys, or put secrets.key, tokens.key, ca-key.pem and ca.pem (or a \
     backup's FILE.keys, as backup.keys) back into the directory pki of --data-dir; if they are lost for good: minictl secrets rotate-key --discard-lost";
 
-/// The keys that this server has. They only ever become more.
+/// The keys that this server has. Keys are added, but never removed.
 pub type SharedKeyring = watch::Sender<Keyring>;
 
 /// Why a key cannot be read or used.
@@ -43,7 +44,8 @@ pub enum KeyError {
 /// One key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key {
-    /// The beginning of the key's hash. Unlike a number, it cannot name two keys after a backup was restored.
+    /// The first 8 bytes of the key's SHA-256 hash. A counter would not do: after a restore of a backup, it could give
+    /// the same id to a second key.
     pub id: u64,
     bytes: [u8; 32],
 }
@@ -62,7 +64,7 @@ impl Key {
         random().map(Key::new)
     }
 
-    /// The key that follows from another random secret.
+    /// Derives a key from `secret`, which must be random itself. The same secret always gives the same key.
     pub fn derive(secret: &str) -> Key {
         Key::new(Sha256::new().chain_update("minipod derived key\n").chain_update(secret).finalize().into())
     }
@@ -71,25 +73,26 @@ impl Key {
         UnboundKey::new(&AES_256_GCM, &self.bytes).ok().map(LessSafeKey::new)
     }
 
-    /// Encrypts a value. `place` is its key in the store: under any other one the result cannot be decrypted.
+    /// Encrypts a value. `store_key` is the name under which the store keeps the value. Decryption needs the same name, so
+    /// a value that is copied to another object is unreadable.
     ///
     /// # Errors
     /// When the system has no randomness.
-    pub fn encrypt(&self, place: &[u8], plain: &[u8]) -> Result<Vec<u8>, KeyError> {
+    pub fn encrypt(&self, store_key: &[u8], plain: &[u8]) -> Result<Vec<u8>, KeyError> {
         let (nonce, mut body) = (random::<NONCE_LEN>()?, plain.to_vec());
         let unique = Nonce::assume_unique_for_key(nonce);
-        // ring refuses only keys of another length, and values of 64 GiB.
+        // This cannot fail in practice: the crate `ring` refuses only keys of a wrong length, and values of 64 GiB.
         let sealed =
-            self.cipher().and_then(|key| key.seal_in_place_append_tag(unique, Aad::from(place), &mut body).ok());
+            self.cipher().and_then(|key| key.seal_in_place_append_tag(unique, Aad::from(store_key), &mut body).ok());
         sealed.ok_or(KeyError::Random)?;
         Ok([&MAGIC[..], &self.id.to_be_bytes(), &nonce, &body].concat())
     }
 
-    /// Decrypts a value; `None` if it is plain, damaged, or of another key or place.
-    pub fn decrypt(&self, place: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+    /// Decrypts a value; `None` if it is plain, damaged, or was encrypted with another key or `store_key`.
+    pub fn decrypt(&self, store_key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         let (nonce, body) = value.strip_prefix(&MAGIC)?.strip_prefix(&self.id.to_be_bytes())?.split_first_chunk()?;
         let (nonce, mut body) = (Nonce::assume_unique_for_key(*nonce), body.to_vec());
-        let length = self.cipher()?.open_in_place(nonce, Aad::from(place), &mut body).ok()?.len();
+        let length = self.cipher()?.open_in_place(nonce, Aad::from(store_key), &mut body).ok()?.len();
         body.truncate(length);
         Some(body)
     }
@@ -138,8 +141,8 @@ impl Keyring {
     }
 
     /// As [`Key::decrypt`], with the key that the value names.
-    pub fn decrypt(&self, place: &[u8], value: &[u8]) -> Option<Vec<u8>> {
-        self.0.iter().rev().find_map(|key| key.decrypt(place, value))
+    pub fn decrypt(&self, store_key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+        self.0.iter().rev().find_map(|key| key.decrypt(store_key, value))
     }
 
     /// The text of the file `secrets.key`.
