@@ -22,16 +22,16 @@ const AUTHORITY: &str = "kube-root-ca.crt";
 /// The key in this ConfigMap.
 const AUTHORITY_KEY: &str = "ca.crt";
 /// Pause after a failure.
-const AGAIN: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Follows the namespaces, and creates the objects that one of them lacks.
 pub async fn run(registry: Arc<Registry>, pki: PkiSlot) {
     let authority = pki.wait().await.authority.certificate().to_owned();
     loop {
-        // If a watch is cut, new ones begin.
+        // The cache ends a watch that falls behind. The next call of `follow` opens new watches.
         if let Err(error) = follow(&registry, &authority).await {
             tracing::debug!(%error, "the namespaces are read again");
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }
@@ -45,7 +45,8 @@ async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
     ];
     let mut watches: Vec<Subscription> = Vec::new();
     for (kind, fields) in watched {
-        // Only the namespaces that exist are needed at the beginning.
+        // A watch from revision 0 first delivers all existing objects. Only the namespaces need that, because the check
+        // of a namespace covers the other two kinds.
         let from = if kind == Kind::Namespace { 0 } else { registry.cache.revision() };
         watches.push(registry.cache.subscribe(kind, Filter::parse(kind, "", "", &fields)?, from)?);
     }
@@ -54,7 +55,7 @@ async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
         // Both arms are cancel safe.
         let deliveries = tokio::select! {
             (next, ..) = select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))) => next?,
-            () = tokio::time::sleep(AGAIN), if !incomplete.is_empty() => Vec::new(),
+            () = tokio::time::sleep(RETRY_PAUSE), if !incomplete.is_empty() => Vec::new(),
         };
         for entry in deliveries.into_iter().filter_map(|delivery| delivery.entry) {
             let meta = entry.object.meta();
@@ -62,7 +63,7 @@ async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
             incomplete.insert(namespace.clone());
         }
         for namespace in std::mem::take(&mut incomplete) {
-            if let Err(error) = complete(registry, &namespace, authority).await {
+            if let Err(error) = create_missing_objects(registry, &namespace, authority).await {
                 tracing::warn!(namespace, %error, "pods of this namespace may not be able to call the API");
                 incomplete.insert(namespace);
             }
@@ -71,7 +72,7 @@ async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
 }
 
 /// Creates what a namespace lacks. Does nothing if the namespace is gone or being deleted.
-async fn complete(registry: &Registry, namespace: &str, authority: &str) -> Result<(), ApiError> {
+async fn create_missing_objects(registry: &Registry, namespace: &str, authority: &str) -> Result<(), ApiError> {
     let known = registry.cache.get(Kind::Namespace, namespace);
     if known.is_none_or(|known| known.object.meta().deletion_timestamp.is_some()) {
         return Ok(());

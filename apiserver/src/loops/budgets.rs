@@ -16,16 +16,16 @@ use crate::{
 };
 
 /// Changes of pods within this time are counted together.
-const SETTLE: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Pause before a status that could not be written is tried again.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps the status of all budgets up to date.
 pub async fn run(registry: Arc<Registry>) {
     loop {
         // As long as no budget exists, this task does not watch the pods.
         let Some(mut budgets) = subscribe(&registry.cache, Kind::PodDisruptionBudget) else { continue };
-        while all(&registry.cache).is_empty() {
+        while all_budgets(&registry.cache).is_empty() {
             if budgets.next().await.is_err() {
                 break;
             }
@@ -34,7 +34,7 @@ pub async fn run(registry: Arc<Registry>) {
         let mut namespaces: BTreeSet<String> = BTreeSet::new();
         let mut count_all = true;
         loop {
-            let present = all(&registry.cache);
+            let present = all_budgets(&registry.cache);
             if present.is_empty() {
                 break;
             }
@@ -51,12 +51,12 @@ pub async fn run(registry: Arc<Registry>) {
             let deliveries = tokio::select! {
                 deliveries = pods.next() => deliveries.map(|deliveries| (deliveries, false)),
                 deliveries = budgets.next() => deliveries.map(|deliveries| (deliveries, true)),
-                () = tokio::time::sleep(AGAIN), if !namespaces.is_empty() => Ok((Vec::new(), false)),
+                () = tokio::time::sleep(RETRY_PAUSE), if !namespaces.is_empty() => Ok((Vec::new(), false)),
             };
             let Ok((first, of_budgets)) = deliveries else { break };
             count_all = of_budgets;
             add_namespaces(&mut namespaces, &first);
-            let settled = tokio::time::sleep(SETTLE);
+            let settled = tokio::time::sleep(DEBOUNCE);
             tokio::pin!(settled);
             loop {
                 // Both arms are cancel safe. The sleep keeps its end time over the rounds.
@@ -77,7 +77,7 @@ fn subscribe(cache: &Arc<Cache>, kind: Kind) -> Option<Subscription> {
     cache.subscribe(kind, Filter::everything(kind).ok()?, 0).ok()
 }
 
-fn all(cache: &Cache) -> Vec<Arc<Entry>> {
+fn all_budgets(cache: &Cache) -> Vec<Arc<Entry>> {
     let filter = Filter::everything(Kind::PodDisruptionBudget);
     filter.map(|filter| cache.list(Kind::PodDisruptionBudget, &filter).0).unwrap_or_default()
 }

@@ -21,11 +21,11 @@ use crate::{
 };
 
 /// The first and the longest pause between two checks of a deleted claim, which may have to wait for a long time.
-const LOOK: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+const CHECK_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 /// Maximum number of claims that are removed at the same time.
-const ASKED: usize = 8;
+const CONCURRENT_REMOVALS: usize = 8;
 /// Time limit for a node's answer. The node only moves the directory away before it answers.
-const PATIENCE: Duration = Duration::from_secs(30);
+const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Removes deleted claims.
 pub async fn run(registry: Arc<Registry>, tunnels: Arc<Tunnels>) {
@@ -36,42 +36,42 @@ pub async fn run(registry: Arc<Registry>, tunnels: Arc<Tunnels>) {
         let Ok(mut changes) = registry.cache.subscribe(Kind::PersistentVolumeClaim, filter.clone(), 0) else {
             continue;
         };
-        let mut backoff = Backoff::new(LOOK.0, LOOK.1);
+        let mut backoff = Backoff::new(CHECK_PAUSES.0, CHECK_PAUSES.1);
         loop {
             let (all, _) = registry.cache.list(Kind::PersistentVolumeClaim, &filter);
-            let ending = all.into_iter().filter(|entry| entry.object.meta().deletion_timestamp.is_some());
-            let ending: Vec<Arc<Entry>> = ending.collect();
-            let ended = stream::iter(&ending).for_each_concurrent(ASKED, |entry| async move {
-                match end(registry, tunnels, entry).await {
+            let terminating = all.into_iter().filter(|entry| entry.object.meta().deletion_timestamp.is_some());
+            let terminating: Vec<Arc<Entry>> = terminating.collect();
+            let removals = stream::iter(&terminating).for_each_concurrent(CONCURRENT_REMOVALS, |entry| async move {
+                match remove_if_unused(registry, tunnels, entry).await {
                     Ok(()) | Err(ApiError::NotFound { .. }) => {}
                     Err(error) => tracing::debug!(claim = entry.key, %error, "a claim that is deleted waits"),
                 }
             });
-            ended.await;
+            removals.await;
             // Both arms are cancel safe. If the watch is cut, the outer loop opens a new one.
             tokio::select! {
                 deliveries = changes.next() => match deliveries {
-                    Ok(_) => backoff = Backoff::new(LOOK.0, LOOK.1),
+                    Ok(_) => backoff = Backoff::new(CHECK_PAUSES.0, CHECK_PAUSES.1),
                     Err(_) => break,
                 },
-                () = tokio::time::sleep(backoff.next_wait()), if !ending.is_empty() => {}
+                () = tokio::time::sleep(backoff.next_wait()), if !terminating.is_empty() => {}
             }
         }
     }
 }
 
-/// Whether a bound pod uses the claim. A pod that is not bound yet cannot be bound any more, because its binding
-/// compares the claim.
+/// Whether a pod that is bound to a node uses the claim. Unbound pods do not count: the transaction that binds a pod
+/// fails once its claim is marked for deletion.
 fn is_used(registry: &Registry, claim: &PersistentVolumeClaim) -> Result<bool, ApiError> {
     let (pods, _) = registry.cache.list(Kind::Pod, &Filter::parse(Kind::Pod, claim.namespace(), "", "")?);
     let mut pods = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| pod.node_name().is_some());
     Ok(pods.any(|pod| claims::of_pod(pod).contains(claim.name())))
 }
 
-async fn end(registry: &Registry, tunnels: &Tunnels, entry: &Entry) -> Result<(), ApiError> {
+async fn remove_if_unused(registry: &Registry, tunnels: &Tunnels, entry: &Entry) -> Result<(), ApiError> {
     let Some(claim) = entry.object.as_claim() else { return Ok(()) };
-    // A finalizer may protect the data, for example until a backup is complete. The cache shows the deletion mark, so
-    // it also shows every binding before it.
+    // A finalizer may protect the data, for example until a backup is complete. `is_used` can trust the cache: it shows
+    // the claim's deletion mark, so it also shows every pod that was bound before the mark.
     if !claim.meta().finalizers.is_empty() || is_used(registry, claim)? {
         return Ok(());
     }
@@ -89,8 +89,9 @@ async fn end(registry: &Registry, tunnels: &Tunnels, entry: &Entry) -> Result<()
             while tunnel.next().await.map_err(|status| ApiError::Relayed(Box::new(status)))?.is_some() {}
             Ok::<(), ApiError>(())
         };
-        let late = |_| ApiError::Unavailable(format!("node {node} has not answered within {} s", PATIENCE.as_secs()));
-        tokio::time::timeout(PATIENCE, removed).await.map_err(late)??;
+        let late =
+            |_| ApiError::Unavailable(format!("node {node} has not answered within {} s", NODE_TIMEOUT.as_secs()));
+        tokio::time::timeout(NODE_TIMEOUT, removed).await.map_err(late)??;
     }
     let uid = claim.uid();
     registry

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::storage::Storage;
 
-/// Keeps the history of the last `keep`, and up to twice as much.
+/// Compacts once in each interval `keep`, up to the revision of the previous round. So the store keeps each change for
+/// at least `keep`.
 pub async fn run(storage: Storage, keep: Duration) {
     let mut before = None;
     loop {

@@ -1,8 +1,9 @@
-//! Marks nodes whose agents are silent, and their pods, as not ready. [`super::lost`] then moves pods.
+//! Marks nodes whose agents are silent: sets their Ready condition to `Unknown`, taints them as unreachable, and sets
+//! their pods to not ready. [`super::lost`] then moves pods to other nodes.
 //!
 //! Heartbeats are not written into the store. Each API server knows the last contact with its own nodes, and writes one
 //! key with their names every few seconds (its summary). The other servers count that write as a contact, by their own
-//! clocks.
+//! clocks. They see the write through their *feed*, the watch that copies the store's changes into their cache.
 
 use std::{
     sync::Arc,
@@ -30,11 +31,11 @@ use crate::{
     storage::{Guard, Write},
 };
 
-/// The summary of a server is removed when it is older than this number of intervals.
+/// The summary of another server is deleted when that server has missed this many writes of it.
 const SUMMARY_INTERVALS: u32 = 20;
 
 /// Longest pause after a failed attempt to write a summary.
-const AGAIN: Duration = Duration::from_secs(1);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Watches the nodes until the shutdown. A node may be silent for `grace`.
 pub async fn run(
@@ -60,16 +61,16 @@ async fn publish_summaries(registry: &Registry, sessions: &Sessions, grace: Dura
     let every = (grace / 3).clamp(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         // While the feed from the store is broken, a write would fail too.
-        let told = match registry.cache.trouble() {
+        let outcome = match registry.cache.trouble() {
             None => write_summary(registry, sessions, every).await,
             Some(trouble) => Err(ApiError::Unavailable(trouble)),
         };
-        if let Err(error) = &told {
+        if let Err(error) = &outcome {
             tracing::debug!(%error, "the summary of sessions is not written");
         }
         // Cancel safe: a sleep.
         tokio::select! {
-            () = tokio::time::sleep(if told.is_ok() { every } else { every.min(AGAIN) }) => {}
+            () = tokio::time::sleep(if outcome.is_ok() { every } else { every.min(MAX_RETRY_PAUSE) }) => {}
             () = shutdown.asked() => return,
         }
     }
@@ -104,7 +105,7 @@ impl Watcher<'_> {
             // While the feed is broken, this server does not hear of contacts at other servers.
             if registry.cache.trouble().is_some() {
                 if broken_since.get_or_insert_with(Instant::now).elapsed() > grace / 2 {
-                    // Another API server may reach the store.
+                    // This makes the agents connect to another API server, which may still reach the store.
                     sessions.end_all(Ending::NoStore);
                 }
                 continue;
@@ -130,7 +131,7 @@ impl Watcher<'_> {
         forget_sessions(registry, sessions).await?;
         let now = Instant::now();
         for entry in nodes {
-            // Nearly all nodes end here. Only silent nodes need the checks below.
+            // The usual case: the node is not silent.
             if sessions.silence(&entry.key, now) < grace {
                 // Another server may have marked the node because it learned of the contact too late. The agent does
                 // not correct the mark, because it goes on in the same session and reports only changes.
@@ -141,8 +142,8 @@ impl Watcher<'_> {
             }
             // A session that begins meanwhile on any server shows that the agent lives, and must make the marks fail.
             // So this guard is taken before the silence is checked for the last time.
-            let begun = registry.cache.session_of(&entry.key).map_or(0, |seen| seen.revision);
-            let no_new_session = Guard::new(keys::session(&entry.key), begun);
+            let session_revision = registry.cache.session_of(&entry.key).map_or(0, |seen| seen.revision);
+            let no_new_session = Guard::new(keys::session(&entry.key), session_revision);
             if sessions.silence(&entry.key, now) < grace {
                 continue;
             }
@@ -190,17 +191,18 @@ impl Watcher<'_> {
     /// Whether a node that was heard lately has a mark that this server should remove.
     fn has_outdated_mark(&self, name: &str, node: &Node) -> bool {
         let is_marked = is_marked_silent(node) || node_loss::unreachable(node).is_some();
-        // An API server of version 0.1.0 makes a node ready again, but leaves the taint.
+        // Normally the server with the node's session removes the marks. But version 0.1.0 makes a node ready and
+        // leaves the taint, so any server may remove the taint of a ready node.
         is_marked && (node.is_ready() || self.sessions.locate(name) == SessionLocation::Here)
     }
 
     /// Removes the marks of a node whose agent is connected.
     async fn unmark_node(&self, name: &str) -> Result<(), ApiError> {
         let registry = self.registry;
-        let mut back = None;
+        let mut silent_seconds = None;
         let written = registry.modify(Kind::Node, name, |object| {
             let marked = object.as_node().filter(|node| self.has_outdated_mark(name, node));
-            back = marked.and_then(|node| outage::end(node, registry.now()));
+            silent_seconds = marked.and_then(|node| outage::end(node, registry.now()));
             Ok(marked.map_or(Verdict::Keep, |node| {
                 let mut node = node.clone();
                 if is_marked_silent(&node) {
@@ -211,7 +213,7 @@ impl Watcher<'_> {
             }))
         });
         match written.await {
-            Ok(written) => outage::tell_end(self.recorder, written.object.meta(), back),
+            Ok(written) => outage::tell_end(self.recorder, written.object.meta(), silent_seconds),
             Err(ApiError::NotFound { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -277,9 +279,9 @@ async fn mark_pods(
     no_new_session: &Guard,
 ) -> Result<(), ApiError> {
     for entry in registry.cache.pods_of(node) {
-        let unsure =
+        let needs_mark =
             |pod: &Pod| !pod.is_terminal() && pod.condition("Ready").is_none_or(|ready| ready.status != "False");
-        if !entry.object.as_pod().is_some_and(unsure) {
+        if !entry.object.as_pod().is_some_and(needs_mark) {
             continue;
         }
         let marked = registry.modify_while(Kind::Pod, &entry.key, Some(no_new_session), |object: &Object| {

@@ -24,9 +24,9 @@ use crate::{
 const BURST: f64 = 200.0;
 const PER_SECOND: f64 = 50.0;
 /// Events are kept this long after they were last seen (Kubernetes: `--event-ttl`).
-const KEEP: Duration = Duration::from_secs(3_600);
+const EVENT_TTL: Duration = Duration::from_secs(3_600);
 /// Pause between two deletions of old events.
-const SWEEP: Duration = Duration::from_secs(60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of old events that are deleted at the same time: about as many as fit into one transaction of the
 /// store.
 const SWEPT_AT_ONCE: usize = 128;
@@ -35,8 +35,8 @@ const MESSAGE_LIMIT: usize = 1_024;
 
 /// Writes the events of a queue.
 pub async fn run(registry: Arc<Registry>, mut queue: Queue) {
-    let mut tokens = Tokens { level: BURST, at: Instant::now() };
-    let mut sweep = tokio::time::interval(SWEEP);
+    let mut tokens = TokenBucket { level: BURST, at: Instant::now() };
+    let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     loop {
         // Both arms are cancel safe: `recv` and `tick` lose nothing.
         tokio::select! {
@@ -58,20 +58,20 @@ pub async fn run(registry: Arc<Registry>, mut queue: Queue) {
 }
 
 /// A token bucket, which limits the rate.
-struct Tokens {
+struct TokenBucket {
     level: f64,
     at: Instant,
 }
 
-impl Tokens {
+impl TokenBucket {
     fn take(&mut self, now: Instant) -> bool {
         self.level = (self.level + now.saturating_duration_since(self.at).as_secs_f64() * PER_SECOND).min(BURST);
         self.at = now;
-        let there = self.level >= 1.0;
-        if there {
+        let has_token = self.level >= 1.0;
+        if has_token {
             self.level -= 1.0;
         }
-        there
+        has_token
     }
 }
 
@@ -136,7 +136,7 @@ fn name_of(pending: &PendingEvent) -> String {
 
 /// Deletes old events. New events wait meanwhile, so the old events of a minute must be deleted quickly.
 async fn sweep_old(registry: &Registry) -> Result<(), ApiError> {
-    let limit = i64::try_from(KEEP.as_millis()).unwrap_or(i64::MAX);
+    let limit = i64::try_from(EVENT_TTL.as_millis()).unwrap_or(i64::MAX);
     let oldest = registry.now().unix_ms().saturating_sub(limit);
     let (mut old, _) = registry.cache.list(Kind::Event, &Filter::everything(Kind::Event)?);
     old.retain(|entry| seen_at(&entry.object) < oldest);

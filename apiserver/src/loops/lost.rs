@@ -1,5 +1,8 @@
-//! Takes pods from nodes that are lost, tainted or deleted. [`minipod_proto::node_loss`] decides about each pod, and
-//! [`crate::nodes`] grants the leases that a move has to wait for.
+//! Takes pods from nodes that are lost, tainted or deleted. [`minipod_proto::node_loss`] decides about each pod.
+//!
+//! To *move* a pod is to replace it with a new one that has no node yet. A node runs movable pods only while it has a
+//! *lease*, which [`crate::nodes`] renews. A node is *lost* when its agent is silent and its lease has expired. Pods
+//! leave lost nodes only while at least half of all nodes are *heard*, that is, not silent.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -33,16 +36,16 @@ pub(super) struct Remover<'a> {
     grace: Duration,
     /// Deleted nodes that have pods, each with the time at which this server noticed that.
     deleted: HashMap<String, Instant>,
-    /// Silent nodes whose pods have got the event that too few nodes are heard.
-    held: HashSet<String>,
+    /// Lost nodes whose pods cannot move because too few nodes are heard. The set prevents repeated `MoveHeld` events.
+    blocked_nodes: HashSet<String>,
 }
 
 impl<'a> Remover<'a> {
     pub(super) fn new(registry: &'a Registry, sessions: &'a Sessions, recorder: &'a Recorder, grace: Duration) -> Self {
-        Remover { registry, sessions, recorder, grace, deleted: HashMap::new(), held: HashSet::new() }
+        Remover { registry, sessions, recorder, grace, deleted: HashMap::new(), blocked_nodes: HashSet::new() }
     }
 
-    /// Does what is due. The next call repeats what has failed.
+    /// Moves or deletes all pods that must leave their nodes now. The next call retries after a failure.
     pub(super) async fn check(&mut self) {
         let nodes = self.registry.cache.all(Kind::Node);
         let outcomes = [self.empty_lost(&nodes).await, self.empty_tainted(&nodes).await, self.empty_deleted().await];
@@ -53,7 +56,7 @@ impl<'a> Remover<'a> {
 
     /// Moves the pods of the lost nodes.
     async fn empty_lost(&mut self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
-        let told = std::mem::take(&mut self.held);
+        let already_reported = std::mem::take(&mut self.blocked_nodes);
         let mut heard = None;
         for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node()?))) {
             let Some(taint) = node_loss::unreachable(node) else { continue };
@@ -69,8 +72,8 @@ impl<'a> Remover<'a> {
                     self.move_pod(&pod, &guards, "is lost").await?;
                     continue;
                 }
-                self.held.insert(entry.key.clone());
-                if !told.contains(&entry.key) {
+                self.blocked_nodes.insert(entry.key.clone());
+                if !already_reported.contains(&entry.key) {
                     let message = format!("only {heard} of {all} nodes are heard: the pod moves when half of them are");
                     self.recorder.of_pod(pod.object.meta(), ("Warning", "MoveHeld", message));
                 }
@@ -85,8 +88,8 @@ impl<'a> Remover<'a> {
         untainted.filter(|entry| self.sessions.silence(&entry.key, now) < self.grace).count()
     }
 
-    /// If no movable pod can run on the node any more, returns guards that hold as long as that is so. `revision` is
-    /// that of the Node object.
+    /// If the node is lost, returns guards that make a move fail when the lease or the Node object changes meanwhile.
+    /// `revision` is that of the Node object, or 0 for a deleted node.
     fn guards_if_lost(&self, node: &str, revision: i64, silence: Duration) -> Option<[Guard; 2]> {
         let lease = self.registry.cache.lease_of(node);
         is_lost(lease.as_ref().map(LeaseSeen::rest), silence, self.grace).then(|| {
@@ -158,11 +161,12 @@ impl<'a> Remover<'a> {
     }
 }
 
-/// Whether a node is silent and the deadlines of its pods have passed. `lease` is the rest of the node's lease.
+/// Whether a node is silent and its lease has expired. `lease` is the remaining time of the lease in the store.
 fn is_lost(lease: Option<Duration>, silence: Duration, grace: Duration) -> bool {
     match lease {
         Some(rest) => rest.is_zero() && silence >= grace,
-        // The store may come from a snapshot that is older than the node's first lease.
+        // Without a stored lease, wait as long as a lease lasts. The node may still hold one if the store was restored
+        // from an older snapshot.
         None => silence >= grace + MOVE_AFTER_GRACE,
     }
 }

@@ -20,12 +20,13 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 /// The server's certificate is valid for a year, and is renewed after this time.
 const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
 
-/// Gets the CA, publishes it in the slot, and then renews certificates for ever. `hosts` returns the present names and
-/// addresses of the server. `url` is its address for users; `None` without a secure port.
+/// Gets the CA, hands it to the rest of this server through `keeper.slot`, and then renews certificates for ever.
+/// `hosts` returns the present names and addresses of the server. `url` is its address for users; `None` without a TLS
+/// port.
 pub async fn run(keeper: Arc<Keeper>, hosts: impl Fn() -> Vec<String> + Send, url: Option<String>) {
-    let mut present = hosts();
-    let get = || async { Ok(Pki::new(keeper.agree().await?, present.clone())?) };
-    let pki = persist("the secure port and the tokens of pods wait for the cluster's CA", get).await;
+    let mut certified_hosts = hosts();
+    let get = || async { Ok(Pki::new(keeper.agree().await?, certified_hosts.clone())?) };
+    let pki = retry("the secure port and the tokens of pods wait for the cluster's CA", get).await;
     let renew_logins = |pki: &Pki| {
         let Some(url) = &url else { return };
         if let Err(error) = logins::renew(&pki.authority, &keeper.directory(), url, SystemTime::now()) {
@@ -39,9 +40,9 @@ pub async fn run(keeper: Arc<Keeper>, hosts: impl Fn() -> Vec<String> + Send, ur
         tokio::time::sleep(CHECK_EVERY).await;
         renew_logins(&pki);
         let now = hosts();
-        if now != present || renewed.elapsed() > RENEW_AFTER {
+        if now != certified_hosts || renewed.elapsed() > RENEW_AFTER {
             match pki.renew(now.clone()) {
-                Ok(()) => (present, renewed) = (now, Instant::now()),
+                Ok(()) => (certified_hosts, renewed) = (now, Instant::now()),
                 Err(error) => tracing::warn!(%error, "this server's certificate is not renewed"),
             }
         }
@@ -52,12 +53,13 @@ pub async fn run(keeper: Arc<Keeper>, hosts: impl Fn() -> Vec<String> + Send, ur
 pub async fn follow_keys(keeper: Arc<Keeper>) {
     loop {
         keeper.cache.encryption_changed().await;
-        persist("this server is behind with the encryption of Secrets", || keeper.follow()).await;
+        retry("this server is behind with the encryption of Secrets", || keeper.follow()).await;
     }
 }
 
-/// Repeats an attempt until it succeeds. Logs each new reason, unless it passes in a moment.
-async fn persist<T, F: Future<Output = Result<T, ApiError>>>(warning: &str, attempt: impl Fn() -> F) -> T {
+/// Repeats an attempt until it succeeds. Failures in the first second are not logged. After that, an error is logged
+/// when it differs from the last logged one.
+async fn retry<T, F: Future<Output = Result<T, ApiError>>>(warning: &str, attempt: impl Fn() -> F) -> T {
     let (begun, mut last) = (Instant::now(), String::new());
     let mut backoff = Backoff::new(Duration::from_millis(20), RETRY);
     loop {

@@ -1,4 +1,5 @@
-//! Tells [`Access`] of each change of the roles. Writes the default roles, and the rules of roles that collect others.
+//! Tells [`Access`], which authorizes requests, of each change of the RBAC roles. Writes the default roles, and the
+//! rules of aggregated roles (ClusterRoles that collect the rules of other roles).
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,21 +22,22 @@ use crate::{
 /// First and longest pause after a write that failed.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// Follows and writes at the same time, so that a store that takes no writes keeps nobody out.
+/// Watches the roles and writes roles in two concurrent loops. So authorization works even while the store refuses
+/// writes.
 pub async fn run(registry: Arc<Registry>, access: Arc<Access>) {
     registry.cache.passed(0).await;
     let following = async {
-        // If a watch is cut, new ones begin.
+        // The cache ends a watch that falls behind. The next call of `follow` opens new watches.
         while let Err(error) = follow(&registry.cache, &access.roles).await {
             tracing::debug!(%error, "the roles are read again");
         }
     };
     let writing = async {
         let mut changes = access.roles.changes();
-        persist(|| write_defaults(&registry)).await;
+        retry(|| write_defaults(&registry)).await;
         access.roles.defaults_are_stored();
         while changes.changed().await.is_ok() {
-            persist(|| write_collected(&registry)).await;
+            retry(|| write_aggregated(&registry)).await;
         }
     };
     tokio::join!(following, writing);
@@ -53,7 +55,7 @@ async fn follow(cache: &Arc<Cache>, roles: &Roles) -> Result<(), ApiError> {
 }
 
 /// Repeats a write until it succeeds.
-async fn persist<F: Future<Output = Result<(), ApiError>>>(write: impl Fn() -> F) {
+async fn retry<F: Future<Output = Result<(), ApiError>>>(write: impl Fn() -> F) {
     let mut pauses = Backoff::new(RETRY.0, RETRY.1);
     while let Err(error) = write().await {
         tracing::debug!(%error, "roles are not written yet");
@@ -66,7 +68,7 @@ async fn write_defaults(registry: &Registry) -> Result<(), ApiError> {
     let changes = reconcile(&cluster_objects(&registry.cache), &defaults());
     // The registry joins writes of the same moment into one transaction.
     let create = |object| registry.create_stored(CreateRequest { object: Some(object), dry_run: false });
-    for created in join_all(written(&changes.create).into_iter().map(create)).await {
+    for created in join_all(to_objects(&changes.create).into_iter().map(create)).await {
         match created {
             // Another API server may have started at the same time.
             Ok(_) | Err(ApiError::Exists { .. }) => {}
@@ -80,9 +82,9 @@ async fn write_defaults(registry: &Registry) -> Result<(), ApiError> {
     registry.cache.reach(registry.storage.revision().await?).await
 }
 
-/// Writes into each role with an aggregation rule what it has collected. That is for readers: decisions do not wait
-/// for it.
-async fn write_collected(registry: &Registry) -> Result<(), ApiError> {
+/// Writes the collected rules into each aggregated role, so that users can read them. Authorization does not depend on
+/// this write.
+async fn write_aggregated(registry: &Registry) -> Result<(), ApiError> {
     let roles = cluster_objects(&registry.cache).roles;
     let mut collected = aggregate(&roles);
     let outdated = roles.into_iter().filter_map(|role| {
@@ -95,10 +97,10 @@ async fn write_collected(registry: &Registry) -> Result<(), ApiError> {
 
 async fn update(registry: &Registry, objects: &ClusterObjects) -> Result<(), ApiError> {
     let update = |object| registry.update(UpdateRequest { object: Some(object), dry_run: false }, ANY_WRITE);
-    join_all(written(objects).into_iter().map(update)).await.into_iter().try_for_each(|updated| updated.map(drop))
+    join_all(to_objects(objects).into_iter().map(update)).await.into_iter().try_for_each(|updated| updated.map(drop))
 }
 
-fn written(objects: &ClusterObjects) -> Vec<Object> {
+fn to_objects(objects: &ClusterObjects) -> Vec<Object> {
     // These types always have a JSON form.
     fn all<T: Serialize>(objects: &[T]) -> impl Iterator<Item = Object> {
         objects.iter().filter_map(|one| Document::of(one).ok()).map(Object::from)

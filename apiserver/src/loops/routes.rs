@@ -28,7 +28,7 @@ pub async fn run(cache: Arc<Cache>, storage: Storage, table: watch::Sender<Route
         let (mut is_current, mut ended) = (false, false);
         loop {
             if is_current {
-                // The result only says that the nodes have to be read again.
+                // The content of the change is not needed, because the table is computed from all nodes.
                 ended = changes.next().await.is_err();
             }
             let routes = routes(&cache, &filter);

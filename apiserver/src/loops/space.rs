@@ -18,10 +18,11 @@ pub async fn run(space: Arc<Space>, members: Members) {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        let said: Vec<MemberStatus> = members.statuses().await.into_iter().filter_map(|(_, said)| said.ok()).collect();
-        // If no member answers, the last result stays. Nothing can be written then anyway.
-        if !said.is_empty() {
-            space.set(space::judge(&said));
+        let reports: Vec<MemberStatus> =
+            members.statuses().await.into_iter().filter_map(|(_, report)| report.ok()).collect();
+        // If no member of the store answers, `space` keeps its value. The store accepts no writes then anyway.
+        if !reports.is_empty() {
+            space.set(space::judge(&reports));
         }
     }
 }
