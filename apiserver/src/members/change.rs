@@ -27,7 +27,7 @@ fn name(member: &StoreMember) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
 
-/// `a`, `a and b`, `a, b and c`.
+/// Lists the members' names for a message: `a`, `a and b`, `a, b and c`.
 fn names<'a>(members: impl IntoIterator<Item = &'a StoreMember>) -> String {
     let mut names: Vec<String> = members.into_iter().map(name).collect();
     names.sort_unstable();
@@ -38,7 +38,7 @@ fn names<'a>(members: impl IntoIterator<Item = &'a StoreMember>) -> String {
     }
 }
 
-/// `c does not`, `b and c do not`.
+/// The part of a message that names the members that do not answer: `c does not`, `b and c do not`.
 fn describe_silent(silent: &[&StoreMember]) -> String {
     format!("{} {} not", names(silent.iter().copied()), if silent.len() == 1 { "does" } else { "do" })
 }
@@ -145,7 +145,8 @@ pub fn addition(members: &[StoreMember], wanted: &str, listed: Option<&PeerMembe
     }
     let voters = voters(members)?;
     let needed = quorum(voters.len() + 1);
-    // A store of one member loses its quorum until the second one has started. It cannot grow in another way.
+    // A store with one voter is exempt from this check. It always loses its quorum until the second member has started,
+    // and could otherwise never grow.
     let Some(silent) = silent_if_too_few(&voters, needed).filter(|_| voters.len() > 1) else { return Ok(urls) };
     Err(format!(
         "with one more member {needed} of {} must answer, and {}: the store would stand still until the new one has started; start {names} first, \

@@ -1,5 +1,5 @@
 //! The members of the store: their status, changes of the membership, and snapshots of the data. The store is either
-//! embedded in the API servers, or an etcd.
+//! embedded in the API servers, or an etcd. It is replicated, and a *member* is one replica.
 
 mod change;
 pub mod peers;
@@ -24,13 +24,13 @@ use tokio::sync::OnceCell;
 use crate::{error::ApiError, storage::EtcdAccess, tunnels::relay::Dialer};
 
 /// A store elects a leader within this time, if most of its members run.
-const ELECTION: Duration = Duration::from_secs(5);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The members that this server can reach.
 #[derive(Clone)]
-pub struct Members(Arc<Reached>);
+pub struct Members(Arc<Backend>);
 
-enum Reached {
+enum Backend {
     /// The embedded store: the member in this process, and those in other API servers.
     Own(Box<Own>),
     /// The members of an etcd.
@@ -58,11 +58,11 @@ impl Etcd {
     }
 
     async fn status(&self) -> Result<MemberStatus, RemoteError> {
-        let mut said = self.connected().await?.status().await?;
-        if said.quota_bytes == 0 && !said.is_ours() {
-            said.quota_bytes = self.quota.get(&self.address, &self.access).await;
+        let mut reply = self.connected().await?.status().await?;
+        if reply.quota_bytes == 0 && !reply.is_ours() {
+            reply.quota_bytes = self.quota.get(&self.address, &self.access).await;
         }
-        Ok(said)
+        Ok(reply)
     }
 }
 
@@ -75,7 +75,7 @@ struct Own {
 
 /// The member that this server has asked for its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Asked {
+enum QueryTarget {
     /// The member with this id.
     Member(u64),
     /// The member at this address. Its id is not known yet.
@@ -88,7 +88,7 @@ type Answer = Result<(u64, v1::StoreMemberStatus), String>;
 impl Members {
     /// The embedded store of this process. `listed` has all its members.
     pub fn own(store: Remote, listed: PeerMembers, dialer: Dialer) -> Members {
-        Members(Arc::new(Reached::Own(Box::new(Own { store, listed, dialer }))))
+        Members(Arc::new(Backend::Own(Box::new(Own { store, listed, dialer }))))
     }
 
     /// An etcd, at `host:port` addresses.
@@ -100,20 +100,20 @@ impl Members {
             quota: Quota::default(),
         };
         let members = addresses.iter().map(member);
-        Members(Arc::new(Reached::Etcd(members.collect())))
+        Members(Arc::new(Backend::Etcd(members.collect())))
     }
 
     /// Whether the store is embedded in this process.
     pub fn is_own(&self) -> bool {
-        matches!(*self.0, Reached::Own(_))
+        matches!(*self.0, Backend::Own(_))
     }
 
     /// The status of the member in this process, or of all members of an etcd, each with its address. It asks all of
     /// them at the same time.
     pub async fn statuses(&self) -> Vec<(String, Result<MemberStatus, RemoteError>)> {
         match &*self.0 {
-            Reached::Own(own) => vec![(own.store.endpoint().to_owned(), own.store.status().await)],
-            Reached::Etcd(members) => {
+            Backend::Own(own) => vec![(own.store.endpoint().to_owned(), own.store.status().await)],
+            Backend::Etcd(members) => {
                 join_all(members.iter().map(async |member| (member.address.clone(), member.status().await))).await
             }
         }
@@ -126,25 +126,25 @@ impl Members {
     pub async fn report(&self) -> Result<Vec<v1::StoreMember>, ApiError> {
         let (first, own) = tokio::join!(self.first(), self.statuses());
         let (_, known) = first.map_err(|error| ApiError::Unavailable(with_causes(&error)))?;
-        let own_ids: Vec<u64> = own.iter().filter_map(|(_, said)| Some(said.as_ref().ok()?.member_id)).collect();
-        let mut said: Vec<(Asked, Answer)> = own
+        let own_ids: Vec<u64> = own.iter().filter_map(|(_, reply)| Some(reply.as_ref().ok()?.member_id)).collect();
+        let mut replies: Vec<(QueryTarget, Answer)> = own
             .into_iter()
-            .map(|(address, said)| {
-                let said = said.map(|said| (said.member_id, said.into()));
-                (Asked::Address(address), said.map_err(|error| with_causes(&error)))
+            .map(|(address, reply)| {
+                let reply = reply.map(|reply| (reply.member_id, reply.into()));
+                (QueryTarget::Address(address), reply.map_err(|error| with_causes(&error)))
             })
             .collect();
-        if let Reached::Own(own) = &*self.0 {
+        if let Backend::Own(own) = &*self.0 {
             let others = known.iter().filter(|member| !own_ids.contains(&member.id));
-            said.extend(
+            replies.extend(
                 join_all(others.map(async |member| {
-                    let said = peers::ask(&own.dialer, member).await;
-                    (Asked::Member(member.id), said.map(|said| (member.id, said)))
+                    let reply = peers::ask(&own.dialer, member).await;
+                    (QueryTarget::Member(member.id), reply.map(|reply| (member.id, reply)))
                 }))
                 .await,
             );
         }
-        Ok(join_answers(known, said))
+        Ok(join_answers(known, replies))
     }
 
     /// Begins a snapshot of all data, from the first member that answers.
@@ -155,13 +155,14 @@ impl Members {
         self.first().await?.0.snapshot().await
     }
 
-    /// Removes the compacted values from the member in this process, or from the databases of an etcd's members. These
-    /// take turns, because a member of an etcd does not answer meanwhile. Returns the errors.
+    /// Defragments the member in this process, or all members of an etcd: rewrites their files without the values that
+    /// a compaction has dropped. An etcd member does not answer meanwhile, so only one is defragmented at a time.
+    /// Returns the errors.
     pub async fn defragment(&self) -> Vec<RemoteError> {
         let mut errors = Vec::new();
         match &*self.0 {
-            Reached::Own(own) => errors.extend(own.store.defragment().await.err()),
-            Reached::Etcd(members) => {
+            Backend::Own(own) => errors.extend(own.store.defragment().await.err()),
+            Backend::Etcd(members) => {
                 for member in members {
                     errors.extend(async { member.connected().await?.defragment().await }.await.err());
                 }
@@ -176,15 +177,15 @@ impl Members {
     /// When the member cannot be added. The error says what to do instead.
     pub async fn add(&self, member: &str) -> Result<Vec<v1::StoreMember>, ApiError> {
         let listed = match &*self.0 {
-            Reached::Own(own) => Some(&own.listed),
-            Reached::Etcd(_) => None,
+            Backend::Own(own) => Some(&own.listed),
+            Backend::Etcd(_) => None,
         };
         let urls = change::addition(&self.report().await?, member, listed).map_err(ApiError::Precondition)?;
         let add = |remote: Remote| {
             let urls = urls.clone();
             async move { remote.add_member(urls).await }
         };
-        self.carry_out(add).await
+        self.change_membership(add).await
     }
 
     /// Removes a member, which is given as [`v1::StoreRemoveMemberRequest`] describes. Returns the members after the
@@ -194,16 +195,16 @@ impl Members {
     /// When the member cannot be removed. The error says what to do instead.
     pub async fn remove(&self, member: &str) -> Result<Vec<v1::StoreMember>, ApiError> {
         let own = match &*self.0 {
-            Reached::Own(own) => own.store.status().await.ok().map(|said| said.member_id),
-            Reached::Etcd(_) => None,
+            Backend::Own(own) => own.store.status().await.ok().map(|reply| reply.member_id),
+            Backend::Etcd(_) => None,
         };
         let id = change::removal(&self.report().await?, own, member).map_err(ApiError::Precondition)?;
-        self.carry_out(|remote| async move { remote.remove_member(id).await }).await
+        self.change_membership(|remote| async move { remote.remove_member(id).await }).await
     }
 
     /// Carries out a change of the members, and returns the members after it. If the store is electing a leader, for
     /// example because the member to remove was the leader, this waits: without a leader a store changes nothing.
-    async fn carry_out<F>(&self, alter: impl Fn(Remote) -> F) -> Result<Vec<v1::StoreMember>, ApiError>
+    async fn change_membership<F>(&self, alter: impl Fn(Remote) -> F) -> Result<Vec<v1::StoreMember>, ApiError>
     where
         F: Future<Output = Result<Vec<Known>, RemoteError>>,
     {
@@ -211,8 +212,8 @@ impl Members {
         loop {
             let changed = async { alter(self.first().await?.0).await };
             match changed.await {
-                Err(error) if change::has_no_leader(&error) && begun.elapsed() < ELECTION => {
-                    tokio::time::sleep(ELECTION / 20).await;
+                Err(error) if change::has_no_leader(&error) && begun.elapsed() < ELECTION_TIMEOUT => {
+                    tokio::time::sleep(ELECTION_TIMEOUT / 20).await;
                 }
                 changed => return changed.map(|known| join_answers(known, Vec::new())).map_err(change::failed),
             }
@@ -222,16 +223,16 @@ impl Members {
     /// The member in this process, or the first member of an etcd that answers, with the list of members that it knows.
     async fn first(&self) -> Result<(Remote, Vec<Known>), RemoteError> {
         let members = match &*self.0 {
-            Reached::Own(own) => return Ok((own.store.clone(), own.store.members().await?)),
-            Reached::Etcd(members) => members,
+            Backend::Own(own) => return Ok((own.store.clone(), own.store.members().await?)),
+            Backend::Etcd(members) => members,
         };
         let mut last = RemoteError::Address { endpoint: String::new(), problem: "no address is given".to_owned() };
         for member in members {
-            let asked = async {
+            let query = async {
                 let remote = member.connected().await?;
                 Ok((remote.clone(), remote.members().await?))
             };
-            match asked.await {
+            match query.await {
                 Ok(found) => return Ok(found),
                 Err(error) => last = error,
             }
@@ -241,9 +242,9 @@ impl Members {
 }
 
 /// Joins the list of members with their answers.
-fn join_answers(known: Vec<Known>, said: Vec<(Asked, Answer)>) -> Vec<v1::StoreMember> {
+fn join_answers(known: Vec<Known>, replies: Vec<(QueryTarget, Answer)>) -> Vec<v1::StoreMember> {
     let urls: Vec<(u64, Vec<String>)> = known.iter().map(|known| (known.id, known.client_urls.clone())).collect();
-    let at = |address: &str| {
+    let member_id_at = |address: &str| {
         let is_at = |url: &String| url.split_once("://").is_some_and(|(_, rest)| rest.trim_end_matches('/') == address);
         urls.iter().find(|(_, urls)| urls.iter().any(is_at)).map(|(id, _)| *id)
     };
@@ -257,17 +258,17 @@ fn join_answers(known: Vec<Known>, said: Vec<(Asked, Answer)>) -> Vec<v1::StoreM
             ..v1::StoreMember::default()
         })
         .collect();
-    for (asked, said) in said {
-        let id = match (&said, &asked) {
-            (Ok((id, _)), _) | (Err(_), Asked::Member(id)) => Some(*id),
-            (Err(_), Asked::Address(address)) => at(address),
+    for (query, reply) in replies {
+        let id = match (&reply, &query) {
+            (Ok((id, _)), _) | (Err(_), QueryTarget::Member(id)) => Some(*id),
+            (Err(_), QueryTarget::Address(address)) => member_id_at(address),
         };
-        let (status, problem) = match said {
+        let (status, problem) = match reply {
             Ok((_, status)) => (Some(status), String::new()),
             Err(problem) => (None, problem),
         };
         let member = id.and_then(|id| members.iter_mut().find(|member| member.id == id));
-        match (member, asked) {
+        match (member, query) {
             (Some(member), _) => (member.status, member.problem) = (status, problem),
             (None, _) if status.is_some() => members.push(v1::StoreMember {
                 id: id.unwrap_or_default(),
@@ -276,10 +277,10 @@ fn join_answers(known: Vec<Known>, said: Vec<(Asked, Answer)>) -> Vec<v1::StoreM
                 ..v1::StoreMember::default()
             }),
             // No member in the list has this address.
-            (None, Asked::Address(name)) => {
+            (None, QueryTarget::Address(name)) => {
                 members.push(v1::StoreMember { name, problem, ..v1::StoreMember::default() })
             }
-            (None, Asked::Member(_)) => {}
+            (None, QueryTarget::Member(_)) => {}
         }
     }
     members
@@ -299,17 +300,17 @@ mod tests {
         };
         let answers = |id| Ok((id, v1::StoreMemberStatus::default()));
         let silent = || Err("no answer within 10 s".to_owned());
-        let at = |address: &str| Asked::Address(address.into());
-        let said = vec![
-            (at("a:1"), answers(1)),
-            (at("b:1"), silent()),
-            (at("x:1"), silent()),
-            (at("c:1"), answers(9)),
-            (Asked::Member(3), silent()),
+        let by_address = |address: &str| QueryTarget::Address(address.into());
+        let replies = vec![
+            (by_address("a:1"), answers(1)),
+            (by_address("b:1"), silent()),
+            (by_address("x:1"), silent()),
+            (by_address("c:1"), answers(9)),
+            (QueryTarget::Member(3), silent()),
         ];
         let known =
             vec![known(1, "a", "http://a:1"), known(2, "b", "http://b:1/"), known(3, "c", ""), known(4, "d", "")];
-        let members = join_answers(known, said);
+        let members = join_answers(known, replies);
         let seen: Vec<_> = members
             .iter()
             .map(|member| (member.id, member.name.as_str(), member.status.is_some(), member.problem.as_str()))

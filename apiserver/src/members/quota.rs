@@ -15,7 +15,7 @@ const METRIC: &str = "etcd_server_quota_backend_bytes";
 const CACHE_DURATION: Duration = Duration::from_secs(60);
 /// Time limit for the etcd's answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// etcd's metrics take some 150 kB.
+/// Maximum size of the answer. etcd's metrics take some 150 kB.
 const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
 
 /// The last known quota of a member, with the time at which it was read.
