@@ -1,4 +1,7 @@
-//! Splits the cluster's pod addresses into one range for each node, and chooses the range of a node. Pure.
+//! Splits the cluster's pod addresses into one range for each node, and chooses the range of a node. No I/O.
+//!
+//! The ranges are numbered from 0: in 10.42.0.0/16, range 3 is 10.42.3.0/24. Each assigned range has a key in the store
+//! with the name of its node, the *owner*.
 
 use std::{collections::BTreeMap, fmt, net::Ipv4Addr, str::FromStr};
 
@@ -18,12 +21,12 @@ pub struct ClusterCidr {
 #[error("{0:?} is no cluster CIDR: an IPv4 network of 8 to 24 bits such as 10.42.0.0/16")]
 pub struct CidrError(String);
 
-/// The lowest address and the prefix length of an IPv4 network with a prefix of 8 to `most_bits` bits.
-pub(super) fn network(text: &str, most_bits: u32) -> Option<(u32, u32)> {
+/// The lowest address and the prefix length of an IPv4 network with a prefix of 8 to `max_bits` bits.
+pub(super) fn network(text: &str, max_bits: u32) -> Option<(u32, u32)> {
     let (address, bits) = text.split_once('/')?;
     let (base, bits) = (u32::from(address.parse::<Ipv4Addr>().ok()?), bits.parse().ok()?);
     let host = u32::MAX.checked_shr(bits).unwrap_or(0);
-    ((8..=most_bits).contains(&bits) && base & host == 0).then_some((base, bits))
+    ((8..=max_bits).contains(&bits) && base & host == 0).then_some((base, bits))
 }
 
 impl FromStr for ClusterCidr {

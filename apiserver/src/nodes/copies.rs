@@ -12,7 +12,7 @@ pub const AGENT: &str = "minipod.dev/agent";
 /// This API server's knowledge about the present agent of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgentContact {
-    /// The agent has spoken a short time ago, with this or another API server.
+    /// This or another API server has got a message from the agent within the last two heartbeat intervals.
     pub lately: bool,
     /// The agent has an open session on this server. The session closes at once when the agent ends, but not when its
     /// machine loses power.
@@ -43,7 +43,7 @@ pub fn refusal(known: &Node, request: &RegisterRequest, contact: AgentContact) -
     ))
 }
 
-/// Whether both have machine ids, and these are different.
+/// Whether both Node objects have machine ids, and the ids differ.
 fn have_different_ids(known: &Node, given: &Node) -> bool {
     let machine = |node: &Node| {
         let info = node.status().node_info.as_ref()?;
@@ -59,8 +59,8 @@ fn is_other_agent(known: &Node, request: &RegisterRequest, contact: AgentContact
     if request.agent_id.is_empty() || *holder == request.agent_id {
         return false;
     }
-    // The agent on a copy of a machine has the same list of former ids. But then the original agent still runs and has
-    // a session.
+    // A restarted agent lists its earlier ids in `former_agents`. That list alone is no proof, because a copy of the
+    // machine has it too. So if the registered agent still has a session, the request counts as another agent's.
     contact.has_session || !request.former_agents.contains(holder)
 }
 

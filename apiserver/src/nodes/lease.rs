@@ -1,8 +1,13 @@
-//! Confirms the heartbeats of a node with movable pods. A confirmed heartbeat is a lease for these pods.
+//! Grants leases for movable pods, so that such a pod never runs on two nodes at once.
 //!
-//! The server writes the node's lease key, waits until its cache shows that write, and confirms the pods that are then
-//! bound to the node. The move of a pod compares the same key ([`crate::loops::lost`]). If the move comes first, the
-//! pod is not confirmed. If the lease comes first, the move fails.
+//! A *movable* pod is one that the API server creates again for another node when its node is lost (a *move*). A
+//! *lease* is the promise not to move a node's pods for some time. The node's agent asks for a renewal again and again
+//! on its *session*, its stream to an API server. Without a renewal, the agent ends the pods before the lease expires.
+//!
+//! A renewal writes the node's lease key in the store, waits until this server's cache of the store shows that write,
+//! and covers the pods that are then bound to the node. The transaction of a move requires that the lease key is
+//! unchanged ([`crate::loops::lost`]). So if the move comes first, the lease does not cover the pod. If the renewal
+//! comes first, the move fails.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -24,24 +29,27 @@ use crate::{
     storage::{Guard, Outcome, Part, Write},
 };
 
-/// The requests of one session.
+/// The lease requests of one session. Only the newest request needs an answer.
 pub(super) struct Renewals {
-    /// The boot id of the agent's machine.
+    /// The kernel's boot id of the agent's machine. It distinguishes two machines that use the same node name.
     boot_id: String,
-    newest: watch::Sender<Option<LeaseRequest>>,
+    newest_request: watch::Sender<Option<LeaseRequest>>,
 }
 
 impl Renewals {
     pub(super) fn new(boot_id: String) -> Renewals {
-        Renewals { boot_id, newest: watch::Sender::default() }
+        Renewals { boot_id, newest_request: watch::Sender::default() }
     }
 
-    /// Takes a request. It replaces one that has no answer yet.
-    pub(super) fn ask(&self, request: LeaseRequest) {
-        self.newest.send_replace(Some(request));
+    /// Hands a request to [`Renewals::run`]. It replaces an earlier request that still waits.
+    pub(super) fn submit(&self, request: LeaseRequest) {
+        self.newest_request.send_replace(Some(request));
     }
 
-    /// Answers the requests until the session ends. `session` has the node's name and the session's guard.
+    /// Answers lease requests until the session ends, and sends the answers to the agent through `control`.
+    ///
+    /// `session` has the node's name, and a guard that makes writes fail once the node has a newer session. `grace` is
+    /// how long a node may be silent before it counts as not ready.
     pub(super) async fn run(
         &self,
         registry: &Registry,
@@ -49,19 +57,23 @@ impl Renewals {
         grace: Duration,
         control: &mpsc::Sender<ServerMessage>,
     ) -> Option<Status> {
-        let mut requests = self.newest.subscribe();
+        let mut requests = self.newest_request.subscribe();
         requests.mark_changed();
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         loop {
             requests.changed().await.ok()?;
             let Some(request) = requests.borrow_and_update().clone() else { continue };
-            // The box keeps the sessions small that never get here.
-            match Box::pin(confirm(registry, session, &self.boot_id, grace, request.pods)).await {
+            // The future is boxed, because otherwise its size would add to every session, even to those without movable
+            // pods.
+            match Box::pin(renew(registry, session, &self.boot_id, grace, request.pods)).await {
                 Ok(pods) => {
                     backoff.reset();
-                    let at_ms = |after_grace| request.sent_ms.saturating_add(millis(grace + after_grace));
-                    let grant =
-                        LeaseGrant { pods, term_at_ms: at_ms(TERM_AFTER_GRACE), kill_at_ms: at_ms(KILL_AFTER_GRACE) };
+                    let deadline_ms = |after_grace| request.sent_ms.saturating_add(millis(grace + after_grace));
+                    let grant = LeaseGrant {
+                        pods,
+                        term_at_ms: deadline_ms(TERM_AFTER_GRACE),
+                        kill_at_ms: deadline_ms(KILL_AFTER_GRACE),
+                    };
                     control
                         .send(ServerMessage { message: Some(server_message::Message::LeaseGrant(grant)) })
                         .await
@@ -77,8 +89,8 @@ impl Renewals {
     }
 }
 
-/// Renews the node's lease. Returns those of the uids in `pods` that it covers.
-async fn confirm(
+/// Renews the node's lease. `pods` has the uids that the agent asks for. Returns the uids that the lease covers.
+async fn renew(
     registry: &Registry,
     (node, session): (&str, &Guard),
     boot_id: &str,
@@ -86,14 +98,17 @@ async fn confirm(
     mut pods: Vec<String>,
 ) -> Result<Vec<String>, ApiError> {
     let cache = &registry.cache;
-    let former = cache.lease_of(node);
-    // This machine may have taken the name of one that is only cut off, and still runs the pods.
-    let is_taken = former.as_ref().is_some_and(|seen| seen.boot_id != boot_id && !seen.rest().is_zero());
-    if is_taken || cache.get(Kind::Node, node).is_none() {
+    let previous_lease = cache.lease_of(node);
+    // Only one machine may hold a node's lease at a time. A lease with another boot id must expire first, because its
+    // machine may only be cut off from the network and still run the pods.
+    let is_leased_to_other_machine =
+        previous_lease.as_ref().is_some_and(|lease| lease.boot_id != boot_id && !lease.rest().is_zero());
+    if is_leased_to_other_machine || cache.get(Kind::Node, node).is_none() {
         return Ok(Vec::new());
     }
-    // A server with a longer grace may have promised more, and the node may never get this server's answer.
-    let (revision, rest) = former.map_or((0, Duration::ZERO), |seen| (seen.revision, seen.rest()));
+    // A renewal must never shorten the stored lease. An API server with a longer `grace` may have granted the previous
+    // lease, and the agent keeps those later deadlines if it does not get this server's answer.
+    let (revision, rest) = previous_lease.map_or((0, Duration::ZERO), |lease| (lease.revision, lease.rest()));
     let record = LeaseRecord { lasts_ms: millis(rest.max(grace + MOVE_AFTER_GRACE)), boot_id: boot_id.to_owned() };
     let guards = vec![session.clone(), Guard::new(keys::node_lease(node), revision)];
     let writes = vec![Write::Put(keys::node_lease(node), record.encode_to_vec())];
@@ -102,8 +117,8 @@ async fn confirm(
     };
     cache.reach(revision).await?;
     let entries = cache.pods_of(node);
-    let bound: HashSet<&String> = entries.iter().map(|entry| &entry.object.meta().uid).collect();
-    pods.retain(|uid| bound.contains(uid));
+    let bound_uids: HashSet<&String> = entries.iter().map(|entry| &entry.object.meta().uid).collect();
+    pods.retain(|uid| bound_uids.contains(uid));
     Ok(pods)
 }
 

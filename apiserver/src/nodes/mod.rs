@@ -8,7 +8,7 @@
 //! | [`register`] | creates and refreshes Node objects, and gives each its pod addresses ([`cidr`], [`ranges`]) |
 //! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
 //! | [`servers`] | the addresses at which agents and pods reach the API |
-//! | [`lease`] | confirms the heartbeats of nodes with movable pods |
+//! | [`lease`] | grants leases: promises not to move the pods of a node for some time |
 //! | [`outage`] | records events about silent nodes |
 //! | [`copies`] | refuses a second machine with the name of a node |
 //! | [`other_cluster`] | detects a node whose pods belong to another cluster |
@@ -70,7 +70,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// How this server introduces itself to others. `nodes`: the nodes whose sessions it holds.
+    /// This server's summary: the record in the store from which other API servers learn its addresses. `nodes` are the
+    /// nodes whose sessions it holds.
     #[must_use]
     pub fn summary(&self, nodes: Vec<String>) -> ReplicaSummary {
         let Identity { address, relay, key, secure, .. } = self.clone();
@@ -106,7 +107,8 @@ struct Handle {
     revision: i64,
     /// Whether the agent knows that its Node object was deleted.
     is_told_deleted: bool,
-    /// [`Cache::revoked_before_us`] at the session's beginning; `None`: the agent has no certificate of a node.
+    /// The time before which the node's certificates were revoked ([`Cache::revoked_before_us`]), as read when the
+    /// session began. If that time changes, the session must end. `None`: the agent has shown no node certificate.
     revoked_before_us: Option<i64>,
     control: mpsc::Sender<ServerMessage>,
     /// Gets the reason when the session must end.
@@ -243,7 +245,7 @@ impl Sessions {
         self.contacts.lock().unwrap_or_else(PoisonError::into_inner).values_mut().for_each(|at| *at = now);
     }
 
-    /// Forgets the contacts with all nodes except these.
+    /// Forgets the last contact with each node for which `keep` returns false.
     pub(crate) fn forget(&self, keep: impl Fn(&str) -> bool) {
         self.contacts.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| keep(node));
     }

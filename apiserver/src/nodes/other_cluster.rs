@@ -10,8 +10,8 @@ use minipod_proto::{
 /// is the Node in the store.
 pub fn is_of_other_cluster(cluster: Option<&str>, known: Option<&Node>, request: &RegisterRequest) -> bool {
     let Some(cluster) = cluster else { return false };
-    // A snapshot of version 0.1.0 has no cluster id, and a store that is restored from it gets a new one. But its Node
-    // objects have the same uids.
+    // A node whose uid is in this store belongs here, even if the cluster ids differ. A store that is restored from a
+    // snapshot of version 0.1.0 gets a new cluster id, but keeps the uids of its Node objects.
     let is_known_here = known.is_some_and(|known| !request.node_uid.is_empty() && known.meta().uid == request.node_uid);
     !request.cluster_id.is_empty() && request.cluster_id != cluster && !is_known_here
 }

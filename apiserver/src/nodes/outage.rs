@@ -1,4 +1,7 @@
 //! Tells users when a node was silent: by events, and by the transition times of the node's conditions.
+//!
+//! A node is *silent* when no API server hears from its agent. An API server *marks* it by setting its Ready condition
+//! to `Unknown`.
 
 use minipod_proto::v1::{Node, NodeStatus, ObjectMeta, Time};
 

@@ -1,6 +1,6 @@
-//! Remembers which address ranges have an owner. So when many nodes register at once, this server reads the ranges
-//! once, not for each node, and proposes a different range to each. The memory is only a hint: the transaction that
-//! claims a range compares the range's key.
+//! Remembers which ranges of pod addresses belong to a node (their *owner*). So when many nodes register at once, this
+//! server reads the ranges from the store only once, and proposes a different range to each node. The memory is only a
+//! hint: the transaction that claims a range fails if the range's key in the store has changed.
 
 use std::{
     collections::BTreeMap,
@@ -48,22 +48,22 @@ impl Ranges {
     pub fn choose(
         &self,
         cidr: ClusterCidr,
-        (node, had): (&str, Option<u32>),
+        (node, previous_index): (&str, Option<u32>),
         read: Option<Given>,
         alive: impl Fn(&str) -> bool,
     ) -> Option<Chosen> {
         let mut known = self.known();
-        let fresh = known.is_none();
+        let is_from_store = known.is_none();
         let given = match read {
             Some(read) => known.get_or_insert(read),
             None => known.as_mut()?,
         };
-        let choice = cidr::choose(cidr, (node, had), given, alive);
+        let choice = cidr::choose(cidr, (node, previous_index), given, alive);
         if let Choice::Free(index) = choice {
             given.insert(index, (node.to_owned(), 0));
             return Some(Chosen { choice, revision: 0, owner: None });
         }
-        if !fresh {
+        if !is_from_store {
             *known = None;
             return None;
         }

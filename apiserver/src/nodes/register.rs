@@ -61,7 +61,7 @@ impl Registrar {
         let name = given.meta().name.clone();
         keys::object_key(Kind::Node, "", &name)?;
         let cluster = self.registry.storage.cluster().await?;
-        let (node, is_of_other_cluster) = self.make_or_refresh(&name, &request, cluster.as_deref()).await?;
+        let (node, is_of_other_cluster) = self.create_or_refresh(&name, &request, cluster.as_deref()).await?;
         let node = Node::try_from(node)
             .map_err(|_| ApiError::Unavailable("the store holds no node under the node's key".into()))?;
         let pod_cidr = node.spec().pod_cidr.clone();
@@ -78,13 +78,13 @@ impl Registrar {
 
     /// Returns the node, and whether its pods belong to another cluster. If no other node has the range that the node
     /// had before, the node gets it back. So pods keep their addresses after the store was lost or restored.
-    async fn make_or_refresh(
+    async fn create_or_refresh(
         &self,
         name: &str,
         request: &RegisterRequest,
         cluster: Option<&str>,
     ) -> Result<(Object, bool), ApiError> {
-        let had = self.cluster_cidr.index(&request.pod_cidr);
+        let previous_index = self.cluster_cidr.index(&request.pod_cidr);
         for _ in 0..ATTEMPTS {
             let existing = self.registry.read(Kind::Node, name).await?;
             let known = existing.as_ref().and_then(|entry| entry.object.as_node());
@@ -96,11 +96,11 @@ impl Registrar {
             }
             self.sessions.note_contact(name);
             let is_other = is_of_other_cluster(cluster, known, request);
-            let given = described(request, is_other, self.registry.now());
+            let given = node_from_request(request, is_other, self.registry.now());
             if let Some(node) = known.filter(|node| !node.spec().pod_cidr.is_empty()) {
                 return Ok((self.refresh(name, &given, &node.spec().pod_cidr).await?, is_other));
             }
-            let (range, claim) = self.range(name, had).await?;
+            let (range, claim) = self.range(name, previous_index).await?;
             if existing.is_some() {
                 return Ok((self.refresh(name, &given, &range).await?, is_other));
             }
@@ -123,7 +123,7 @@ impl Registrar {
         }
     }
 
-    /// Creates the node, but only while the range belongs to it: `claim` guards the range's key.
+    /// Creates the Node object. The guard `claim` makes the write fail if another node has taken over the range.
     async fn create(&self, given: &Node, range: &str, claim: Guard) -> Result<Object, ApiError> {
         let mut node = given.clone();
         let meta = node.metadata.get_or_insert_default();
@@ -137,10 +137,10 @@ impl Registrar {
 
     async fn refresh(&self, name: &str, given: &Node, range: &str) -> Result<Object, ApiError> {
         let now = self.registry.now();
-        let mut back = None;
+        let mut silent_seconds = None;
         let written = self.registry.modify(Kind::Node, name, |old| {
             let Some(old_node) = old.as_node() else { return Ok(Verdict::Keep) };
-            back = outage::end(old_node, now);
+            silent_seconds = outage::end(old_node, now);
             let mut node = old_node.clone();
             // Labels and annotations that users have added stay.
             let meta = node.metadata.get_or_insert_default();
@@ -159,22 +159,25 @@ impl Registrar {
             Ok(Verdict::put(object))
         });
         let object = written.await?.object;
-        outage::tell_end(&self.recorder, object.meta(), back);
+        outage::tell_end(&self.recorder, object.meta(), silent_seconds);
         Ok(object)
     }
 
     /// Claims a range for the node, and returns it with a guard on its key. The key is written only if the range has no
     /// owner, or if the owner does not exist any more. The transaction checks that itself, because the cache may not
     /// show a new node yet.
-    async fn range(&self, name: &str, had: Option<u32>) -> Result<(String, Guard), ApiError> {
+    async fn range(&self, name: &str, previous_index: Option<u32>) -> Result<(String, Guard), ApiError> {
         for _ in 0..ATTEMPTS {
             let read = if self.ranges.is_known() { None } else { Some(self.given().await?) };
             let cache = &self.registry.cache;
-            let left = |node: &str| {
+            let exists_or_has_pods = |node: &str| {
                 cache.get(Kind::Node, node).is_some()
                     || cache.ledgers(std::iter::once(node)).into_iter().flatten().next().is_some()
             };
-            let Some(chosen) = self.ranges.choose(self.cluster_cidr, (name, had), read, left) else { continue };
+            let Some(chosen) = self.ranges.choose(self.cluster_cidr, (name, previous_index), read, exists_or_has_pods)
+            else {
+                continue;
+            };
             let index = match chosen.choice {
                 Choice::Has(index) => {
                     return Ok((self.cluster_cidr.range(index), Guard::new(keys::pod_cidr(index), chosen.revision)));
@@ -226,7 +229,7 @@ impl Registrar {
 
 /// The node as its agent describes it, with the agent's id. If its pods belong to another cluster, which the agent
 /// cannot know yet, the node is not ready.
-fn described(request: &RegisterRequest, is_other: bool, now: Time) -> Node {
+fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> Node {
     let mut node = request.node.clone().unwrap_or_default();
     if !request.agent_id.is_empty() {
         node.meta_mut().annotations.insert(copies::AGENT.to_owned(), request.agent_id.clone());

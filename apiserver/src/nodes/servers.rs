@@ -5,9 +5,10 @@ use std::{collections::BTreeSet, net::Ipv4Addr, time::Duration};
 use super::{Identity, cidr::ClusterCidr};
 use crate::cache::Cache;
 
-/// An API server counts as gone when it has written no summary for this long. It writes one every five seconds.
+/// Each API server writes its addresses into the store at least every five seconds. A server counts as gone when it has
+/// not done so for this long.
 const SILENCE: Duration = Duration::from_secs(15);
-/// The default of `--service-cidr`, and the one for clusters whose pods use that range.
+/// The default of `--service-cidr`, and a fallback for clusters whose pod addresses overlap the default.
 const DEFAULTS: (&str, &str) = ("10.43.0.0/16", "172.30.0.0/16");
 
 /// The secure ports of the API servers that run. That of this server comes first.

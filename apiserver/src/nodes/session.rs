@@ -4,7 +4,7 @@
 //! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
 //! - `store` writes the agent's reports into the store.
 //! - `send` sends pods (from the cache's watch), acknowledgements and routes.
-//! - `renewals` confirms heartbeats, see [`super::lease`].
+//! - `renewals` renews the lease that lets the node run movable pods, see [`super::lease`].
 //! - `grant` grants resizes of pods that wait for free resources.
 
 use std::{
@@ -50,15 +50,15 @@ pub type MessageStream = ReceiverStream<Result<EncodedMessage, Status>>;
 
 /// Maximum number of messages that wait for the connection to the agent. Further changes of pods wait in the cache's
 /// bounded queue.
-const READY: usize = 32;
+const MAX_QUEUED_MESSAGES: usize = 32;
 /// Maximum number of pods of one node whose reports are not stored yet. A node runs some hundreds of pods.
 const REPORTS: usize = 4_096;
 /// Maximum number of a node's reports that are written at the same time.
-const WRITES: usize = 8;
+const MAX_CONCURRENT_WRITES: usize = 8;
 /// Pause between two checks whether a waiting resize fits now.
 const GRANT_PAUSE: Duration = Duration::from_millis(200);
 /// Time limit for the first message of a session.
-const FIRST_MESSAGE: Duration = Duration::from_secs(10);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts of the server that every session uses.
 pub struct Shared {
@@ -86,7 +86,8 @@ impl Shared {
     }
 }
 
-/// Begins a session. `is_node`: the agent has shown the node's certificate, and the session ends with it.
+/// Begins a session. `is_node`: the agent has authenticated with the node's certificate, so the session must end when
+/// that certificate is revoked.
 ///
 /// # Errors
 /// When the first message is not a hello from a registered node, or the cache does not have the newest pods.
@@ -95,15 +96,15 @@ pub async fn open(
     mut inbound: Streaming<AgentMessage>,
     is_node: bool,
 ) -> Result<MessageStream, ApiError> {
-    let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
+    let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.message()).await;
     let hello = match first {
         Ok(Ok(Some(AgentMessage { message: Some(agent_message::Message::Hello(hello)) }))) => hello,
         Ok(Err(status)) => return Err(ApiError::Unavailable(format!("the session broke before its hello: {status}"))),
         _ => return Err(ApiError::Invalid("message: a session begins with hello".into())),
     };
     let node = keys::object_key(Kind::Node, "", &hello.node)?;
-    // The agent ends all pods that are not in the snapshot. So the cache must have caught up with the store before the
-    // snapshot is taken.
+    // The session first sends a snapshot: the list of all pods of the node. The agent ends every pod that is not in it.
+    // So the cache must have caught up with the store before the snapshot is taken.
     let now = shared.registry.storage.revision().await?;
     shared.registry.cache.reach(now).await?;
     let revoked_before_us = is_node.then(|| shared.registry.cache.revoked_before_us(&node));
@@ -115,7 +116,7 @@ pub async fn open(
     let guard = shared.sessions.write_record(&shared.registry.storage, &node).await?;
     let slot = shared.sessions.open(&node, guard.revision, revoked_before_us)?;
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
-    let (out, receiver) = mpsc::channel(READY);
+    let (out, receiver) = mpsc::channel(MAX_QUEUED_MESSAGES);
     tokio::spawn(run(shared, slot, guard, inbound, pods, out, Renewals::new(hello.boot_id)));
     Ok(ReceiverStream::new(receiver))
 }
@@ -154,7 +155,7 @@ async fn run(
     let must_end = async {
         Some(match must_end(&mut ended).await {
             Ending::Replaced => Status::aborted(format!("another session of node {node} has begun")),
-            // The agent registers again, and the refusal makes it end its pods.
+            // The agent will try to register again. The API server refuses that, and the agent then ends its pods.
             Ending::Revoked => Status::unauthenticated(format!("node {node} was deleted, and its certificate with it")),
             Ending::NoStore => Status::unavailable("this API server cannot reach its store: try another one"),
         })
@@ -225,7 +226,7 @@ impl Session<'_> {
                 }
             };
             self.shared.sessions.note_contact(self.node);
-            let taken = match message.message {
+            let outcome = match message.message {
                 Some(agent_message::Message::Heartbeat(Heartbeat { sequence })) => {
                     let echo =
                         ServerMessage { message: Some(server_message::Message::Heartbeat(Heartbeat { sequence })) };
@@ -234,7 +235,7 @@ impl Session<'_> {
                     Ok(())
                 }
                 Some(agent_message::Message::LeaseRequest(request)) => {
-                    self.renewals.ask(request);
+                    self.renewals.submit(request);
                     Ok(())
                 }
                 Some(agent_message::Message::PodStatus(report)) => self.reports.pod(report),
@@ -251,7 +252,7 @@ impl Session<'_> {
                 }
                 None => Ok(()),
             };
-            if let Err(status) = taken {
+            if let Err(status) = outcome {
                 return Some(status);
             }
         }
@@ -262,7 +263,8 @@ impl Session<'_> {
         // session sends the table at its start.
         let mut routes = self.shared.routes.clone();
         let mut servers = self.shared.sessions.servers.subscribe();
-        // The agent knows this server from its registration. Another one may have come since then.
+        // The agent got the list of API servers when it registered. More servers may have started since then, so the
+        // session sends the list again unless this server is the only one.
         if servers.borrow().len() > 1 {
             servers.mark_changed();
         }
@@ -309,26 +311,28 @@ impl Session<'_> {
 
     /// Writes the newest report of each pod. Runs until it is dropped.
     async fn store(&self) -> Option<Status> {
-        self.persist(|| self.store_node(None)).await;
+        self.retry_write(|| self.store_node(None)).await;
         loop {
             let (node, pods) = self.reports.take().await;
             if let Some(status) = node {
-                self.persist(|| self.store_node(Some(&status))).await;
+                self.retry_write(|| self.store_node(Some(&status))).await;
             }
-            futures_util::stream::iter(pods).for_each_concurrent(WRITES, |report| self.store_pod(report)).await;
+            futures_util::stream::iter(pods)
+                .for_each_concurrent(MAX_CONCURRENT_WRITES, |report| self.store_pod(report))
+                .await;
         }
     }
 
-    /// Grants resizes that wait for free resources, by the priority of their pods. It tries again when the node's
-    /// ledger or the waiting resizes have changed. Runs until it is dropped.
+    /// Grants resizes that wait for free resources, by the priority of their pods. It tries again when the waiting
+    /// resizes or the node's ledger (the store's record of its used resources) have changed. Runs until it is dropped.
     async fn grant(&self) -> Option<Status> {
         let registry = &self.shared.registry;
-        let mut tried = (0, 0);
+        let mut last_attempt = (0, 0);
         loop {
             let (resizes, version) = self.resizes.wait().await;
             let ledger = registry.cache.ledgers(std::iter::once(self.node)).into_iter().flatten().next();
             let now = (ledger.map_or(0, |(_, revision)| revision), version);
-            if now != tried {
+            if now != last_attempt {
                 for key in resizes {
                     match registry.grant_resize(&key).await {
                         Ok(true) => self.resizes.forget(&key),
@@ -336,14 +340,14 @@ impl Session<'_> {
                         Err(error) => tracing::debug!(node = self.node, key, %error, "a resize waits on"),
                     }
                 }
-                tried = now;
+                last_attempt = now;
             }
             tokio::time::sleep(GRANT_PAUSE).await;
         }
     }
 
     /// Repeats a write until it succeeds. Returns an error only if another attempt would give the same error.
-    async fn persist<F: Future<Output = Result<(), ApiError>>>(&self, write: impl Fn() -> F) -> Option<ApiError> {
+    async fn retry_write<F: Future<Output = Result<(), ApiError>>>(&self, write: impl Fn() -> F) -> Option<ApiError> {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
         loop {
             match write().await {
@@ -371,10 +375,10 @@ impl Session<'_> {
 
     async fn store_node(&self, reported: Option<&NodeStatus>) -> Result<(), ApiError> {
         let now = self.shared.registry.now();
-        let mut back = None;
+        let mut silent_seconds = None;
         let written = self.shared.registry.modify_while(Kind::Node, self.node, Some(self.guard), |object| {
             let Some(old) = object.as_node() else { return Ok(Verdict::Keep) };
-            back = outage::end(old, now);
+            silent_seconds = outage::end(old, now);
             let mut node = old.clone();
             let status = match reported {
                 Some(reported) => connected_status(reported.clone(), Some(old.status()), now),
@@ -395,13 +399,13 @@ impl Session<'_> {
             follow_pressure(&mut node, now);
             Ok(Verdict::put(node))
         });
-        outage::tell_end(&self.shared.recorder, written.await?.object.meta(), back);
+        outage::tell_end(&self.shared.recorder, written.await?.object.meta(), silent_seconds);
         Ok(())
     }
 
     async fn store_pod(&self, report: PodStatusReport) {
         let refused = match keys::object_key(Kind::Pod, &report.namespace, &report.name) {
-            Ok(key) => self.persist(|| self.write_report(&key, &report)).await,
+            Ok(key) => self.retry_write(|| self.write_report(&key, &report)).await,
             Err(error) => Some(error),
         };
         let ack = PodStatusAck {
@@ -417,7 +421,7 @@ impl Session<'_> {
         let registry = &self.shared.registry;
         if let Some(status) = &report.status {
             let written = registry.modify_while(Kind::Pod, key, Some(self.guard), |object| {
-                let mut pod = self.own(object, report)?.clone();
+                let mut pod = self.reported_pod(object, report)?.clone();
                 pod.status = Some(merge_report(&pod, status.clone()));
                 let new = Object::from(pod);
                 Ok(if new == *object { Verdict::Keep } else { Verdict::put(new) })
@@ -427,10 +431,10 @@ impl Session<'_> {
         if !report.finished {
             return Ok(());
         }
-        // The agent reports the end of a pod only once. The cache may not show yet that the pod is marked for deletion,
-        // but `modify_while` confirms a `Keep` by the store.
+        // The agent reports the end of a pod only once, so this decision must not rest on a cache that lacks the pod's
+        // deletion mark. `modify_while` ensures that: before it accepts `Keep`, it checks the pod in the store.
         let removed = registry.modify_while(Kind::Pod, key, Some(self.guard), |object| {
-            let pod = self.own(object, report)?;
+            let pod = self.reported_pod(object, report)?;
             let free = pod.is_terminating() && object.meta().finalizers.is_empty();
             Ok(if free { Verdict::Remove } else { Verdict::Keep })
         });
@@ -438,7 +442,11 @@ impl Session<'_> {
     }
 
     /// The pod of the report, if it still exists and is bound to this node.
-    fn own<'p>(&self, object: &'p Object, report: &PodStatusReport) -> Result<&'p minipod_proto::v1::Pod, ApiError> {
+    fn reported_pod<'p>(
+        &self,
+        object: &'p Object,
+        report: &PodStatusReport,
+    ) -> Result<&'p minipod_proto::v1::Pod, ApiError> {
         let pod = object.as_pod().filter(|_| object.meta().uid == report.uid);
         let pod = pod.ok_or_else(|| {
             let (key, uid) = (object.key(), &object.meta().uid);
@@ -488,12 +496,12 @@ fn pod_message(delivery: crate::cache::Delivery) -> Option<EncodedMessage> {
 }
 
 fn same_but_for_heartbeats(new: &NodeStatus, old: &NodeStatus) -> bool {
-    let quiet = |status: &NodeStatus| {
+    let without_heartbeats = |status: &NodeStatus| {
         let mut status = status.clone();
         status.conditions.iter_mut().for_each(|condition| condition.last_heartbeat_time = None);
         status
     };
-    quiet(new) == quiet(old)
+    without_heartbeats(new) == without_heartbeats(old)
 }
 
 /// The node's pods whose resize waits for free resources.
@@ -567,7 +575,8 @@ impl Reports {
             return Err(Status::resource_exhausted(format!("{REPORTS} pods have reports that are not stored yet")));
         }
         match waiting.pods.get(&report.uid) {
-            // The older report may say something that the agent does not repeat.
+            // The new report replaces the older one. It inherits `finished` and the status, because the agent may not
+            // send them again.
             Some(older) => {
                 report.finished |= older.finished;
                 if report.status.is_none() {

@@ -28,15 +28,15 @@ pub struct Sources {
     /// The objects that each pod refers to, by the pod's uid.
     wanted: HashMap<String, BTreeSet<Source>>,
     /// The objects that were sent, with their revisions.
-    told: BTreeMap<Source, i64>,
+    sent_revision: BTreeMap<Source, i64>,
     /// The watches, by kind and namespace.
-    watched: BTreeMap<(Kind, String), Subscription>,
+    watches: BTreeMap<(Kind, String), Subscription>,
 }
 
 impl Sources {
     /// Begins without any object.
     pub fn new(cache: Arc<Cache>) -> Sources {
-        Sources { cache, wanted: HashMap::new(), told: BTreeMap::new(), watched: BTreeMap::new() }
+        Sources { cache, wanted: HashMap::new(), sent_revision: BTreeMap::new(), watches: BTreeMap::new() }
     }
 
     /// The objects that have to be sent before this pod.
@@ -53,15 +53,15 @@ impl Sources {
         let wanted: BTreeSet<Source> = references(pod).into_iter().map(source).collect();
         let mut messages = Vec::new();
         for (kind, key) in &wanted {
-            let place = (*kind, meta.namespace.clone());
-            if !self.watched.contains_key(&place) {
+            let watch_key = (*kind, meta.namespace.clone());
+            if !self.watches.contains_key(&watch_key) {
                 // The watch begins before the object is read, so that no change in between is lost.
                 let filter = Filter::parse(*kind, &meta.namespace, "", "")?;
                 let changes = self.cache.subscribe(*kind, filter, self.cache.revision())?;
-                self.watched.insert(place, changes);
+                self.watches.insert(watch_key, changes);
             }
             if let Some(entry) = self.cache.get(*kind, key) {
-                messages.extend(self.tell(*kind, &entry));
+                messages.extend(self.message_if_newer(*kind, &entry));
             }
         }
         if wanted.is_empty() {
@@ -79,25 +79,25 @@ impl Sources {
 
     /// Removals of the objects that were sent and that no pod needs any more.
     pub fn unneeded(&mut self) -> Vec<EncodedMessage> {
-        if self.told.is_empty() && self.watched.is_empty() {
+        if self.sent_revision.is_empty() && self.watches.is_empty() {
             return Vec::new();
         }
         let wanted: BTreeSet<&Source> = self.wanted.values().flatten().collect();
-        let gone: Vec<Source> = self.told.keys().filter(|source| !wanted.contains(source)).cloned().collect();
-        self.watched.retain(|(kind, namespace), _| {
+        let gone: Vec<Source> = self.sent_revision.keys().filter(|source| !wanted.contains(source)).cloned().collect();
+        self.watches.retain(|(kind, namespace), _| {
             wanted.iter().any(|(other, key)| other == kind && namespace_of(key) == namespace)
         });
-        self.told.retain(|source, _| !gone.contains(source));
+        self.sent_revision.retain(|source, _| !gone.contains(source));
         gone.into_iter().map(|(kind, key)| gone_message(kind, &key)).collect()
     }
 
     /// Waits for the next changes of needed objects. Cancel safe, as [`Subscription::next`] is.
     pub async fn changed(&mut self) -> Result<Vec<EncodedMessage>, Cut> {
-        if self.watched.is_empty() {
+        if self.watches.is_empty() {
             return std::future::pending().await;
         }
         let (kind, deliveries) = {
-            let waiting = self.watched.iter_mut().map(|((kind, _), changes)| {
+            let waiting = self.watches.iter_mut().map(|((kind, _), changes)| {
                 let kind = *kind;
                 Box::pin(async move { changes.next().await.map(|deliveries| (kind, deliveries)) })
             });
@@ -114,20 +114,20 @@ impl Sources {
         }
         if delivery.kind == Type::Deleted {
             // If the deletion is older than the object that was sent, the object was created again in the meantime.
-            if self.told.get(&source).is_some_and(|told| *told > entry.revision) {
+            if self.sent_revision.get(&source).is_some_and(|sent_revision| *sent_revision > entry.revision) {
                 return None;
             }
-            return self.told.remove(&source).map(|_| gone_message(kind, &source.1));
+            return self.sent_revision.remove(&source).map(|_| gone_message(kind, &source.1));
         }
-        self.tell(kind, &entry)
+        self.message_if_newer(kind, &entry)
     }
 
-    fn tell(&mut self, kind: Kind, entry: &Entry) -> Option<EncodedMessage> {
+    fn message_if_newer(&mut self, kind: Kind, entry: &Entry) -> Option<EncodedMessage> {
         let source = (kind, entry.key.clone());
-        if self.told.get(&source).is_some_and(|told| *told >= entry.revision) {
+        if self.sent_revision.get(&source).is_some_and(|sent_revision| *sent_revision >= entry.revision) {
             return None;
         }
-        self.told.insert(source, entry.revision);
+        self.sent_revision.insert(source, entry.revision);
         let message = match &entry.object.kind {
             Some(object::Kind::ConfigMap(map)) => server_message::Message::ConfigMap(map.clone()),
             Some(object::Kind::Secret(secret)) => server_message::Message::Secret(secret.clone()),
