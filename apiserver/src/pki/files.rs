@@ -1,4 +1,5 @@
-//! Reads and writes the files that all API servers of a cluster share.
+//! Reads and writes the files that all API servers of a cluster share: the certificate and key of the certificate
+//! authority (CA), the keys that encrypt Secrets, and the key that signs tokens.
 
 use std::{
     collections::HashMap,
@@ -15,7 +16,7 @@ use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 use super::PkiError;
 use crate::keyring::Keyring;
 
-/// The other files in one, as `minictl store snapshot` saves them.
+/// A JSON file with the content of all shared files, as `minictl store snapshot` saves it.
 const BACKUP: &str = "backup.keys";
 
 /// Files that the operator has named with flags.
@@ -60,7 +61,7 @@ impl Given {
 }
 
 impl Directory {
-    /// Reads the files; `None` if there is no CA. Another file that is missing is empty.
+    /// Reads the files; `None` if the CA's certificate or key is missing. Any other missing file is read as empty.
     ///
     /// # Errors
     /// When a file exists and cannot be read.
@@ -86,8 +87,8 @@ impl Directory {
         self.existing(SECRETS_KEYS).map_or_else(|| Ok(Keyring::default()), |path| read_keys(&path))
     }
 
-    /// Writes the files, durably. Only their owner can read them. No key gets lost: those for Secrets stay in their
-    /// file, and the files of another CA get other names.
+    /// Writes the files durably, readable only by their owner. It never destroys a key: keys for Secrets are added to
+    /// the existing ones, and other files that differ are first renamed to `NAME.oldN`.
     ///
     /// # Errors
     /// When a file cannot be written.
@@ -160,12 +161,13 @@ impl Directory {
             (AUTHORITY_KEY, &files.authority_key),
             (AUTHORITY_CERTIFICATE, &files.authority_certificate),
         ];
-        // The certificate goes first and comes last, so that a crash leaves no mix of two CAs.
+        // The old certificate is moved away first, and the new one is written last. A directory without a certificate
+        // counts as having no CA, so a crash cannot leave a mix of two CAs.
         texts.iter().rev().try_for_each(|(name, text)| self.set_aside(name, text))?;
         texts.iter().try_for_each(|(name, text)| self.write_file(name, text))
     }
 
-    /// Gives a file an unused name, unless it has this text.
+    /// Renames an existing file to `NAME.oldN`, unless its content equals `text`.
     fn set_aside(&self, name: &str, text: &str) -> Result<(), FilesError> {
         let Some(path) = self.existing(name).filter(|path| !read(path).is_ok_and(|old| old == text)) else {
             return Ok(());

@@ -1,8 +1,9 @@
 //! The cluster's certificate authority (CA) on this API server, and this server's own certificate.
 //!
 //! All API servers of a cluster share four files: the CA's certificate, its key, the keys that encrypt Secrets, and the
-//! key that signs the tokens of service accounts. The first server makes them. The store has only the CA's certificate. A server that finds one there and lacks the files
-//! gets them from another API server, see [`crate::cluster_keys`].
+//! key that signs the tokens of service accounts. The first server makes them. The store has only the CA's certificate
+//! and an encrypted copy of the key for tokens. A server that lacks the files gets them from another API server, see
+//! [`crate::cluster_keys`].
 
 mod files;
 pub mod logins;
@@ -81,7 +82,8 @@ pub struct PkiSlot {
     pki: watch::Sender<Option<Arc<Pki>>>,
     /// The keys for Secrets. A server may have them without the CA.
     pub keys: SharedKeyring,
-    /// The files of this server's member of the store have no value that was replaced up to this revision.
+    /// The revision up to which this server has removed replaced values from the files of its embedded store. A
+    /// rotation of the key for Secrets waits for it, so that no old value of a Secret stays on the disk.
     pub purged_revision: watch::Sender<i64>,
 }
 
