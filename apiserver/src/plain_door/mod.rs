@@ -45,8 +45,8 @@ enum Reason {
     Unknown(String),
 }
 
-/// Decides whether the plain port serves the client of an accepted connection. Where cgroup version 1 is in use, this
-/// looks at the open files of all processes, which takes milliseconds. So do not let other clients wait for it.
+/// Decides whether the plain port serves the client of an accepted connection. With cgroup version 1, the check reads
+/// the open files of all processes, which takes milliseconds. So do not let other clients wait for it.
 ///
 /// # Errors
 /// When the client is not a process of root outside of pods, and whenever that is uncertain.

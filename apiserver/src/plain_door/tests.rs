@@ -54,7 +54,7 @@ async fn root_is_admitted_with_both_address_families() {
         ("127.0.0.1", "127.0.0.1"),
         ("127.0.0.1", "::ffff:127.0.0.1"),
         ("::1", "::1"),
-        // What a listener at [::] sees of an IPv4 client.
+        // A listener at [::] sees an IPv4 client with such a mapped address.
         ("::ffff:127.0.0.1", "127.0.0.1"),
     ] {
         let listener = TcpListener::bind((server, 0)).await.expect("listen");
