@@ -1,4 +1,4 @@
-//! The rules of the standard `baseline`.
+//! The rules of Kubernetes' Pod Security Standard `baseline`.
 //!
 //! One rule of Kubernetes has nothing to check here: `windowsHostProcess`. core.proto has no `windowsOptions`, and
 //! `minipod_proto::unsupported` refuses them. `seLinuxOptions` are in core.proto, but refused too until nodes support
@@ -127,7 +127,7 @@ fn host_paths(pod: &Subject) -> Option<Violation> {
 fn host_ports(pod: &Subject) -> Option<Violation> {
     let names = pod.containers_with(|container| container.ports.iter().any(|port| port.host_port != 0));
     let ports = containers(pod.spec).flat_map(|container| container.ports).map(|port| port.host_port);
-    // Kubernetes sorts the ports as texts.
+    // The ports are sorted as strings, so that the message equals that of Kubernetes.
     let ports: BTreeSet<String> = ports.filter(|port| *port != 0).map(|port| port.to_string()).collect();
     let (uses, noun) = (plural(names.len(), "uses", "use"), plural(ports.len(), "hostPort", "hostPorts"));
     let ports = ports.into_iter().collect::<Vec<_>>().join(", ");

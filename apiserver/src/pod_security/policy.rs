@@ -1,4 +1,4 @@
-//! The labels that choose a namespace's standards.
+//! Reads the labels with which a namespace chooses its Pod Security Standards.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -14,7 +14,7 @@ pub enum Level {
     Privileged,
     /// Refuses known ways to get rights on the node.
     Baseline,
-    /// Also requires what is good practice.
+    /// Also requires hardening, such as a user other than root and dropped capabilities.
     Restricted,
 }
 
@@ -69,7 +69,7 @@ impl FromStr for Version {
             return Ok(Self::Latest);
         }
         let minor = text.strip_prefix("v1.").and_then(|minor| minor.parse().ok()).map(Self::Minor);
-        // `parse` also accepts `+1` and `01`.
+        // Printing the version again rejects `v1.+1` and `v1.01`, which `parse` alone accepts.
         minor.filter(|version| version.to_string() == text).ok_or("want latest or v1.N, such as v1.33")
     }
 }
@@ -111,7 +111,7 @@ pub struct Policy {
 
 impl Policy {
     /// Reads the labels `pod-security.kubernetes.io/enforce`, `audit` and `warn`, and the same with `-version`.
-    /// `default` is the level that namespaces without a label `enforce` enforce.
+    /// `default` is the enforced level if the label `enforce` is missing.
     ///
     /// Also returns the labels with wrong values. Refuse a new namespace that has any, and a change that adds one. The
     /// policy is valid in any case: as in Kubernetes, a wrong level means restricted for `enforce` and privileged for
@@ -131,7 +131,9 @@ impl Policy {
         let warned = labels.read("warn");
         let warn_version = labels.version("warn-version");
         let warn = match (warned, enforced) {
-            // This matters for workloads: Kubernetes warns about their templates, and refuses their pods later.
+            // Without a label `warn`, warnings use the enforced level, as in Kubernetes. There, enforcement does not
+            // apply to the pod template of a Deployment, so only a warning tells its author that the pods will be
+            // refused.
             (None, Some(Ok(level))) if level > Level::Privileged => {
                 Standard { level, version: warn_version.unwrap_or(enforce.version) }
             }

@@ -1,4 +1,4 @@
-//! The rules that the standard `restricted` adds to `baseline`.
+//! The rules that Kubernetes' Pod Security Standard `restricted` adds to `baseline`.
 //!
 //! Kubernetes excepts pods for Windows from some of these rules. minipod has no such pods. It also has an alpha feature
 //! (`UserNamespacesPodSecurityStandards`) that excepts pods with `hostUsers: false` from the rules about users. That
@@ -35,10 +35,10 @@ fn capabilities(pod: &Subject) -> Option<Violation> {
         let capabilities = container.context.and_then(|context| context.capabilities.as_ref());
         !capabilities.is_some_and(|capabilities| capabilities.drop.iter().any(|name| name == "ALL"))
     });
-    let kept = (!names.is_empty())
+    let missing_drop = (!names.is_empty())
         .then(|| format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", named("container", &names)));
     let added = baseline::added_capabilities(pod, &["NET_BIND_SERVICE"]);
-    let details: Vec<String> = kept.into_iter().chain(added).collect();
+    let details: Vec<String> = missing_drop.into_iter().chain(added).collect();
     (!details.is_empty()).then(|| Violation { reason: "unrestricted capabilities", detail: details.join("; ") })
 }
 
@@ -70,15 +70,15 @@ fn volumes(pod: &Subject) -> Option<Violation> {
 fn run_as_non_root(pod: &Subject) -> Option<Violation> {
     let reason = "runAsNonRoot != true";
     let of_pod = pod.context().and_then(|context| context.run_as_non_root);
-    let with = |wanted: Option<bool>| {
+    let containers_set_to = |wanted: Option<bool>| {
         pod.containers_with(|container| container.context.and_then(|context| context.run_as_non_root) == wanted)
     };
-    let setters = setters(of_pod == Some(false), &with(Some(false)));
+    let setters = setters(of_pod == Some(false), &containers_set_to(Some(false)));
     if !setters.is_empty() {
         let detail = format!("{} must not set securityContext.runAsNonRoot=false", setters.join(" and "));
         return Some(Violation { reason, detail });
     }
-    let names = if of_pod == Some(true) { Vec::new() } else { with(None) };
+    let names = if of_pod == Some(true) { Vec::new() } else { containers_set_to(None) };
     (!names.is_empty()).then(|| Violation {
         reason,
         detail: format!("pod or {} must set securityContext.runAsNonRoot=true", named("container", &names)),

@@ -1,4 +1,4 @@
-//! The pod that rules look at, and the words for their messages. The words are those of Kubernetes.
+//! A pod as the rules of the Pod Security Standards see it, and functions that word violations as Kubernetes does.
 
 use std::collections::BTreeSet;
 
@@ -67,13 +67,14 @@ pub(super) fn forbidden_profiles<'a>(
     (setters(of_pod.is_some(), &names), kinds)
 }
 
-/// Names the pod, if it sets something, and the containers that do. Join the parts with `and`.
+/// Lists who sets a forbidden field, for a message: `pod` if `pod` is true, and then the containers. The caller joins
+/// the parts with `and`.
 pub(super) fn setters(pod: bool, containers: &[&str]) -> Vec<String> {
     let pod = pod.then(|| "pod".to_owned());
     pod.into_iter().chain((!containers.is_empty()).then(|| named("container", containers))).collect()
 }
 
-/// `container "a"` or `containers "a", "b"`.
+/// Formats names for a message: `container "a"` or `containers "a", "b"`.
 pub(super) fn named(noun: &str, names: &[&str]) -> String {
     format!("{noun}{} {}", plural(names.len(), "", "s"), quoted(names))
 }
@@ -82,7 +83,7 @@ pub(super) fn plural<'a>(count: usize, one: &'a str, many: &'a str) -> &'a str {
     if count == 1 { one } else { many }
 }
 
-/// `"a", "b"`.
+/// Quotes and joins the items: `"a", "b"`.
 pub(super) fn quoted<T: AsRef<str>>(items: impl IntoIterator<Item = T>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| format!("\"{}\"", item.as_ref())).collect();
     items.join(", ")

@@ -515,7 +515,7 @@ fn wrong_labels_are_named_and_enforce_the_most() {
     let text = problems[0].to_string();
     assert!(text.contains("metadata.labels[\"pod-security.kubernetes.io/enforce\"]"), "{text}");
     assert!(text.contains("Baseline") && text.contains("want privileged, baseline or restricted"), "{text}");
-    // Kubernetes does not warn by a wrong level either.
+    // As in Kubernetes, an invalid level in `enforce` does not become the level for warnings.
     assert_eq!(Policy::of(&labels("enforce=x"), Level::Privileged).0.warn.level, Level::Privileged);
 
     for version in ["1.33", "v1", "v1.", "v1.01", "v1.+1", "v1.x", "v2.0", "v1.33.1", "Latest", "v1.99999999999", ""] {
