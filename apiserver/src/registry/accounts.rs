@@ -26,7 +26,7 @@ impl Registry {
         }
         let account = self.account(&pod.meta().namespace, &pod.spec().service_account_name).await?;
         match account.as_ref().and_then(|entry| entry.object.kind.as_ref()) {
-            // Most accounts have only a name.
+            // Most accounts have no settings to inherit. Their pods skip the second validation.
             Some(object::Kind::Document(account)) if !account.content.is_empty() => {
                 inherit(pod.spec_mut(), &Json::Object(account.fields().unwrap_or_default()));
                 admission::validate(object)

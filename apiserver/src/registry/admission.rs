@@ -83,7 +83,7 @@ pub fn prepare(object: &mut Object, now: Time) -> Result<Kind, ApiError> {
 fn generated_name(stem: &str, random: &[u8; 16]) -> String {
     let stem: String = stem.chars().take(STEM_LIMIT).collect();
     let letter = |byte: &u8| NAME_LETTERS.get(usize::from(*byte) % NAME_LETTERS.len()).copied().map_or('x', char::from);
-    // The first bytes of a random UUID are all random.
+    // `random` is a UUID of version 4. Its fixed version bits come after the bytes that are used here.
     stem + &random.iter().take(SUFFIX_LENGTH).map(letter).collect::<String>()
 }
 

@@ -113,7 +113,8 @@ impl Registry {
             };
             let entry = &*present.entry;
             let verdict = match decide(&entry.object) {
-                // No transaction would notice a stale cache here, so decide again with the store's state.
+                // These results write nothing, so no guard would detect a stale cache. Decide again with the store's
+                // state.
                 Ok(Verdict::Keep) | Err(_) if present.cached => continue,
                 verdict => verdict?,
             };

@@ -1,5 +1,5 @@
-//! Takes pods from nodes that are lost or tainted. Each call makes one attempt, which fails if anything that the caller
-//! has seen is out of date.
+//! Takes pods from nodes that are lost (silent for too long) or tainted. Each call makes one attempt. If the pod or a
+//! key in the caller's guards has changed meanwhile, it writes nothing and returns [`Verdict::Keep`].
 
 use minipod_proto::{
     Kind, Resource,
@@ -14,8 +14,8 @@ use crate::{
 };
 
 impl Registry {
-    /// Replaces a pod by a new one without a node, and frees its place in the ledger. A pod that is being deleted gets
-    /// no successor. Returns what was written.
+    /// Replaces a pod by a new one without a node, and frees its resources on the old node. A pod that is being deleted
+    /// gets no successor. Returns the change that it has written.
     pub(crate) async fn move_pod(&self, entry: &Entry, guards: &[Guard]) -> Result<Verdict, ApiError> {
         let verdict = match entry.object.as_pod().filter(|pod| !pod.is_terminating()) {
             Some(pod) => Verdict::put(successor(pod, self.now())?),

@@ -1,10 +1,10 @@
 //! Creates, changes and deletes objects: sets defaults, validates, and writes an object only if it has not changed
 //! meanwhile (compare-and-swap).
 //!
-//! A function decides from the present state of an object what happens to it ([`Verdict`]). [`commit`] writes the
-//! result, together with the ledger that depends on the object, in one transaction. If the state has changed meanwhile,
-//! the function decides again. The first attempt uses the state in the cache. If it ends with an error or with
-//! [`Verdict::Keep`], the function decides again with the state in the store.
+//! The caller gives a function that decides from the present state of an object what happens to it ([`Verdict`]).
+//! [`commit`] writes the result. The same transaction updates the affected *ledger*, the record of a node's allocatable
+//! and used resources. If the object has changed meanwhile, the function decides again. The first attempt uses the
+//! state in the cache. After an error or [`Verdict::Keep`], the function decides again with the state in the store.
 
 mod accounts;
 pub mod admission;
@@ -91,7 +91,7 @@ pub struct Stored {
     pub key: String,
     /// Its metadata.uid.
     pub uid: String,
-    /// The encoded inner message, without resourceVersion.
+    /// The encoded inner message (such as a Pod, without the `Object` around it), without resourceVersion.
     value: Vec<u8>,
     /// The revision of the write; 0 for a dry run.
     revision: i64,
@@ -180,13 +180,13 @@ impl Registry {
     /// # Errors
     /// As [`Registry::create`].
     pub async fn create_stored(&self, request: CreateRequest) -> Result<Stored, ApiError> {
-        // This also applies to a dry run, which shows what would happen.
+        // A full store refuses a dry run too, because a dry run must give the result of the real request.
         self.space.admit()?;
         self.create_named(request, None).await
     }
 
-    /// Creates an object in a transaction that also compares another key. Returns [`ApiError::Stale`] if that key has
-    /// changed. For objects without a namespace.
+    /// Creates an object only if the key of `guard` is unchanged, and otherwise returns [`ApiError::Stale`]. Use it
+    /// only for kinds without a namespace, because `guard` replaces the check of the namespace.
     pub(crate) async fn create_while(&self, request: CreateRequest, guard: Option<Guard>) -> Result<Object, ApiError> {
         self.create_named(request, guard).await?.object()
     }
@@ -294,7 +294,8 @@ pub fn merge_status(
             reported.conditions.insert(0, ours.clone());
         }
     }
-    // The node relies on this condition, so it stays as it was when the pod was created.
+    // No status update may change the condition that says whether the pod can move to another node. It is set when the
+    // pod is created, and the node's agent relies on it.
     let movable = minipod_proto::node_loss::MOVABLE;
     reported.conditions.retain(|condition| condition.r#type != movable);
     reported.conditions.extend(pod.condition(movable).cloned());

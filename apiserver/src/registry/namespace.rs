@@ -18,7 +18,8 @@ pub const DEFAULT_NAMESPACE: &str = "default";
 /// # Errors
 /// When the store cannot be written.
 pub async fn ensure_default(registry: &Registry) -> Result<(), ApiError> {
-    // This comes first, because it recognises a new cluster by the lack of this namespace.
+    // `encryption` must run before `default` is created. It turns on the encryption of Secrets in a new cluster, and it
+    // takes a cluster for new only while this namespace is missing.
     registry.storage.encryption().await?;
     let mut namespace = Namespace::default();
     namespace.metadata.get_or_insert_default().name = DEFAULT_NAMESPACE.into();

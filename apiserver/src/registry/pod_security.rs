@@ -35,7 +35,7 @@ impl Registry {
             // Another API server may have created the namespace a moment ago.
             None => self.read(Kind::Namespace, pod.namespace()).await?.map(Arc::new),
         };
-        // The transaction that creates the pod reports a missing namespace.
+        // A missing namespace is no error here, because the creation of the pod will report it.
         namespace.map_or(Ok(()), |namespace| self.check_in(&namespace.object, pod))
     }
 

@@ -135,21 +135,21 @@ fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, Ap
     match (&old.kind, &mut new.kind) {
         (Some(object::Kind::Pod(old)), Some(object::Kind::Pod(new))) => {
             new.status = old.status.clone();
-            let (was, spec) = (old.spec(), new.spec_mut());
+            let (stored, spec) = (old.spec(), new.spec_mut());
             // A client that sends its manifest again need not repeat the fields that the server has set.
             if spec.node_name.is_empty() {
-                spec.node_name.clone_from(&was.node_name);
+                spec.node_name.clone_from(&stored.node_name);
             }
             if spec.ephemeral_containers.is_empty() {
-                spec.ephemeral_containers.clone_from(&was.ephemeral_containers);
+                spec.ephemeral_containers.clone_from(&stored.ephemeral_containers);
             }
-            minipod_proto::accounts::carry_over(was, spec);
-            spec.priority = spec.priority.or(was.priority);
+            minipod_proto::accounts::carry_over(stored, spec);
+            spec.priority = spec.priority.or(stored.priority);
             if spec.priority_class_name.is_empty() {
-                spec.priority_class_name.clone_from(&was.priority_class_name);
+                spec.priority_class_name.clone_from(&stored.priority_class_name);
             }
             if spec.preemption_policy.is_empty() {
-                spec.preemption_policy.clone_from(&was.preemption_policy);
+                spec.preemption_policy.clone_from(&stored.preemption_policy);
             }
             if spec.scheduling_gates.is_empty()
                 && let Some(status) = &mut new.status
@@ -159,17 +159,16 @@ fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, Ap
         }
         (Some(object::Kind::Node(old)), Some(object::Kind::Node(new))) => {
             new.status = old.status.clone();
-            let was = old.spec();
-            new.spec_mut().pod_cidr.clone_from(&was.pod_cidr);
-            new.spec_mut().pod_cidrs.clone_from(&was.pod_cidrs);
-            node_loss::date_taints(new, &was.taints, now);
+            let stored = old.spec();
+            new.spec_mut().pod_cidr.clone_from(&stored.pod_cidr);
+            new.spec_mut().pod_cidrs.clone_from(&stored.pod_cidrs);
+            node_loss::date_taints(new, &stored.taints, now);
         }
         (Some(object::Kind::Namespace(old)), Some(object::Kind::Namespace(new))) => new.status = old.status.clone(),
         (Some(object::Kind::PodDisruptionBudget(old)), Some(object::Kind::PodDisruptionBudget(new))) => {
             new.status = old.status.clone();
         }
-        // An annotation names the node that has the claim's data. A manifest that is sent again does not have this
-        // annotation.
+        // Keep the annotation that names the node with the claim's data. A manifest that a client sends again lacks it.
         (Some(object::Kind::PersistentVolumeClaim(old)), Some(object::Kind::PersistentVolumeClaim(new))) => {
             new.place(old.node());
         }
@@ -182,8 +181,8 @@ fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, Ap
     {
         meta.generation = old.meta().generation.saturating_add(1);
     }
-    let freed = !old.meta().finalizers.is_empty() && new.meta().finalizers.is_empty();
-    if freed && old.meta().deletion_timestamp.is_some() && !super::delete::goes_last(old) {
+    let finalizers_removed = !old.meta().finalizers.is_empty() && new.meta().finalizers.is_empty();
+    if finalizers_removed && old.meta().deletion_timestamp.is_some() && !super::delete::goes_last(old) {
         return Ok(Verdict::Remove);
     }
     Ok(if *old == new { Verdict::Keep } else { Verdict::put(new) })
@@ -193,11 +192,11 @@ fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, Ap
 fn with_new_debug_containers(old: &Object, mut given: Object) -> Result<Verdict, ApiError> {
     check_stated(old, &given)?;
     defaults::apply(&mut given);
-    let (Some(object::Kind::Pod(was)), Some(object::Kind::Pod(given))) = (&old.kind, given.kind) else {
+    let (Some(object::Kind::Pod(stored)), Some(object::Kind::Pod(given))) = (&old.kind, given.kind) else {
         let kind = old.kind_of().map_or("this kind", Kind::name);
         return Err(ApiError::Invalid(format!("a {kind} has no ephemeral containers")));
     };
-    let phase = was.status().phase.as_str();
+    let phase = stored.status().phase.as_str();
     if old.meta().deletion_timestamp.is_some() || matches!(phase, "Succeeded" | "Failed") {
         return Err(ApiError::Precondition(format!(
             "pod {} has ended or is ending: nothing is added to it",
@@ -237,15 +236,15 @@ fn with_new_status(old: &Object, new: Object) -> Result<Verdict, ApiError> {
 
 /// Keeps the metadata that only the server changes.
 fn keep_metadata(old: &Object, new: &mut Object) {
-    let was = old.meta();
+    let stored = old.meta();
     if let Some(meta) = new.meta_mut() {
-        meta.uid.clone_from(&was.uid);
-        meta.resource_version.clone_from(&was.resource_version);
-        meta.generate_name.clone_from(&was.generate_name);
-        meta.creation_timestamp = was.creation_timestamp;
-        meta.deletion_timestamp = was.deletion_timestamp;
-        meta.deletion_grace_period_seconds = was.deletion_grace_period_seconds;
-        meta.generation = was.generation;
+        meta.uid.clone_from(&stored.uid);
+        meta.resource_version.clone_from(&stored.resource_version);
+        meta.generate_name.clone_from(&stored.generate_name);
+        meta.creation_timestamp = stored.creation_timestamp;
+        meta.deletion_timestamp = stored.deletion_timestamp;
+        meta.deletion_grace_period_seconds = stored.deletion_grace_period_seconds;
+        meta.generation = stored.generation;
     }
 }
 
@@ -258,12 +257,12 @@ fn content_differs(old: &Object, new: &Object) -> bool {
 }
 
 fn check_immutable(old: &Object, new: &Object) -> Result<(), ApiError> {
-    let frozen = match &old.kind {
+    let is_immutable = match &old.kind {
         Some(object::Kind::ConfigMap(map)) => map.immutable == Some(true),
         Some(object::Kind::Secret(secret)) => secret.immutable == Some(true),
         _ => false,
     };
-    if frozen && content_differs(old, new) {
+    if is_immutable && content_differs(old, new) {
         return Err(ApiError::Invalid(format!(
             "immutable: {} is immutable: its data cannot change; make one of another name, and name that in your pods",
             old.key()

@@ -6,7 +6,8 @@
 //!
 //! Each write still succeeds or fails by itself ([`Storage::txn_each`]). The transaction has a branch for each write,
 //! so a name that is taken makes only its own write fail. The writes of one transaction do not affect each other's
-//! keys, see [`plan`].
+//! keys, see [`plan`]. A [`Part`] is one caller's write, with its *guards*: the keys that must be unchanged for it to
+//! succeed.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -33,7 +34,7 @@ const LIMIT_BYTES: usize = 768 * 1024;
 const LOOK_AT: usize = 4;
 
 /// A write that has waited this long for earlier transactions fails, and nothing of it was written.
-const PATIENCE: Duration = Duration::from_secs(5);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Joins writes into transactions. A server has one.
 pub struct WriteBatcher {
@@ -72,7 +73,8 @@ impl WriteBatcher {
     /// As [`Storage::txn`].
     pub async fn txn(self: &Arc<WriteBatcher>, mut part: Part) -> Result<Outcome, StoreError> {
         if part.writes_secret() {
-            // Every object is written here. Boxed, so that the writes of other objects do not need this future's memory.
+            // Secrets are encrypted here, because every write of an object passes through this function. The future is
+            // boxed, so that it does not enlarge the writes of other kinds.
             Box::pin(self.storage.encrypt(&mut part)).await?;
         }
         let (answer, outcome) = oneshot::channel();
@@ -102,7 +104,7 @@ impl WriteBatcher {
         while let Some(batch) = self.next() {
             self.transactions.increment();
             self.writes.add(batch.len() as u64);
-            self.carry_out(batch).await;
+            self.send_batch(batch).await;
         }
     }
 
@@ -112,9 +114,9 @@ impl WriteBatcher {
         let mut queue = self.queue();
         let now = Instant::now();
         queue.waiting.retain(|waiting| !waiting.answer.is_closed());
-        while let Some(late) = queue.waiting.pop_front_if(|oldest| now.duration_since(oldest.since) > PATIENCE) {
-            let detail = format!("the writes before it took longer than {} s", PATIENCE.as_secs());
-            late.tell(Err(StoreError::Unavailable { operation: "write", detail }));
+        while let Some(late) = queue.waiting.pop_front_if(|oldest| now.duration_since(oldest.since) > QUEUE_TIMEOUT) {
+            let detail = format!("the writes before it took longer than {} s", QUEUE_TIMEOUT.as_secs());
+            late.reply(Err(StoreError::Unavailable { operation: "write", detail }));
         }
         let chosen = plan(queue.waiting.iter().map(|waiting| &waiting.part), self.storage.max_ops());
         if chosen.is_empty() {
@@ -131,18 +133,18 @@ impl WriteBatcher {
         Some(batch)
     }
 
-    async fn carry_out(&self, batch: Vec<Waiting>) {
+    async fn send_batch(&self, batch: Vec<Waiting>) {
         let (parts, answers): (Vec<Part>, Vec<_>) =
             batch.into_iter().map(|waiting| (waiting.part, waiting.answer)).unzip();
-        let ended = match <[Part; 1]>::try_from(parts) {
+        let result = match <[Part; 1]>::try_from(parts) {
             Ok([part]) => self.storage.txn(part.guards, part.writes).await.map(|outcome| vec![outcome]),
             Err(parts) => match self.storage.txn_each(&parts).await {
                 Err(error) if error.may_be_of_one() => return self.one_by_one(parts, answers).await,
-                ended => ended,
+                result => result,
             },
         };
-        match ended {
-            // This fails if the caller is gone, which is no problem.
+        match result {
+            // `send` fails only if the caller no longer waits.
             Ok(outcomes) => {
                 answers.into_iter().zip(outcomes).for_each(|(answer, outcome)| drop(answer.send(Ok(outcome))));
             }
@@ -161,7 +163,7 @@ impl WriteBatcher {
 }
 
 impl Waiting {
-    fn tell(self, outcome: Result<Outcome, StoreError>) {
+    fn reply(self, outcome: Result<Outcome, StoreError>) {
         // This fails if the caller is gone, which is no problem.
         let _ = self.answer.send(outcome);
     }
