@@ -1,4 +1,5 @@
-//! How clients and other API servers find this one.
+//! How clients and other API servers find this one. An API server *relays* a request for a node to the server that the
+//! node's agent is connected to.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 

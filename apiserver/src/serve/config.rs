@@ -95,7 +95,7 @@ impl StoreListen {
 pub struct SecureListen {
     /// The address on which to serve the API with TLS.
     pub address: SocketAddr,
-    /// Whether to take any free port if this one is in use. Not if the operator has named the port.
+    /// Whether to take any free port if this one is in use. False if the operator has named the port.
     pub or_any_port: bool,
 }
 

@@ -46,11 +46,11 @@ use crate::{
 const PING_EVERY: Duration = Duration::from_secs(10);
 /// Time limit for the answer to a ping.
 const PING_PATIENCE: Duration = Duration::from_secs(10);
-/// Largest explanation of a scheduler, in bytes. It may have an entry for every node.
+/// Maximum size of a scheduler's answer to why a pod is pending, in bytes. It may have an entry for every node.
 const EXPLANATION_LIMIT_BYTES: usize = 64 << 20;
 
-/// Serves `services` on the connections, behind the guard. After the shutdown it takes no more connections, and ends when
-/// the last one has ended.
+/// Serves `services` on the connections. `guard` authenticates and authorizes each request first. After the shutdown,
+/// the server takes no more connections, and ends when the last one has closed.
 pub async fn serve(
     connections: mpsc::Receiver<io::Result<Connection>>,
     services: Routes,
@@ -59,7 +59,7 @@ pub async fn serve(
 ) -> Result<(), tonic::transport::Error> {
     let connections = ReceiverStream::new(connections);
     let server = Server::builder()
-        // For the answers that are not gRPC, such as /version.
+        // Requests that are not gRPC, such as /version, may use HTTP/1.
         .accept_http1(true)
         .http2_keepalive_interval(Some(PING_EVERY))
         .http2_keepalive_timeout(Some(PING_PATIENCE))

@@ -123,7 +123,8 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
         settings: config.pki.clone(),
         grace: config.node_grace,
     });
-    // The cache needs the keys for its first list. If this fails, the task `pki` tries again and logs the reason.
+    // Load the keys for Secrets before the cache first reads the store, so that it can decrypt them. If loading fails,
+    // the task `pki` tries again and logs the reason.
     let _ = keeper.load();
     let registry = Arc::new(Registry::new(storage, cache, &metrics).with_pod_security(config.pod_security));
     let (recorder, queue) = Recorder::new(&metrics);
@@ -146,7 +147,7 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
     let open_port = plain.filter(|_| matches!(config.listen, Some((_, PlainRule::Everybody))));
     let guard = GuardLayer::new(Arc::clone(&parts.access), audit, open_port);
     let ended = tokio::spawn(serve(connections, (services, guard), store.embedded, shutdown));
-    // `Ports::bind` refuses a configuration without any port.
+    // The fallback is never used, because `Ports::bind` refuses a configuration without any port.
     let address = plain.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
     Ok(Running { address, secure, pki: parts.pki, metrics_address, ended })
 }

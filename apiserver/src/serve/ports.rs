@@ -1,4 +1,5 @@
-//! The ports of the API: binds them, and accepts connections there.
+//! The ports of the API: binds them, and accepts connections there. The *secure* port speaks TLS and needs a login. The
+//! *plain* port has neither.
 
 use std::{io, net::SocketAddr};
 
