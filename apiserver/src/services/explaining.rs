@@ -28,12 +28,12 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use crate::{error::ApiError, keys, registry::Registry};
 
 /// Time limit for the first message (hello) of a scheduler.
-const ARRIVAL: Duration = Duration::from_secs(10);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for a scheduler's answer. After that the question goes to another scheduler of the same name, because
 /// this one may be stopped.
-const PATIENCE: Duration = Duration::from_secs(4);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of questions that wait for one scheduler.
-const QUESTIONS: usize = 16;
+const MAX_QUEUED_QUESTIONS: usize = 16;
 /// Maximum number of schedulers with an open stream, far more than any cluster needs.
 const STREAMS: usize = 1_024;
 /// Maximum number of pods in one question.
@@ -72,7 +72,7 @@ impl Schedulers {
     }
 
     fn join(&self, name: String) -> Result<(u64, mpsc::Receiver<Result<SchedulerQuestion, Status>>), ApiError> {
-        let (questions, receiver) = mpsc::channel(QUESTIONS);
+        let (questions, receiver) = mpsc::channel(MAX_QUEUED_QUESTIONS);
         let (stream, mut streams) = (self.id(), self.lock());
         if streams.len() >= STREAMS {
             return Err(ApiError::TooLarge(format!("{STREAMS} schedulers have streams here already")));
@@ -109,7 +109,7 @@ impl Schedulers {
             scheduler.questions.try_send(Ok(question)).ok()?;
             scheduler.waiting.insert(id, sender);
         }
-        let answer = tokio::time::timeout(PATIENCE, answer).await;
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
         if let Some(scheduler) = self.lock().get_mut(&stream) {
             scheduler.waiting.remove(&id);
         }
@@ -128,7 +128,7 @@ impl Schedulers {
                 None => {}
             }
         }
-        let seconds = PATIENCE.as_secs();
+        let seconds = ANSWER_TIMEOUT.as_secs();
         Err(Status::unavailable(match known {
             0 => format!(
                 "no scheduler of the name {name:?} is connected to this API server: does one run, and was it told of this server?"
@@ -160,7 +160,7 @@ impl ExplainingApi {
 
     /// The pod as the API server would create it. This creates nothing.
     async fn as_created(&self, mut pod: Pod) -> Result<Pod, ApiError> {
-        // A manifest that was read from the cluster has a resourceVersion.
+        // A manifest that was read from the cluster has a resourceVersion, which a new object must not have.
         pod.meta_mut().resource_version.clear();
         let request = CreateRequest { object: Some(pod.into()), dry_run: true };
         let object = self.registry.create(request).await?;
@@ -232,7 +232,7 @@ impl Explaining for ExplainingApi {
         request: Request<Streaming<SchedulerMessage>>,
     ) -> Result<Response<Self::AnswerStream>, Status> {
         let mut inbound = request.into_inner();
-        let first = tokio::time::timeout(ARRIVAL, inbound.message()).await;
+        let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.message()).await;
         let Ok(Ok(Some(SchedulerMessage { message: Some(Message::Hello(hello)), .. }))) = first else {
             return Err(ApiError::Invalid("message: a scheduler's stream begins with hello".into()).into());
         };

@@ -53,16 +53,16 @@ const MOST_USES: i32 = 10_000;
 /// Attempts to write the use of a token, because other machines may use it at the same time.
 const ATTEMPTS: usize = 20;
 /// How long a pod's token waits for the keys of a server that has just started.
-const KEY_PATIENCE: Duration = Duration::from_secs(1);
+const KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The claim of a machine to be a node.
+/// The parts of a transaction that reserve a node name for a machine.
 struct NodeClaim {
-    /// Holds as long as no other machine claims the node.
+    /// Makes the transaction fail if another machine has reserved the name meanwhile.
     guard: Guard,
-    /// Makes this machine the node; `None` if it is already.
+    /// Records the machine as the owner of the name; `None` if it is the owner already.
     write: Option<Write>,
-    /// The node's certificates must be issued at this time or later. The clock of this server may be behind that of the
-    /// server that removed an earlier node of this name.
+    /// Certificates for this name that were issued before this time are revoked. So a new one must not be dated
+    /// earlier, even if this server's clock is behind that of the server that deleted the previous node.
     revoked_before: SystemTime,
 }
 
@@ -121,7 +121,8 @@ impl IdentitiesApi {
             }
             if daemon == Daemon::Node {
                 let claim = self.claim_node(&request.name, &request.machine).await?;
-                // A machine may repeat its request. It may not become a second node, or a deleted one again.
+                // A machine that has used the token already may only repeat the same request. It must not get a second
+                // node name, or get back the name of a deleted node.
                 if !changed && claim.write.is_some() {
                     return Err(refused(&USED));
                 }
@@ -175,7 +176,7 @@ impl IdentitiesApi {
         }
     }
 
-    /// The name and uid of a service account. A new namespace gets its account `default` here at the latest.
+    /// The name and uid of a service account. Creates the account `default` if a new namespace lacks it yet.
     async fn account_id(&self, namespace: &str, name: &str) -> Result<ObjectId, ApiError> {
         keys::object_key(Kind::ServiceAccount, namespace, name)?;
         if name == DEFAULT_ACCOUNT {
@@ -248,14 +249,14 @@ impl identities_server::Identities for IdentitiesApi {
                 Status::invalid_argument(format!("boundKind: found {:?}: want Pod, Secret or Node", request.bound_kind))
             };
             let kind = Kind::from_name(&request.bound_kind).ok_or_else(wrong)?;
-            let place = match kind {
+            let bound_object = match kind {
                 Kind::Pod => &mut objects.pod,
                 Kind::Secret => &mut objects.secret,
                 Kind::Node => &mut objects.node,
                 _ => return Err(wrong()),
             };
             let namespace = if kind.namespaced() { request.namespace.as_str() } else { "" };
-            *place = Some(self.object_id(kind, namespace, &request.bound_name, &request.bound_uid).await?);
+            *bound_object = Some(self.object_id(kind, namespace, &request.bound_name, &request.bound_uid).await?);
         }
         let (audiences, seconds) = (request.audiences, request.expiration_seconds);
         Ok(Response::new(self.access.make_token(WantedToken { objects, audiences, seconds })?))
@@ -264,31 +265,32 @@ impl identities_server::Identities for IdentitiesApi {
     async fn pod_token(&self, request: Request<PodTokenRequest>) -> Result<Response<TokenResponse>, Status> {
         let PodTokenRequest { node, namespace, pod: name, uid, audience, expiration_seconds } = request.into_inner();
         let key = keys::object_key(Kind::Pod, &namespace, &name)?;
-        let is_meant = |entry: &Entry| {
+        let is_requested_pod = |entry: &Entry| {
             let pod = entry.object.as_pod();
             entry.object.meta().uid == uid && pod.and_then(|pod| pod.node_name()) == Some(node.as_str())
         };
-        // The agent may know the binding from another API server, and this one learns it a moment later.
-        let pod = match self.registry.cache.get(Kind::Pod, &key).filter(|entry| is_meant(entry)) {
+        // Read the store if the cache lacks the pod: the agent may have got it from an API server whose cache is ahead.
+        let pod = match self.registry.cache.get(Kind::Pod, &key).filter(|entry| is_requested_pod(entry)) {
             Some(known) => known,
             None => {
-                let read = self.registry.read(Kind::Pod, &key).await?.filter(is_meant);
+                let read = self.registry.read(Kind::Pod, &key).await?.filter(is_requested_pod);
                 Arc::new(
                     read.ok_or_else(|| Status::not_found(format!("node {node:?} has no pod {key} with uid {uid:?}")))?,
                 )
             }
         };
         let life_s = if expiration_seconds == 0 { DEFAULT_LIFE_S } else { expiration_seconds };
-        let asked = TokenSpec { audience: audience.clone(), life_s };
-        let spec = pod.object.as_pod().map(|pod| pod.spec()).filter(|spec| accounts::tokens(spec).contains(&asked));
+        let requested_token = TokenSpec { audience: audience.clone(), life_s };
+        let spec =
+            pod.object.as_pod().map(|pod| pod.spec()).filter(|spec| accounts::tokens(spec).contains(&requested_token));
         let spec = spec.ok_or_else(|| {
             Status::invalid_argument(format!(
                 "audience, expirationSeconds: found {audience:?}, {life_s}: want those of a token that pod {key} mounts"
             ))
         })?;
-        // By this code the agent tells a server without a key from one that it cannot reach.
+        // The code is not UNAVAILABLE, so that the agent can distinguish a missing key from an unreachable server.
         let no_key = |_| Status::failed_precondition("this API server has no key for tokens yet");
-        tokio::time::timeout(KEY_PATIENCE, self.pki.wait()).await.map_err(no_key)?;
+        tokio::time::timeout(KEY_TIMEOUT, self.pki.wait()).await.map_err(no_key)?;
         let serviceaccount = self.account_id(&namespace, &spec.service_account_name).await?;
         let (pod, node) = (Some(ObjectId { name, uid }), self.object_id(Kind::Node, "", &node, "").await.ok());
         let objects = Bound { namespace, node, pod, serviceaccount, ..Bound::default() };
@@ -370,7 +372,7 @@ impl identities_server::Identities for IdentitiesApi {
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let request = request.into_inner();
-        // Without the CA, the request must not use up the token.
+        // Check for the CA first, so that a request that cannot get a certificate does not use up the token.
         self.pki()?;
         let node = format!("system:node:{}", request.name);
         let (daemon, issued) = self.use_token(&request).await?;

@@ -29,11 +29,11 @@ use crate::{
 
 /// Time limit for a node to unpack an image: up to 128 GiB, at some 100 MB/s. If the node is gone, its connection
 /// breaks much earlier.
-const UNPACK: Duration = Duration::from_secs(1_800);
+const UNPACK_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// The load of an image fails if the node accepts no data for this long.
-const STALL: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a node to list its images.
-const LISTING: Duration = Duration::from_secs(15);
+const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The service Images.
 pub struct ImagesApi {
@@ -69,8 +69,8 @@ impl ImagesApi {
 
     /// Begins to save an image from a node, and waits for the first bytes. Until they arrive, the caller can still try
     /// another node.
-    async fn begin_save(&self, node: &str, ask: RequestKind) -> Result<(Tunnel, Bytes), Status> {
-        let mut tunnel = self.tunnels.open(node, ask, "").await?;
+    async fn begin_save(&self, node: &str, node_request: RequestKind) -> Result<(Tunnel, Bytes), Status> {
+        let mut tunnel = self.tunnels.open(node, node_request, "").await?;
         let first = async {
             loop {
                 match tunnel.next().await? {
@@ -80,21 +80,21 @@ impl ImagesApi {
                 }
             }
         };
-        // The node reads all layers once before it sends anything.
-        let first = tokio::time::timeout(UNPACK, first).await;
-        let late = |_| Status::deadline_exceeded(format!("nothing came within {} s", UNPACK.as_secs()));
+        // The time limit is long, because the node reads all layers once before it sends anything.
+        let first = tokio::time::timeout(UNPACK_TIMEOUT, first).await;
+        let late = |_| Status::deadline_exceeded(format!("nothing came within {} s", UNPACK_TIMEOUT.as_secs()));
         let first = first.map_err(late)??;
         Ok((tunnel, first))
     }
 
     /// Sends a request about images to several nodes at the same time.
-    async fn ask_all(&self, nodes: Vec<String>, ask: &RequestKind, patience: Duration) -> ImageListSummary {
+    async fn ask_all(&self, nodes: Vec<String>, node_request: &RequestKind, time_limit: Duration) -> ImageListSummary {
         let lists = nodes.into_iter().map(|node| async {
-            let listed = tokio::time::timeout(patience, ask_one(&self.tunnels, &node, ask.clone())).await;
+            let listed = tokio::time::timeout(time_limit, ask_one(&self.tunnels, &node, node_request.clone())).await;
             let listed = listed.unwrap_or_else(|_| {
-                Err(Status::deadline_exceeded(format!("no answer within {} s", patience.as_secs())))
+                Err(Status::deadline_exceeded(format!("no answer within {} s", time_limit.as_secs())))
             });
-            let (images, error) = parts(listed);
+            let (images, error) = images_and_error(listed);
             image_list_summary::PerNode { node, images, error }
         });
         ImageListSummary { nodes: join_all(lists).await }
@@ -148,7 +148,7 @@ impl images_server::Images for ImagesApi {
         for (node, load) in nodes.into_iter().zip(loads) {
             let result =
                 load.await.unwrap_or_else(|error| Err(Status::internal(format!("the load has ended early: {error}"))));
-            let (images, error) = parts(result);
+            let (images, error) = images_and_error(result);
             summary.nodes.push(image_load_summary::PerNode { node, images, error });
         }
         Ok(Response::new(summary))
@@ -156,14 +156,14 @@ impl images_server::Images for ImagesApi {
 
     async fn list(&self, request: Request<ImageListRequest>) -> Result<Response<ImageListSummary>, Status> {
         let nodes = self.ready_nodes(&request.into_inner().nodes)?;
-        Ok(Response::new(self.ask_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LISTING).await))
+        Ok(Response::new(self.ask_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await))
     }
 
     async fn prune(&self, request: Request<ImagePruneRequest>) -> Result<Response<ImageListSummary>, Status> {
         let request = request.into_inner();
         let nodes = self.ready_nodes(&request.nodes)?;
-        let ask = RequestKind::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: request.all });
-        Ok(Response::new(self.ask_all(nodes, &ask, UNPACK).await))
+        let node_request = RequestKind::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: request.all });
+        Ok(Response::new(self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await))
     }
 
     async fn remove(&self, request: Request<ImageRemoveRequest>) -> Result<Response<ImageListSummary>, Status> {
@@ -172,8 +172,8 @@ impl images_server::Images for ImagesApi {
             return Err(ApiError::Invalid("images: empty; say which to remove".into()).into());
         }
         let nodes = self.ready_nodes(&request.nodes)?;
-        let ask = RequestKind::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images: request.images });
-        Ok(Response::new(self.ask_all(nodes, &ask, UNPACK).await))
+        let node_request = RequestKind::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images: request.images });
+        Ok(Response::new(self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await))
     }
 
     type SaveStream = ReceiverStream<Result<ImageChunk, Status>>;
@@ -196,9 +196,9 @@ impl images_server::Images for ImagesApi {
         } else {
             Status::not_found(format!("no ready node has all of these images: {}", several.join(", ")))
         };
-        let ask = RequestKind::ImageSave(ImageSaveRequest { nodes: Vec::new(), image, images: several });
+        let node_request = RequestKind::ImageSave(ImageSaveRequest { nodes: Vec::new(), image, images: several });
         for node in self.ready_nodes(&request.nodes)? {
-            match self.begin_save(&node, ask.clone()).await {
+            match self.begin_save(&node, node_request.clone()).await {
                 Ok((tunnel, first)) => {
                     let (out, receiver) = mpsc::channel(READY);
                     // This cannot block, because the channel is new.
@@ -226,10 +226,10 @@ impl images_server::Images for ImagesApi {
         }
         let (out, receiver) = mpsc::channel(READY);
         for node in self.ready_nodes(&request.nodes)? {
-            let ask = RequestKind::ImagePull(ImagePullRequest { nodes: Vec::new(), ..request.clone() });
+            let node_request = RequestKind::ImagePull(ImagePullRequest { nodes: Vec::new(), ..request.clone() });
             let (tunnels, out) = (Arc::clone(&self.tunnels), out.clone());
             tokio::spawn(async move {
-                let news = match pull_one(&tunnels, &node, ask, &out).await {
+                let news = match pull_one(&tunnels, &node, node_request, &out).await {
                     Ok(image) => News::Pulled(image),
                     Err(status) => News::Error(status.message().to_owned()),
                 };
@@ -241,7 +241,7 @@ impl images_server::Images for ImagesApi {
     }
 }
 
-fn parts(result: Result<Vec<ImageInfo>, Status>) -> (Vec<ImageInfo>, String) {
+fn images_and_error(result: Result<Vec<ImageInfo>, Status>) -> (Vec<ImageInfo>, String) {
     match result {
         Ok(images) => (images, String::new()),
         Err(status) => (Vec::new(), status.message().to_owned()),
@@ -262,14 +262,14 @@ async fn load_one(
                 Piece::Data(data) => (Frame::Data(data), false),
                 Piece::Complete => (Frame::End(TunnelEnd::default()), true),
             };
-            match tokio::time::timeout(STALL, outbound.send(frame(sent))).await {
+            match tokio::time::timeout(STALL_TIMEOUT, outbound.send(frame(sent))).await {
                 Ok(Ok(())) if complete => return Ok(()),
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Err(Status::unavailable(format!("node {node} has closed the stream"))),
                 Err(_) => {
                     return Err(Status::deadline_exceeded(format!(
                         "node {node} took nothing for {} s",
-                        STALL.as_secs()
+                        STALL_TIMEOUT.as_secs()
                     )));
                 }
             }
@@ -283,9 +283,9 @@ async fn load_one(
         early = answer(&mut tunnel) => return early,
         fed = feed => fed?,
     }
-    let unpacked = tokio::time::timeout(UNPACK, answer(&mut tunnel)).await;
+    let unpacked = tokio::time::timeout(UNPACK_TIMEOUT, answer(&mut tunnel)).await;
     unpacked.unwrap_or_else(|_| {
-        Err(Status::deadline_exceeded(format!("node {node} did not unpack it within {} s", UNPACK.as_secs())))
+        Err(Status::deadline_exceeded(format!("node {node} did not unpack it within {} s", UNPACK_TIMEOUT.as_secs())))
     })
 }
 
@@ -295,15 +295,15 @@ async fn load_one(
 async fn pull_one(
     tunnels: &Tunnels,
     node: &str,
-    ask: RequestKind,
+    node_request: RequestKind,
     out: &mpsc::Sender<Result<ImagePullNews, Status>>,
 ) -> Result<ImageInfo, Status> {
-    let mut tunnel = tunnels.open(node, ask, "").await?;
+    let mut tunnel = tunnels.open(node, node_request, "").await?;
     loop {
-        let late = |_| Status::deadline_exceeded(format!("nothing came within {} s", UNPACK.as_secs()));
+        let late = |_| Status::deadline_exceeded(format!("nothing came within {} s", UNPACK_TIMEOUT.as_secs()));
         let frame = tokio::select! {
             // Cancel safe: if the other arm is faster, the tunnel ends.
-            frame = tokio::time::timeout(UNPACK, tunnel.next()) => frame.map_err(late)??,
+            frame = tokio::time::timeout(UNPACK_TIMEOUT, tunnel.next()) => frame.map_err(late)??,
             () = out.closed() => return Err(Status::cancelled("the user is gone")),
         };
         match frame {
@@ -326,8 +326,8 @@ fn ended_early(node: &str) -> Status {
     Status::unavailable(format!("node {node} has ended the stream without an answer"))
 }
 
-async fn ask_one(tunnels: &Tunnels, node: &str, ask: RequestKind) -> Result<Vec<ImageInfo>, Status> {
-    let mut tunnel = tunnels.open(node, ask, "").await?;
+async fn ask_one(tunnels: &Tunnels, node: &str, node_request: RequestKind) -> Result<Vec<ImageInfo>, Status> {
+    let mut tunnel = tunnels.open(node, node_request, "").await?;
     answer(&mut tunnel).await
 }
 

@@ -26,8 +26,8 @@ use crate::{
     wire,
 };
 
-/// Time limit for the agent's answer. The agent only writes a small file.
-const ACCEPTING: Duration = Duration::from_secs(10);
+/// Time limit for the agent's answer to the call Accept, for which the agent only writes a small file.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The service NodeAccess.
 pub struct NodeAccessApi {
@@ -52,8 +52,8 @@ impl node_access_server::NodeAccess for NodeAccessApi {
             Ok::<(), Status>(())
         };
         let late =
-            |_| Status::deadline_exceeded(format!("node {node} did not answer within {} s", ACCEPTING.as_secs()));
-        tokio::time::timeout(ACCEPTING, answered).await.map_err(late)??;
+            |_| Status::deadline_exceeded(format!("node {node} did not answer within {} s", ACCEPT_TIMEOUT.as_secs()));
+        tokio::time::timeout(ACCEPT_TIMEOUT, answered).await.map_err(late)??;
         Ok(Response::new(AcceptNodeResponse {}))
     }
 }

@@ -65,13 +65,13 @@ impl ObjectsApi {
         ObjectsApi { registry, binder, recorder, access }
     }
 
-    /// After a write of a role or a binding, waits until this server decides by it. So the change counts for the
-    /// caller's next request.
+    /// After a write of an RBAC role or binding, waits until this server's authorization uses it. So the change applies
+    /// to the caller's next request.
     async fn apply_roles(&self, written: Option<Kind>) {
         if !written.is_some_and(|kind| roles::KINDS.contains(&kind)) {
             return;
         }
-        // Boxed, so that other writes need no memory for it.
+        // Boxed, so that this future does not enlarge the futures of all other writes.
         let reached = Box::pin(async { self.registry.cache.reach(self.registry.storage.revision().await?).await });
         match reached.await {
             Ok(()) => self.access.roles.refresh(),
@@ -157,7 +157,7 @@ impl ObjectsApi {
         }
         let cache = &self.registry.cache;
         let (items, revision) = cache.completely(kind, &request.namespace, || cache.list(kind, &filter))?;
-        let mut page = Collected::new(limit);
+        let mut page = PageBuilder::new(limit);
         for entry in items {
             page.take(entry);
             if page.full {
@@ -177,14 +177,14 @@ impl ObjectsApi {
         limit: usize,
     ) -> Result<EncodedList, ApiError> {
         let prefix = keys::range_prefix(kind, &filter.namespace);
-        let whole = keys::object(kind, &token.key);
-        if !whole.starts_with(prefix.as_bytes()) {
+        let store_key = keys::object(kind, &token.key);
+        if !store_key.starts_with(prefix.as_bytes()) {
             return Err(ApiError::Invalid(
                 "continue: the token belongs to another list; repeat the list's other parameters".into(),
             ));
         }
-        let (end, mut from) = (storage::prefix_end(&prefix), storage::after(&whole));
-        let mut page = Collected::new(limit);
+        let (end, mut from) = (storage::prefix_end(&prefix), storage::after(&store_key));
+        let mut page = PageBuilder::new(limit);
         loop {
             let read = self.registry.storage.page(from, end.clone(), READ_AT_ONCE, token.revision).await;
             let read = read.map_err(|error| match error {
@@ -229,8 +229,8 @@ impl ObjectsApi {
             let now = self.registry.storage.revision().await?;
             self.registry.cache.reach(now).await?;
         } else {
-            // Before its first list the cache knows no revision, so it would refuse a watch that it can serve a moment
-            // later.
+            // Wait until the cache has loaded the store for the first time. Before that, it would refuse a watch that
+            // it can serve a moment later.
             self.registry.cache.reach(1).await?;
             if self.registry.cache.revision() < request.revision {
                 let now = self.registry.storage.revision().await?;
@@ -298,7 +298,7 @@ async fn forward(kind: Kind, mut subscription: Subscription, out: mpsc::Sender<R
 }
 
 /// A page of a list while it is filled.
-struct Collected {
+struct PageBuilder {
     items: Vec<Arc<Entry>>,
     limit: usize,
     bytes: usize,
@@ -306,9 +306,9 @@ struct Collected {
     full: bool,
 }
 
-impl Collected {
-    fn new(limit: usize) -> Collected {
-        Collected { items: Vec::new(), limit, bytes: 0, full: false }
+impl PageBuilder {
+    fn new(limit: usize) -> PageBuilder {
+        PageBuilder { items: Vec::new(), limit, bytes: 0, full: false }
     }
 
     fn take(&mut self, entry: Arc<Entry>) {

@@ -23,7 +23,7 @@ use crate::{
 
 /// Maximum number of items in one call.
 const ITEMS_LIMIT: usize = 4_096;
-/// Maximum number of victims of one call that are written at the same time.
+/// Maximum number of victims (pods that a preemption ends) of one call that are written at the same time.
 const VICTIMS_AT_ONCE: usize = 16;
 /// Maximum number of reports of one call that are written at the same time: about as many as fit into one transaction
 /// of the store.
@@ -53,9 +53,10 @@ impl SchedulingApi {
         let cached = self.registry.cache.get(Kind::Pod, &key);
         let known = cached.as_ref().and_then(|entry| entry.object.as_pod());
         let same = |pod: &Pod| {
-            let told = pod.condition("PodScheduled");
-            told.is_some_and(|told| told.status == "False" && told.reason == reason && told.message == message)
-                && !is_outdated(pod, item)
+            let scheduled = pod.condition("PodScheduled");
+            scheduled.is_some_and(|scheduled| {
+                scheduled.status == "False" && scheduled.reason == reason && scheduled.message == message
+            }) && !is_outdated(pod, item)
         };
         if known.is_some_and(same) {
             return Ok(());
@@ -90,7 +91,7 @@ impl SchedulingApi {
     }
 }
 
-/// Whether the pod still has the nomination that the scheduler withdraws.
+/// Whether the pod's `nominatedNodeName` is still the one that the scheduler withdraws in this report.
 fn is_outdated(pod: &Pod, item: &Item) -> bool {
     !item.outdated_nomination.is_empty() && pod.status().nominated_node_name == item.outdated_nomination
 }

@@ -33,13 +33,14 @@ impl StoresApi {
 impl Stores for StoresApi {
     async fn status(&self, _: Request<StoreStatusRequest>) -> Result<Response<StoreStatus>, Status> {
         let kind = if self.members.is_own() { "embedded" } else { "etcd" }.to_owned();
-        let mut told = StoreStatus { kind, members: self.members.report().await?, servers: Vec::new() };
-        if told.members.iter().any(|member| member.problem == OLDER) {
-            told.servers = self.registry.cache.replicas().into_values().map(|replica| replica.address).collect();
-            told.servers.sort_unstable();
-            told.servers.dedup();
+        let mut store_status = StoreStatus { kind, members: self.members.report().await?, servers: Vec::new() };
+        if store_status.members.iter().any(|member| member.problem == OLDER) {
+            store_status.servers =
+                self.registry.cache.replicas().into_values().map(|replica| replica.address).collect();
+            store_status.servers.sort_unstable();
+            store_status.servers.dedup();
         }
-        Ok(Response::new(told))
+        Ok(Response::new(store_status))
     }
 
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<StoreSnapshotPiece, Status>> + Send>>;

@@ -84,7 +84,8 @@ impl TwoWay for CopyFrame {
         prost::Message::encoded_len(self)
     }
 
-    /// This is not `Complete`, because it is also sent when the user breaks off.
+    /// Sends `End` and not `Complete`: the user may have broken off, and the agent must not take a partial copy for
+    /// complete.
     fn closed() -> Frame {
         Frame::End(TunnelEnd::default())
     }
@@ -117,7 +118,8 @@ pub async fn pump_data<T>(mut tunnel: Tunnel, out: mpsc::Sender<Result<T, Status
 /// Carries messages in both directions, until the agent or the user ends the request.
 pub async fn pump<T: TwoWay>(mut tunnel: Tunnel, inbound: Streaming<T>, out: mpsc::Sender<Result<T, Status>>) {
     let to_agent = tunnel.outbound.clone();
-    // A task of its own, so that a process that does not read its input does not block its output.
+    // The input has its own task, so that a process that does not read its input does not block its output. `credit`
+    // counts the input bytes that may still be sent to the agent.
     let credit = Arc::new(Semaphore::new(INPUT_BYTES));
     let input = tokio::spawn(pump_input(inbound, to_agent, Arc::clone(&credit)));
     loop {

@@ -1,8 +1,9 @@
-//! Keeps pods from their node while this server cannot decrypt one of their Secrets.
+//! Does not send a pod to its node while the pod needs a *locked* Secret, one that this server cannot decrypt.
 //!
-//! An agent takes the snapshot of a session for complete: it ends all other pods, and forgets all Secrets that it did
-//! not get. So a node with such a pod gets no snapshot, but its other pods one by one. The agent then keeps what it
-//! has, also in version 0.1.0. The session ends when the key arrives, and the next one has a snapshot.
+//! A session (the stream to a node's agent) normally begins with a snapshot of all pods of the node. The agent then
+//! ends the pods and forgets the Secrets that it did not get. So if a pod must be withheld, the server sends no
+//! snapshot, and sends the other pods one by one. The agent, even of version 0.1.0, then keeps its pods and Secrets.
+//! The session ends when the missing key arrives, and the next session has a snapshot.
 
 use std::sync::Arc;
 
@@ -23,22 +24,24 @@ use crate::{
 /// The messages to an agent.
 pub type MessageStream = BoxStream<'static, Result<EncodedMessage, Status>>;
 
-/// Filters the messages of a session. `locked` must be from before the session began.
+/// Filters the messages of a session. The caller must read `locked` before the session begins, so that the filter
+/// notices every later change of the locked Secrets.
 pub fn filter(messages: session::MessageStream, cache: Arc<Cache>, locked: Locked) -> MessageStream {
     let before = locked.clone();
     let checked = messages.map(move |message| cache.check_locked(&before).map_err(Status::from).and(message));
     if locked.is_empty() {
         return checked.boxed();
     }
-    let passed = move |message| match message {
-        Ok(message) => pass(message, &locked).into_iter().map(Ok).collect(),
+    let filter_message = move |message| match message {
+        Ok(message) => without_withheld_pods(message, &locked).into_iter().map(Ok).collect(),
         Err(status) => vec![Err(status)],
     };
-    checked.map(passed).flat_map(stream::iter).boxed()
+    checked.map(filter_message).flat_map(stream::iter).boxed()
 }
 
-/// What the agent gets instead of a message.
-fn pass(message: EncodedMessage, locked: &Locked) -> Vec<EncodedMessage> {
+/// The messages to send in place of `message`. They leave out pods that need a locked Secret, unless such a pod is
+/// being deleted.
+fn without_withheld_pods(message: EncodedMessage, locked: &Locked) -> Vec<EncodedMessage> {
     let pods = match message {
         EncodedMessage::Snapshot(pods) if pods.iter().any(|pod| lacks_secret(pod, locked)) => pods,
         EncodedMessage::Upsert(pod) => vec![pod],
