@@ -1,6 +1,7 @@
 //! Encrypts Secrets on their way into the store, and decrypts them on their way out.
 //!
-//! A Secret whose key this server lacks comes out as it is stored. The cache and the decoder recognise it.
+//! If this server lacks the encryption key of a Secret, a read returns the encrypted bytes. Such a Secret is *locked*,
+//! and readers detect it with [`is_locked`]. A *rotation* replaces the encryption key of all Secrets.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +10,16 @@ use prost::Message;
 use super::{Guard, Item, Outcome, Part, Storage, StoreError, Write};
 use crate::keyring::{Key, SharedKeyring, is_encrypted};
 
-/// The prefix of the keys of Secrets.
+/// The prefix under which the store keeps Secrets.
 pub const SECRETS: &str = "/minipod/secrets/";
-/// The key of the [`Encryption`].
+/// The store key of the [`Encryption`] record.
 pub const ENCRYPTION: &str = "/minipod/encryption";
-/// Every API server creates this key at its start. So a store without it belongs to a new cluster.
+/// Every API server creates the namespace `default` at its start. So a store without it belongs to a new cluster.
 const DEFAULT_NAMESPACE: &str = "/minipod/namespaces/default";
 
-/// How long a write waits for its key. A server that has just started makes or fetches the key at that moment.
-const KEY_PATIENCE: Duration = Duration::from_secs(3);
+/// How long the write of a Secret waits for the encryption key, which a starting server may still be creating or
+/// fetching.
+const KEY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The record that says how Secrets are written. A cluster of version 0.1.0 has none, and writes them in plain text.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -31,7 +33,8 @@ pub struct Encryption {
     /// The id of the key that a rotation is about to use. All servers fetch it.
     #[prost(fixed64, optional, tag = "3")]
     pub next_key: Option<u64>,
-    /// Members of an embedded store remove the values that were replaced up to this revision from their files.
+    /// The store's files must not keep values that were replaced up to this revision, because those are in plain text
+    /// or use an old key. Each member of an embedded store rewrites its files when this changes.
     #[prost(int64, tag = "4")]
     pub purge_revision: i64,
 }
@@ -57,7 +60,7 @@ pub(super) fn decrypt(keys: &SharedKeyring, key: &[u8], value: &mut Vec<u8>) {
 }
 
 impl Part {
-    /// Whether the part has to go through [`Storage::encrypt`].
+    /// Whether this transaction writes a Secret, and so has to go through [`Storage::encrypt`].
     pub fn writes_secret(&self) -> bool {
         self.writes.iter().any(|write| matches!(write, Write::Put(key, _) if key.starts_with(SECRETS.as_bytes())))
     }
@@ -117,10 +120,10 @@ impl Storage {
         let (key, guard) = self.key_for_writes().await?;
         part.guards.push(guard);
         for write in &mut part.writes {
-            if let (Some(key), Write::Put(place, value)) = (&key, write)
-                && place.starts_with(SECRETS.as_bytes())
+            if let (Some(key), Write::Put(store_key, value)) = (&key, write)
+                && store_key.starts_with(SECRETS.as_bytes())
             {
-                *value = key.encrypt(place, value).map_err(refused)?;
+                *value = key.encrypt(store_key, value).map_err(refused)?;
             }
         }
         Ok(())
@@ -134,10 +137,10 @@ impl Storage {
             if !record.is_awaited && key.is_some() == record.key.is_some() {
                 return Ok((key, guard));
             }
-            if begun.elapsed() > KEY_PATIENCE {
+            if begun.elapsed() > KEY_TIMEOUT {
                 return Err(StoreError::NoKey { action: "encrypt Secrets".to_owned() });
             }
-            tokio::time::sleep(KEY_PATIENCE / 100).await;
+            tokio::time::sleep(KEY_TIMEOUT / 100).await;
         }
     }
 }

@@ -33,7 +33,8 @@ pub enum Request {
 struct Endpoint {
     address: String,
     access: EtcdAccess,
-    /// The first request makes the clients, because a login needs a member that answers.
+    /// Created by the first request and not at the start, because creating a client may log in, which needs a running
+    /// member.
     clients: OnceCell<Clients>,
 }
 
@@ -52,7 +53,7 @@ impl Clients {
 
 impl Endpoint {
     /// The clients of the member. An error means that the caller's request was not sent.
-    async fn clients(&self, end: Instant) -> Result<&Clients, StoreError> {
+    async fn clients(&self, deadline: Instant) -> Result<&Clients, StoreError> {
         if let Some(clients) = self.clients.get() {
             return Ok(clients);
         }
@@ -61,8 +62,8 @@ impl Endpoint {
             let follower = self.access.client(&self.address, ConnectOptions::new().with_require_leader(true)).await?;
             Ok(Clients::new(&client, follower))
         };
-        // Without the box, the future of every request would have the size of this large one.
-        let made = timeout_at(end, Box::pin(self.clients.get_or_try_init(make))).await;
+        // Boxed, because this large future is rarely needed and would otherwise enlarge the future of every request.
+        let made = timeout_at(deadline, Box::pin(self.clients.get_or_try_init(make))).await;
         made.map_err(|_| late("log in", Request::Read))?.map_err(|error| read_error("log in", &error))
     }
 }
@@ -135,7 +136,8 @@ impl Endpoints {
             let follower = clients.follower.clone();
             let watch = call(follower.watch_client().max_decoding_message_size(ANSWER_LIMIT_BYTES));
             async move {
-                // etcd reports an expired token inside the stream, where etcd-client does not notice it.
+                // Renew the login token first. etcd reports an expired one inside the watch stream, where etcd-client
+                // does not notice it.
                 follower.refresh_token().await?;
                 watch.await
             }
@@ -152,20 +154,20 @@ impl Endpoints {
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
-        let end = Instant::now() + PATIENCE;
-        let mut left = self.0.endpoints.len();
+        let deadline = Instant::now() + PATIENCE;
+        let mut attempts_left = self.0.endpoints.len();
         loop {
             let index = self.0.current.load(Ordering::Relaxed);
-            let error = match self.0.endpoints[index].clients(end).await {
+            let error = match self.0.endpoints[index].clients(deadline).await {
                 Err(error) => error,
-                Ok(clients) => match timeout_at(end, call(clients)).await {
+                Ok(clients) => match timeout_at(deadline, call(clients)).await {
                     Ok(Ok(answer)) => return Ok((answer, index)),
                     Ok(Err(error)) if request == Request::Write => write_error(operation, &error),
                     Ok(Err(error)) => read_error(operation, &error),
                     Err(_) => late(operation, request),
                 },
             };
-            left -= 1;
+            attempts_left -= 1;
             match error {
                 // Nothing was written, so the next endpoint may get the request.
                 StoreError::Unavailable { .. } => self.switch_from(index),
@@ -175,7 +177,7 @@ impl Endpoints {
                 }
                 _ => return Err(error),
             }
-            if left == 0 || Instant::now() >= end {
+            if attempts_left == 0 || Instant::now() >= deadline {
                 return Err(error);
             }
         }

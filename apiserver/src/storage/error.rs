@@ -56,7 +56,8 @@ pub enum StoreError {
         /// Advice for the user.
         advice: &'static str,
     },
-    /// The store is not the one of before. For example, a disk is not mounted, and an empty store has taken its place.
+    /// The store holds another cluster than when this server started. For example, a disk is not mounted, and an empty
+    /// store has taken its place.
     #[error(
         "the store holds {}, and not cluster {known} as when this API server started: bring the former store back, or restart this API server to \
          use this one", found.as_ref().map_or_else(|| "no cluster".to_owned(), |found| format!("cluster {found}"))
@@ -70,7 +71,7 @@ pub enum StoreError {
     /// This server lacks a key for Secrets. Nothing was written.
     #[error("this API server has no key to {action}: {}", crate::keyring::PUT_BACK)]
     NoKey {
-        /// What needs the key.
+        /// The action that needs the key, such as `encrypt Secrets`.
         action: String,
     },
     /// Anything else: a bug of the API server, or a store that does not speak etcd's API.
@@ -89,8 +90,8 @@ impl StoreError {
         StoreError::NoKey { action: format!("decrypt Secret {secret}") }
     }
 
-    /// Whether a single part may have caused this error of a transaction with several parts. After such an error
-    /// nothing was written.
+    /// For several writes that were sent as one transaction: whether a single write may have caused this error. Nothing
+    /// was written then, so the caller can retry each write alone.
     pub fn may_be_of_one(&self) -> bool {
         matches!(self, StoreError::TooLarge { .. } | StoreError::Full { .. } | StoreError::Refused { .. })
     }

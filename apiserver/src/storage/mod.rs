@@ -36,9 +36,9 @@ pub const PREFIX: &str = "/minipod/";
 /// Maximum number of comparisons, and of operations, in one transaction: etcd's default for `--max-txn-ops`.
 pub const DEFAULT_MAX_OPS: usize = 128;
 
-/// The same limit for the embedded store. It is enough for a scheduler's whole batch of bindings, each with a pod and a
-/// ledger, and the conflict keys of rules between pods. A transaction costs a log entry, a sync and three wake-ups,
-/// whether it binds one pod or hundreds.
+/// The same limit for the embedded store. It is high enough to bind a scheduler's whole batch of pods in one
+/// transaction. That saves work: a transaction costs a log entry, a disk sync and three wake-ups, whether it binds one
+/// pod or hundreds.
 pub const EMBEDDED_MAX_OPS: usize = 1_024;
 
 /// The time limit of a read or a write.
