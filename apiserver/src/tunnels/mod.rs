@@ -1,9 +1,9 @@
 //! Opens tunnels: streams from a node's agent that carry a user's request, such as exec or logs.
 //!
-//! A node does not listen for API servers. So the API server makes a random id, and sends it to the agent on the node's
-//! session. The agent then opens a stream that begins with this id. Frames flow through small bounded queues, so that a
-//! slow side slows down the other. If another API server holds the node's session, this one relays the request to it
-//! ([`relay`]).
+//! A node does not listen for API servers. So the API server makes a random id, and sends it on the node's *session*,
+//! the stream that the agent keeps open to one API server. The agent then opens a new stream that begins with this id.
+//! Frames flow through small bounded queues, so that a slow side slows down the other. If another API server holds the
+//! node's session, this one relays the request to it ([`relay`]).
 
 pub mod relay;
 
@@ -34,8 +34,8 @@ const ARRIVAL: Duration = Duration::from_secs(10);
 const FRAMES: usize = 16;
 /// How long a request waits for a node without a session. An agent whose API server has died opens its next session in
 /// a fraction of this time.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// A node that has just registered is in the store, but perhaps not in this server's cache yet.
+const SESSION_WAIT: Duration = Duration::from_secs(3);
+/// How long a request waits for a node that this server's cache lacks. The node may have just registered.
 const CACHE_DELAY: Duration = Duration::from_millis(500);
 /// Pause between two attempts to find the node's session.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -114,19 +114,19 @@ impl Tunnels {
                 }
                 SessionLocation::Nowhere => "its agent is not connected".to_owned(),
             };
-            if begun.elapsed() >= self.patience(node) {
+            if begun.elapsed() >= self.session_wait(node) {
                 return Err(ApiError::Unavailable(format!("node {node} has no session: {missed}")));
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// The longest time to wait for a node's next session. An agent that has reported its node as not ready opens a
-    /// session like any other, but a silent one does not.
-    fn patience(&self, node: &str) -> Duration {
+    /// The longest time to wait for a node's next session. There is no wait if its Ready condition is `Unknown` or
+    /// missing, because the agent is silent. With `False` the agent still runs, and will connect again.
+    fn session_wait(&self, node: &str) -> Duration {
         let Some(entry) = self.cache.get(Kind::Node, node) else { return CACHE_DELAY };
         let ready = entry.object.as_node().and_then(|node| node.condition("Ready"));
-        if ready.is_none_or(|ready| ready.status == "Unknown") { Duration::ZERO } else { PATIENCE }
+        if ready.is_none_or(|ready| ready.status == "Unknown") { Duration::ZERO } else { SESSION_WAIT }
     }
 
     /// Opens a tunnel to a node whose session is on this server. Returns `None` if the session is not here.
@@ -148,7 +148,7 @@ impl Tunnels {
             }
             waiting.insert(id.clone(), (node.to_owned(), sender));
         }
-        let _given_up = Waiting { tunnels: self, id: id.clone() };
+        let _registration = Waiting { tunnels: self, id: id.clone() };
         let open = OpenStream { stream_id: id, request: Some(request), pod_uid: pod_uid.to_owned() };
         if !self.sessions.ask(node, open).await {
             return Ok(None);

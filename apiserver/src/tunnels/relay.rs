@@ -1,4 +1,5 @@
-//! Relays a request to the API server that holds the node's session. That server never relays it further.
+//! Relays a request for a node to the API server that holds the node's *session*, the stream to its agent. That server
+//! never relays it further.
 //!
 //! The store has a record for each session ([`SessionRecord`]), with the address, id and key of its API server. API
 //! servers with a replicated embedded store use the peer addresses and certificates of the store. Others use the
@@ -29,9 +30,9 @@ use super::{ARRIVAL, FRAMES, Tunnel, Tunnels};
 use crate::{cache::SessionRecord, nodes::Identity, pki::PkiSlot};
 
 /// Time limit for a connection to another server.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between pings, and time limit for their answers. So a dead server is noticed within twice this time.
-const ALIVE: Duration = Duration::from_secs(4);
+const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// The other server waits up to [`ARRIVAL`] for its agent. This server waits longer by this margin.
 const MARGIN: Duration = Duration::from_secs(3);
 
@@ -96,27 +97,30 @@ impl Dialer {
 
     /// Connects to the API server at this address. The error is a text, because nobody acts on its kind.
     pub(crate) async fn connect(&self, address: &str) -> Result<Channel, String> {
-        let said = |error: tonic::transport::Error| with_causes(&error);
+        let describe = |error: tonic::transport::Error| with_causes(&error);
         if !address.starts_with("https://") {
-            return set_up(Endpoint::from_shared(address.to_owned()).map_err(said)?).connect().await.map_err(said);
+            return set_up(Endpoint::from_shared(address.to_owned()).map_err(describe)?)
+                .connect()
+                .await
+                .map_err(describe);
         }
         if let Some(tls) = &self.tls {
             let endpoint = Endpoint::from_shared(address.to_owned()).and_then(|endpoint| tls.dial(endpoint));
-            return set_up(endpoint.map_err(said)?).connect().await.map_err(said);
+            return set_up(endpoint.map_err(describe)?).connect().await.map_err(describe);
         }
         let pki = self.pki.get().ok_or("this API server does not have the cluster's CA yet")?;
         let trust = Trust::Authorities(pki.authority.certificate().to_owned());
         let config = tls::client(&trust, Some(Arc::clone(&pki.own))).map_err(|error| error.to_string())?;
-        connect::channel(address, config, None, set_up).map_err(said)
+        connect::channel(address, config, None, set_up).map_err(describe)
     }
 }
 
 fn set_up(endpoint: Endpoint) -> Endpoint {
     endpoint
-        .connect_timeout(CONNECT)
+        .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
-        .http2_keep_alive_interval(ALIVE)
-        .keep_alive_timeout(ALIVE)
+        .http2_keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
