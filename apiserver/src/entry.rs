@@ -15,7 +15,8 @@ pub struct Entry {
     pub object: Object,
     /// `namespace/name` or `name`.
     pub key: String,
-    /// The encoded inner message, with its resourceVersion.
+    /// The encoded message of the object's kind (such as a Pod, without the `Object` around it), with its
+    /// resourceVersion.
     pub inner: Bytes,
     /// The revision of the last write.
     pub revision: i64,

@@ -30,7 +30,8 @@ pub enum ApiError {
     /// The state of the object, or the uid in the request, does not allow the request.
     #[error("{0}")]
     Precondition(String),
-    /// A policy of the namespace does not allow the object.
+    /// The caller may not do this. For example, the pod violates the policy of its namespace, or a role would grant
+    /// rights that the caller lacks.
     #[error("{0}")]
     Forbidden(String),
     /// A disruption budget does not allow the eviction of a pod now.

@@ -19,9 +19,9 @@ const CORE: &str = "core";
 pub enum Parsed<'a> {
     /// An object: its kind, and `namespace/name` or `name`.
     Object(Kind, &'a str),
-    /// The ledger of a node; the node's name.
+    /// A node's ledger (its allocatable and used resources); the node's name.
     Ledger(&'a str),
-    /// The summary of an API server; the server's id.
+    /// An API server's summary (its addresses and connected nodes); the server's id.
     Replica(&'a str),
     /// The record of a node's session; the node's name.
     Session(&'a str),
@@ -31,9 +31,10 @@ pub enum Parsed<'a> {
     NodeIdentity(&'a str),
     /// A range of pod addresses; its number.
     PodCidr(&'a str),
-    /// The announcements of rules between pods, see [`crate::rules::registered_rules`].
+    /// The list of the rules between pods, such as anti-affinity, see [`crate::rules::registered_rules`].
     RegisteredRules,
-    /// A conflict key; its number. Bindings write conflict keys to protect the rules between pods.
+    /// A conflict key; its number. Two bindings that could break a rule together use the same conflict key, so that one
+    /// of their transactions fails.
     ConflictKey(&'a str),
     /// A key that this version does not know.
     Unknown,
@@ -64,7 +65,7 @@ pub fn authority() -> Vec<u8> {
     format!("{PREFIX}ca").into_bytes()
 }
 
-/// Key of the key that signs tokens. It is encrypted, so that only the owners of the CA's key can read it.
+/// Store key of the private key that signs tokens. The value is encrypted, and reading it needs the CA's key.
 pub fn token_key() -> Vec<u8> {
     format!("{PREFIX}tokenkey").into_bytes()
 }
@@ -114,7 +115,7 @@ pub fn pod_cidr(index: u32) -> Vec<u8> {
     format!("{PREFIX}podcidrs/{index:05}").into_bytes()
 }
 
-/// Key of the announcements of rules between pods.
+/// Key of the list of the rules between pods.
 pub fn registered_rules() -> Vec<u8> {
     format!("{PREFIX}rules/announced").into_bytes()
 }

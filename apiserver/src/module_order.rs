@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The line of each module in the picture, which is the last one in lib.rs.
+/// The line of each module in the last diagram of lib.rs.
 fn picture() -> BTreeMap<&'static str, usize> {
     let (_, picture) = include_str!("lib.rs").rsplit_once("//! ```text\n").expect("lib.rs has the picture");
     let lines = picture.lines().take_while(|line| !line.contains("```")).enumerate();

@@ -1,5 +1,6 @@
-//! Remarks on a request that are no errors. The registry makes them, and the guard passes them on to the caller and to
-//! the audit log. They belong to the task of the request, so the functions in between need not know of them.
+//! Collects remarks on a request that are not errors, such as warnings. The code that validates objects adds them, and
+//! the middleware in `auth/guard.rs` passes them to the caller and the audit log. They are kept in a task-local
+//! variable, so the functions in between need not pass them on.
 
 use std::cell::RefCell;
 
@@ -8,7 +9,7 @@ use std::cell::RefCell;
 pub struct Notes {
     /// Warnings for the caller.
     pub warnings: Vec<String>,
-    /// The pods that violate the standard which their namespace audits.
+    /// The pods that violate the Pod Security Standard in their namespace's label `audit`.
     pub violations: Vec<Violation>,
 }
 

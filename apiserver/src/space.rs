@@ -16,10 +16,10 @@ use crate::{
 };
 
 /// The reserve for changes and deletions: the quota divided by this number.
-const KEPT_PART: u64 = 20;
+const RESERVE_DIVISOR: u64 = 20;
 /// The reserve for the file size of an etcd: the quota divided by this number. An etcd uses the free pages of its file
 /// before the file grows, so a large file is a problem only when very little of the quota is left.
-const KEPT_PART_OF_FILE: u64 = 100;
+const FILE_RESERVE_DIVISOR: u64 = 100;
 
 /// How much space the store has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -44,9 +44,9 @@ pub enum StoreSpace {
 }
 
 /// Derives the space from the status of the members. One full member is enough for a full store.
-pub fn judge<'a>(said: impl IntoIterator<Item = &'a MemberStatus>) -> StoreSpace {
+pub fn judge<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> StoreSpace {
     let mut space = StoreSpace::Enough;
-    for member in said {
+    for member in statuses {
         let advice = if member.is_ours() { ADVICE } else { ETCD_ADVICE };
         if member.alarms.iter().any(|alarm| alarm.kind == "NOSPACE") {
             return StoreSpace::None { advice };
@@ -55,9 +55,9 @@ pub fn judge<'a>(said: impl IntoIterator<Item = &'a MemberStatus>) -> StoreSpace
         if quota_bytes == 0 {
             continue;
         }
-        if !member.is_ours() && size_bytes >= quota_bytes - quota_bytes / KEPT_PART_OF_FILE {
+        if !member.is_ours() && size_bytes >= quota_bytes - quota_bytes / FILE_RESERVE_DIVISOR {
             space = StoreSpace::Scarce { advice, used_bytes: size_bytes, quota_bytes };
-        } else if used_bytes >= quota_bytes - quota_bytes / KEPT_PART {
+        } else if used_bytes >= quota_bytes - quota_bytes / RESERVE_DIVISOR {
             space = StoreSpace::Scarce { advice, used_bytes, quota_bytes };
         }
     }
@@ -115,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    fn said(member_id: u64, used_bytes: u64, quota_bytes: u64) -> MemberStatus {
+    fn status_of(member_id: u64, used_bytes: u64, quota_bytes: u64) -> MemberStatus {
         let version = "3.5.13+minipod".to_owned();
         MemberStatus { member_id, used_bytes, quota_bytes, version, ..MemberStatus::default() }
     }
@@ -128,17 +128,19 @@ mod tests {
 
     #[test]
     fn room_is_what_the_fullest_member_has() {
-        let full = MemberStatus { alarms: vec![Alarm { member_id: 1, kind: "NOSPACE".into() }], ..said(2, 1, 100) };
-        let corrupt = MemberStatus { alarms: vec![Alarm { member_id: 1, kind: "CORRUPT".into() }], ..said(2, 1, 100) };
+        let full =
+            MemberStatus { alarms: vec![Alarm { member_id: 1, kind: "NOSPACE".into() }], ..status_of(2, 1, 100) };
+        let corrupt =
+            MemberStatus { alarms: vec![Alarm { member_id: 1, kind: "CORRUPT".into() }], ..status_of(2, 1, 100) };
         let scarce = StoreSpace::Scarce { advice: ADVICE, used_bytes: 95, quota_bytes: 100 };
         let alarmed = MemberStatus { alarms: full.alarms.clone(), ..etcd(40, 100) };
         for (what, members, space) in [
             ("nobody answers", vec![], StoreSpace::Enough),
-            ("room", vec![said(1, 94, 100)], StoreSpace::Enough),
-            ("little room", vec![said(1, 95, 100)], scarce),
-            ("one of three", vec![said(1, 10, 100), said(2, 95, 100), said(3, 10, 100)], scarce),
-            ("no limit", vec![said(1, 1 << 50, 0)], StoreSpace::Enough),
-            ("an alarm", vec![said(1, 95, 100), full], StoreSpace::None { advice: ADVICE }),
+            ("room", vec![status_of(1, 94, 100)], StoreSpace::Enough),
+            ("little room", vec![status_of(1, 95, 100)], scarce),
+            ("one of three", vec![status_of(1, 10, 100), status_of(2, 95, 100), status_of(3, 10, 100)], scarce),
+            ("no limit", vec![status_of(1, 1 << 50, 0)], StoreSpace::Enough),
+            ("an alarm", vec![status_of(1, 95, 100), full], StoreSpace::None { advice: ADVICE }),
             ("an etcd with free pages", vec![etcd(98, 100)], StoreSpace::Enough),
             (
                 "an etcd's file",
