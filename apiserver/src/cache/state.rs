@@ -235,7 +235,10 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64) -> Option<Decoded> {
         }
         Parsed::NodeIdentity(node) => {
             let record = value.map(NodeIdentity::decode).transpose();
-            Record::NodeIdentity(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "identity")).ok()?)
+            Record::NodeIdentity(
+                node.to_owned(),
+                record.inspect_err(|error| tracing::warn!(node, %error, "identity")).ok()?,
+            )
         }
         // If the registered rules cannot be decoded, the safe assumption is that they match every pod.
         Parsed::RegisteredRules => Record::RegisteredRules(value.map(|value| {

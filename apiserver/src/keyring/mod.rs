@@ -73,7 +73,7 @@ impl Key {
         UnboundKey::new(&AES_256_GCM, &self.bytes).ok().map(LessSafeKey::new)
     }
 
-    /// Encrypts a value. `store_key` is the name under which the store keeps the value. Decryption needs the same name, so
+    /// Encrypts a value. `store_key` is the name of the value in the store. Decryption needs the same name, so
     /// a value that is copied to another object is unreadable.
     ///
     /// # Errors
