@@ -357,7 +357,9 @@ async fn a_cluster_that_stays_is_ended_by_its_name_or_number() {
     assert!(down.status.success() && text(&down.stdout).contains(first), "{}", text(&down.stderr));
     assert_eq!(minictl("", &["down", first]).status.code(), Some(2), "it is gone");
     assert_eq!(nodes(&servers[1]), "node/a\n", "the other is not");
-    let number = servers[1].split('.').nth(2).expect("172.29.NUMBER.1").to_owned();
+    let node = text(&minictl(&servers[1], &["get", "nodes", "-o", "wide"]).stdout);
+    let number = node.split("172.29.").nth(1).and_then(|rest| rest.split('.').next());
+    let number = number.expect("the node's address is 172.29.NUMBER.HOST").to_owned();
     let down = minictl("", &["down", &number]);
     assert!(down.status.success() && text(&down.stdout).contains(second), "{}", text(&down.stderr));
     // Address the removed cluster by its name, because another test's cluster may have reused its number by now.

@@ -291,7 +291,8 @@ async fn a_server_without_the_key_empties_no_volume_and_starts_other_pods() {
     assert!(planted::apply(&planted::secret("one"), |apply| cluster.minictl(apply)).status.success());
     cluster.create(pod(&planted::pod("before", "node", "one"))).await;
     let before = cluster.until_phase("before", "Running").await;
-    let file = cluster.local.names().expect("it is up").data().join("store/pki/secrets.key");
+    let data_dir = if cluster.local.daemon("etcd").is_some() { "apiserver" } else { "store" };
+    let file = cluster.local.names().expect("it is up").data().join(data_dir).join("pki/secrets.key");
     fs::rename(&file, file.with_extension("away")).expect("renamed");
     cluster.local.restart("apiserver").expect("started again");
     wait::until("the server to lack the key", || async {

@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::select_all;
+use minipod_daemon::backoff::Backoff;
 use minipod_proto::{
     Kind,
     accounts::DEFAULT_ACCOUNT,
@@ -27,11 +28,13 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Follows the namespaces, and creates the objects that one of them lacks.
 pub async fn run(registry: Arc<Registry>, pki: PkiSlot) {
     let authority = pki.wait().await.authority.certificate().to_owned();
+    // The first pauses are short, because the cache of a server that starts is ready in a moment.
+    let mut pauses = Backoff::new(Duration::from_millis(10), RETRY_PAUSE);
     loop {
         // The cache ends a watch that falls behind. The next call of `follow` opens new watches.
         if let Err(error) = follow(&registry, &authority).await {
             tracing::debug!(%error, "the namespaces are read again");
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(pauses.next_wait()).await;
         }
     }
 }

@@ -92,6 +92,19 @@ async fn token(connection: &Connection, options: &TokenArgs, format: Option<Simp
     })
 }
 
+/// The certificate of the cluster's CA. A new namespace gets it a moment after its creation, so this waits up to 5 s.
+async fn authority(connection: &Connection) -> Result<String, CliError> {
+    let start = std::time::Instant::now();
+    loop {
+        match connection.client.get::<ConfigMap>(&connection.namespace, "kube-root-ca.crt").await {
+            Err(error) if error.is_not_found() && start.elapsed().as_secs() < 5 => {
+                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            }
+            found => return Ok(found?.data.remove("ca.crt").unwrap_or_default()),
+        }
+    }
+}
+
 async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result<String, CliError> {
     let Connection { client, namespace, .. } = connection;
     let servers: Servers = options.address.clone().unwrap_or_else(|| client.servers()).parse()?;
@@ -100,8 +113,7 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
         return Err(CliError::usage(message, "name it: --address=https://HOST:6443"));
     }
     let issued = client.create_token(&request(connection, &options.name, options.duration)).await?;
-    let authority =
-        client.get::<ConfigMap>(namespace, "kube-root-ca.crt").await?.data.remove("ca.crt").unwrap_or_default();
+    let authority = authority(connection).await?;
     let (name, end) = (&options.name, issued.expires.unwrap_or_default());
     print_stderr!("the login ends at {end}, or with: minictl delete serviceaccount {name} -n {namespace}");
     Ok(Kubeconfig::with_token(servers.as_slice(), &authority, name, issued.token, namespace).to_yaml())

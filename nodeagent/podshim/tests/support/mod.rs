@@ -356,7 +356,9 @@ impl Pod {
     pub fn output(&self, name: &str, attempt: u32) -> String {
         let log = fs::read_to_string(self.data.path().join(format!("{name}.{attempt}.log"))).unwrap_or_default();
         let mut text = String::new();
-        for line in log.lines() {
+        // The supervisor may be in the middle of writing the last line.
+        let complete = &log[..log.rfind('\n').map_or(0, |end| end + 1)];
+        for line in complete.lines() {
             let mut parts = line.splitn(4, ' ').skip(2);
             let (tag, content) = (parts.next().expect("a tag"), parts.next().unwrap_or(""));
             text.push_str(content);
