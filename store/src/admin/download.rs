@@ -65,7 +65,7 @@ impl SnapshotDownload {
     /// # Errors
     /// When the snapshot is damaged or cannot be written. No new file is left then.
     pub fn finish(mut self, endpoint: &str) -> Result<Saved, RemoteError> {
-        if !std::mem::take(&mut self.check).is_valid() {
+        if !std::mem::take(&mut self.check).digest_matches() {
             let problem = "its digest does not fit what arrived: it was cut off or changed on the way";
             return Err(RemoteError::Arrived { endpoint: endpoint.to_owned(), problem });
         }
@@ -100,7 +100,7 @@ impl DigestCheck {
         self.tail.drain(..content_len);
     }
 
-    fn is_valid(self) -> bool {
+    fn digest_matches(self) -> bool {
         self.tail.len() == 32 && self.hasher.finalize().as_slice() == self.tail
     }
 }
@@ -118,14 +118,14 @@ mod tests {
             let is_valid = |bytes: &[u8]| {
                 let mut tail = DigestCheck::default();
                 bytes.chunks(piece).for_each(|piece| tail.update(piece));
-                tail.is_valid()
+                tail.digest_matches()
             };
-            assert!(is_valid(&whole), "pieces of {piece}");
-            assert!(!is_valid(&whole[..whole.len() - 1]), "cut off, pieces of {piece}");
+            assert!(digest_matches(&whole), "pieces of {piece}");
+            assert!(!digest_matches(&whole[..whole.len() - 1]), "cut off, pieces of {piece}");
             let mut changed = whole.clone();
             changed[100] ^= 1;
-            assert!(!is_valid(&changed), "changed, pieces of {piece}");
+            assert!(!digest_matches(&changed), "changed, pieces of {piece}");
         }
-        assert!(!DigestCheck::default().is_valid(), "nothing is no snapshot");
+        assert!(!DigestCheck::default().digest_matches(), "nothing is no snapshot");
     }
 }
