@@ -6,6 +6,8 @@
 mod last_applied;
 mod merge;
 
+use std::collections::HashSet;
+
 use clap::{ArgAction, Args};
 use minipod_client::{ClientError, Operation};
 use minipod_proto::v1::Object;
@@ -42,6 +44,9 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
     let objects = manifests::read(connection, &options.files, options.recursive)?;
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
     let all = objects.len();
+    // A dry run stores no service account, so the server refuses the pods that use a new one of the same manifests.
+    let is_unstored = |object: &&Object| options.dry_run && object.kind_of() == Some(Kind::ServiceAccount);
+    let unstored_accounts: HashSet<String> = objects.iter().filter(is_unstored).map(Object::key).collect();
     let mut errors = Vec::new();
     for group in manifests::creation_groups(objects) {
         // Several new pods are created in one call. A dry run cannot use this shortcut, because its creation may
@@ -60,11 +65,20 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
                     }
                     print(&format!("{name} {word}{}\n", if options.dry_run { " (dry run)" } else { "" }))?;
                 }
+                Err(error) if missing_account(&object, &error).is_some_and(|key| unstored_accounts.contains(&key)) => {
+                    print(&format!("{name} created (dry run)\n"))?;
+                }
                 Err(error) => errors.push(explain(connection, &object, error).await),
             }
         }
     }
     console::report_all(errors, all)
+}
+
+/// `namespace/name` of a pod's service account, if the error says that this account does not exist.
+fn missing_account(object: &Object, error: &CliError) -> Option<String> {
+    let pod = object.as_pod().filter(|_| error.to_string().contains("has no ServiceAccount"))?;
+    Some(format!("{}/{}", object.meta().namespace, pod.spec().service_account_name))
 }
 
 /// Creates the pods that do not exist yet, with the annotation for the next `apply`. Returns for each pod whether it
