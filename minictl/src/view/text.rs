@@ -71,7 +71,7 @@ impl LogFilter {
                         self.pending = rest.to_vec();
                         return out;
                     }
-                    Colour::NotColour => out.extend(b"^["),
+                    Colour::Other => out.extend(b"^["),
                 },
                 // C1 control characters in UTF-8: 0xc2 0x80 to 0xc2 0x9f. Terminals treat them like ESC sequences.
                 (0xc2, []) => {
@@ -109,20 +109,20 @@ enum Colour {
     Complete(usize),
     /// The beginning of a possible colour sequence.
     Incomplete,
-    NotColour,
+    Other,
 }
 
 fn colour(text: &[u8]) -> Colour {
     match text.get(1) {
         None => return Colour::Incomplete,
         Some(b'[') => {}
-        Some(_) => return Colour::NotColour,
+        Some(_) => return Colour::Other,
     }
     for (index, byte) in text.iter().enumerate().skip(2) {
         match byte {
             b'm' => return Colour::Complete(index + 1),
             b'0'..=b'9' | b';' | b':' if index < MAX_PARAMETERS => {}
-            _ => return Colour::NotColour,
+            _ => return Colour::Other,
         }
     }
     Colour::Incomplete

@@ -115,7 +115,7 @@ mod tests {
         let mut whole = content.clone();
         whole.extend_from_slice(&Sha256::digest(&content));
         for piece in [1, 7, 31, 32, 33, 1_000, whole.len()] {
-            let is_valid = |bytes: &[u8]| {
+            let digest_matches = |bytes: &[u8]| {
                 let mut tail = DigestCheck::default();
                 bytes.chunks(piece).for_each(|piece| tail.update(piece));
                 tail.digest_matches()
