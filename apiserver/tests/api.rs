@@ -356,7 +356,7 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
     {
         // Each client starts with a different address.
         for attempt in 0..6 {
-            let storage = Storage::connect(&addresses, 128).await.expect("addresses");
+            let storage = Storage::connect(&addresses, &Default::default(), 128).expect("addresses");
             for number in 0..5 {
                 let key = format!("/other/{attempt}/{number}").into_bytes();
                 let revision = storage.put(vec![Write::Put(key.clone(), b"x".to_vec())]).await.expect("written");
@@ -367,7 +367,7 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
             }
         }
     }
-    let storage = Storage::connect(&[away(), away()], 128).await.expect("addresses");
+    let storage = Storage::connect(&[away(), away()], &Default::default(), 128).expect("addresses");
     let error = storage.put(vec![Write::Delete(b"/other/x".to_vec())]).await.expect_err("nobody is there");
     assert!(matches!(error, StoreError::Unavailable { .. }), "nothing was sent: {error}");
 }
@@ -375,7 +375,7 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn namespace_default_is_there_for_the_first_who_needs_it() {
     let etcd = Etcd::start();
-    let storage = Storage::connect(&[etcd.address()], 128).await.expect("an address");
+    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("an address");
     let (_trigger, shutdown) = Shutdown::manual();
     let metrics = Metrics::default();
     let cache = Cache::new(Limits::default(), &metrics);
@@ -637,8 +637,8 @@ async fn watches_are_resumed_by_another_server_until_the_past_is_compacted() {
     create_pod(&second, pod("d", "1m", "1Mi")).await;
     assert_eq!(objects.list(list("Pod")).await.expect("listed").into_inner().items.len(), 4, "lists are linearizable");
 
-    let storage =
-        minipod_apiserver::storage::Storage::connect(&[cluster.etcd.address()], 128).await.expect("the store");
+    let storage = minipod_apiserver::storage::Storage::connect(&[cluster.etcd.address()], &Default::default(), 128)
+        .expect("the store");
     let now = storage.revision().await.expect("its revision");
     storage.compact(now).await.expect("compacted");
     let third = Server::start(config(&cluster.etcd)).await;

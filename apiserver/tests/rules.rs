@@ -409,7 +409,7 @@ async fn announcements_come_and_go_and_no_rule_is_forgotten() {
         request.grace_period_seconds = Some(0);
         objects.delete(request).await.expect("deleted");
     }
-    let storage = Storage::connect(&[pair.cluster.etcd.address()], 128).await.expect("the store");
+    let storage = Storage::connect(&[pair.cluster.etcd.address()], &Default::default(), 128).expect("the store");
     let (item, _) = storage.get(keys::registered_rules()).await.expect("read");
     let registered_rules =
         minipod_apiserver::rules::registered_rules::RegisteredRules::decode(&item.expect("announcements").value);

@@ -185,8 +185,8 @@ async fn until_event(server: &Server, name: &str, reason: &str) -> String {
 }
 
 async fn used_pods(cluster: &Cluster, node: &str) -> i64 {
-    let storage =
-        minipod_apiserver::storage::Storage::connect(&[cluster.etcd.address()], 128).await.expect("the store");
+    let storage = minipod_apiserver::storage::Storage::connect(&[cluster.etcd.address()], &Default::default(), 128)
+        .expect("the store");
     let (item, _) = storage.get(minipod_apiserver::keys::ledger(node)).await.expect("the ledger");
     let ledger: minipod_apiserver::ledger::Ledger =
         prost::Message::decode(item.expect("a ledger").value.as_slice()).expect("decodes");

@@ -2,8 +2,7 @@
 //! daemon *joins* the cluster: it shows a join token to an API server and gets its first certificate. Later the daemon
 //! renews the certificate by itself.
 
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -13,7 +12,7 @@ use minipod_identity::credentials::Credentials;
 use minipod_identity::join::{BootstrapToken, JoinToken};
 use minipod_identity::kubeconfig::{Kubeconfig, KubeconfigError, Login};
 use minipod_identity::tls::{TlsError, Trust};
-use minipod_identity::{Certificate, KeyAndCertificate};
+use minipod_identity::{Certificate, KeyAndCertificate, private_file};
 use minipod_proto::v1::identities_client::IdentitiesClient;
 use minipod_proto::v1::{JoinRequest, JoinResponse, RenewRequest, SharedFilesResponse};
 use tonic::transport::{Channel, Endpoint};
@@ -247,13 +246,6 @@ fn machine_id(path: &Path) -> Result<String, JoinError> {
 
 /// Replaces the file atomically, by a rename. Only its owner can read it.
 fn write(path: &Path, text: &str) -> Result<(), JoinError> {
-    let draft = path.with_extension("new");
-    let write = || {
-        let _ = std::fs::remove_file(&draft);
-        let mut opened = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
-        opened.write_all(text.as_bytes())?;
-        opened.sync_all()?;
-        std::fs::rename(&draft, path)
-    };
-    write().map_err(|source| JoinError::Write { path: path.to_owned(), source })
+    private_file::replace(path, &path.with_extension("new"), text.as_bytes())
+        .map_err(|source| JoinError::Write { path: path.to_owned(), source })
 }

@@ -15,6 +15,8 @@ pub const AUTHORITY_KEY: &str = "ca-key.pem";
 pub const SECRETS_KEYS: &str = "secrets.key";
 /// The file with the key that signs the tokens of service accounts.
 pub const TOKEN_KEY: &str = "tokens.key";
+/// The file with all four of them as JSON, as `minictl store snapshot` saves them.
+pub const BACKUP: &str = "backup.keys";
 
 /// Makes the keys of a new cluster.
 ///

@@ -14,8 +14,8 @@ use super::Access;
 use crate::error::ApiError;
 
 impl Access {
-    /// Checks that a user may write this object, if it is a role or a binding. `old`: the stored object that the new one
-    /// replaces.
+    /// Checks that a user may write this object, if it is a role or a binding. `old`: the stored object that the new
+    /// one replaces.
     ///
     /// # Errors
     /// [`ApiError::Forbidden`] when the object would grant rights that the user lacks, and [`ApiError::Invalid`] when

@@ -1,5 +1,5 @@
-//! The guard of the API. Every request passes it before a service sees it. The guard refuses what the caller may not do,
-//! tells the audit log, and adds warnings to the answer.
+//! The guard of the API. Every request passes it before a service sees it. The guard refuses what the caller may not
+//! do, tells the audit log, and adds warnings to the answer.
 
 use std::{
     convert::Infallible,

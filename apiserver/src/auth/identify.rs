@@ -12,7 +12,7 @@ use tonic::{
     metadata::MetadataValue,
 };
 
-use super::{Access, Caller, Login, table::Right};
+use super::{Access, Caller, Login, table::Right, tokens};
 
 const NO_LOGIN: &str =
     "a login is needed: a client certificate or a token; `minictl --kubeconfig FILE` uses those of a file";
@@ -40,11 +40,16 @@ impl Access {
             Login::None => {
                 let header = headers.get(AUTHORIZATION).ok_or_else(|| Status::unauthenticated(NO_LOGIN))?;
                 self.roles.known().await?;
-                let token = header.to_str().ok().and_then(|text| text.strip_prefix("Bearer ")).unwrap_or_default();
-                match self.user_of_provider(token.trim()).await {
-                    Some(user) => user.map(Arc::new),
-                    None => self.user_of_token(header.as_bytes()).await.map(Arc::new),
+                let token = std::str::from_utf8(header.as_bytes()).ok().and_then(|text| text.strip_prefix("Bearer "));
+                let token = token.ok_or_else(|| Status::unauthenticated("authorization: want \"Bearer TOKEN\""))?;
+                // A token of the provider counts only in a header that is plain ASCII.
+                if token.is_ascii()
+                    && let Some(user) = self.user_of_provider(token.trim()).await
+                {
+                    return user.map(Arc::new);
                 }
+                let claims = self.check_token(token.trim(), &[]).await.map_err(Status::unauthenticated)?;
+                Ok(Arc::new(tokens::user(&claims)))
             }
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! Every connection comes through a [`door`], which finds the login of the connection. Every request then passes the
 //! [`guard`], which finds the user and asks the roles ([`minipod_identity::rbac`]) for the rights that [`table`] lists.
-//! `admit.rs` has these checks in their order. Services find the [`Caller`] in the request. `grants.rs` has the rule that
-//! nobody grants more rights than they have. The [`audit`] log gets each request with its outcome.
+//! `admit.rs` has these checks in their order. Services find the [`Caller`] in the request. `grants.rs` has the rule
+//! that nobody grants more rights than they have. The [`audit`] log gets each request with its outcome.
 
 mod admit;
 pub mod audit;

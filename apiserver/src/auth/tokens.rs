@@ -1,6 +1,6 @@
 //! The tokens of service accounts: makes them, and finds the users of those that come with requests.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use minipod_identity::{
     User,
@@ -102,17 +102,6 @@ impl Access {
         });
         gone.next().map(|(kind, id)| format!("{kind} {}", id.name))
     }
-
-    /// The user of a bearer token. `header`: the value of the header `authorization`.
-    ///
-    /// # Errors
-    /// UNAUTHENTICATED with the reason why the token is no login.
-    pub(super) async fn user_of_token(&self, header: &[u8]) -> Result<User, Status> {
-        let token = std::str::from_utf8(header).ok().and_then(|text| text.strip_prefix("Bearer "));
-        let token = token.ok_or_else(|| Status::unauthenticated("authorization: want \"Bearer TOKEN\""))?;
-        let claims = self.check_token(token.trim(), &[]).await.map_err(Status::unauthenticated)?;
-        Ok(user(&claims))
-    }
 }
 
 /// The service account of a token.
@@ -122,6 +111,5 @@ pub fn user(claims: &Claims) -> User {
 }
 
 fn now_s() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
+    Time::from(SystemTime::now()).seconds
 }

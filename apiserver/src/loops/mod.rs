@@ -5,7 +5,8 @@
 //! | [`namespaces`] | creates the namespace `default`, and empties deleted namespaces |
 //! | [`budgets`] | keeps the status of disruption budgets up to date |
 //! | [`claims`] | removes deleted volume claims and their data |
-//! | [`contact`] | marks silent nodes and their pods as not ready; with [`lost`], takes pods from lost, tainted and deleted nodes |
+//! | [`contact`] | marks silent nodes and their pods as not ready, and calls [`lost`] |
+//! | [`lost`] | moves or ends the pods of lost, tainted and deleted nodes |
 //! | [`routes`] | keeps the table of routes between the nodes |
 //! | [`events`] | writes Event objects, and deletes old ones |
 //! | [`space`] | checks how full the store is |

@@ -3,21 +3,19 @@
 
 use std::{
     collections::HashMap,
-    fs::{self, File, OpenOptions},
-    io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    fs::{self, File},
+    io,
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
-use minipod_identity::cluster_keys::{self, AUTHORITY_CERTIFICATE, AUTHORITY_KEY, SECRETS_KEYS, TOKEN_KEY};
+use minipod_identity::cluster_keys::{self, AUTHORITY_CERTIFICATE, AUTHORITY_KEY, BACKUP, SECRETS_KEYS, TOKEN_KEY};
+use minipod_identity::private_file;
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 
 use super::PkiError;
 use crate::keyring::Keyring;
-
-/// A JSON file with the content of all shared files, as `minictl store snapshot` saves it.
-const BACKUP: &str = "backup.keys";
 
 /// Files that the operator has named with flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -189,11 +187,7 @@ impl Directory {
     fn write_file(&self, name: &str, text: &str) -> Result<(), FilesError> {
         let (path, draft) = (self.0.join(name), self.0.join(format!("{name}.new")));
         let write = || {
-            let _ = fs::remove_file(&draft);
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&draft, &path)?;
+            private_file::replace(&path, &draft, text.as_bytes())?;
             File::open(&self.0)?.sync_all()
         };
         write().map_err(failed("write", &path))

@@ -25,7 +25,7 @@ use crate::entry::Entry;
 /// An object before and after a change. `None`: the object did not exist at that time.
 pub type Change = (Option<Arc<Entry>>, Option<Arc<Entry>>);
 
-/// The answer of the object cache ([`crate::cache`]) when it is asked how pods or nodes have changed since a revision.
+/// The changes of pods or nodes since a revision, as the object cache ([`crate::cache`]) reports them.
 #[derive(Debug)]
 pub enum ChangesSince {
     /// The changes in order, and the revision that they lead to.

@@ -48,7 +48,7 @@ pub async fn open(
 ) -> Result<OpenStore, StartError> {
     let (store, listed) = match &config.store {
         StoreAt::Etcd(addresses) => {
-            let storage = Storage::connect_with(addresses, &config.etcd, config.max_txn_ops)?;
+            let storage = Storage::connect(addresses, &config.etcd, config.max_txn_ops)?;
             return Ok(OpenStore { storage, members: Members::etcd(addresses, &config.etcd), embedded: None });
         }
         StoreAt::Embedded(dir) => {

@@ -89,15 +89,7 @@ impl Storage {
     ///
     /// # Errors
     /// When an address is invalid.
-    pub async fn connect(addresses: &[String], max_ops: usize) -> Result<Storage, StoreError> {
-        Storage::connect_with(addresses, &EtcdAccess::default(), max_ops)
-    }
-
-    /// Like [`Storage::connect`], with TLS or a login.
-    ///
-    /// # Errors
-    /// When an address is invalid.
-    pub fn connect_with(addresses: &[String], access: &EtcdAccess, max_ops: usize) -> Result<Storage, StoreError> {
+    pub fn connect(addresses: &[String], access: &EtcdAccess, max_ops: usize) -> Result<Storage, StoreError> {
         let endpoints = Endpoints::connect(addresses, access)?;
         Ok(Storage {
             endpoints,

@@ -161,8 +161,8 @@ impl Tunnels {
         }
     }
 
-    /// Accepts a stream from an agent, and passes it to the request that waits for it. `caller`: the node in the agent's
-    /// certificate; `None` for an administrator, who may act for every node.
+    /// Accepts a stream from an agent, and passes it to the request that waits for it. `caller`: the node in the
+    /// agent's certificate; `None` for an administrator, who may act for every node.
     ///
     /// # Errors
     /// When no request waits for the stream, or the request is for another node.

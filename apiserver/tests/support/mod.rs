@@ -211,7 +211,7 @@ impl Cluster {
 
     /// All changes in the store until now, grouped by revision.
     pub async fn history(&self) -> Vec<(i64, Vec<RawEvent>)> {
-        let storage = Storage::connect(&[self.etcd.address()], 128).await.expect("the store");
+        let storage = Storage::connect(&[self.etcd.address()], &Default::default(), 128).expect("the store");
         let last = storage.revision().await.expect("its revision");
         let mut feed = storage.feed(1).await.expect("its history");
         let mut history: Vec<(i64, Vec<RawEvent>)> = Vec::new();

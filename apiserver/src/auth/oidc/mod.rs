@@ -1,6 +1,7 @@
 //! Logins with the ID tokens of an OpenID Connect provider. Flags and claims are those of Kubernetes.
 //!
-//! `jwt.rs` reads a token and checks its signature, `keys.rs` fetches the provider's keys, and `claims.rs` finds the user.
+//! `jwt.rs` reads a token and checks its signature, `keys.rs` fetches the provider's keys, and `claims.rs` finds the
+//! user.
 
 mod claims;
 mod jwt;

@@ -4,10 +4,12 @@
 //! The file is a JSON object with the name and the text of each file that API servers share. An API server unpacks it
 //! when it finds it as `pki/backup.keys` in its data directory.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+
+use minipod_identity::cluster_keys::{AUTHORITY_CERTIFICATE, AUTHORITY_KEY, BACKUP, SECRETS_KEYS, TOKEN_KEY};
+use minipod_identity::private_file;
 
 use crate::connection::{self, ConnectionArgs};
 use crate::console::print_stderr;
@@ -43,7 +45,7 @@ pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Re
     match export(args, snapshot).await {
         Ok(keys) => {
             let file = keys_file(snapshot);
-            write_private(&file, keys.as_bytes()).map_err(CliError::file("write", &file))?;
+            write_private(&file, keys.as_bytes())?;
             print_stderr!(
                 "a backup also needs the cluster's keys: they are in {}; whoever reads this file is an administrator",
                 file.display()
@@ -67,10 +69,10 @@ async fn export(args: &ConnectionArgs, snapshot: &Path) -> Result<String, CliErr
         return Err(CliError::usage("the API server belongs to another cluster", "name the right one with --server"));
     }
     let keys = serde_json::json!({
-        "ca.pem": files.authority_certificate,
-        "ca-key.pem": files.authority_key,
-        "secrets.key": files.secrets_keys,
-        "tokens.key": files.token_key,
+        AUTHORITY_CERTIFICATE: files.authority_certificate,
+        AUTHORITY_KEY: files.authority_key,
+        SECRETS_KEYS: files.secrets_keys,
+        TOKEN_KEY: files.token_key,
     });
     Ok(format!("{keys:#}\n"))
 }
@@ -78,11 +80,11 @@ async fn export(args: &ConnectionArgs, snapshot: &Path) -> Result<String, CliErr
 /// Copies `SNAPSHOT.keys` into a restored data directory, or warns that the file is missing.
 pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
     let (file, dir) = (keys_file(snapshot), data_dir.join("pki"));
-    let target = dir.join("backup.keys");
+    let target = dir.join(BACKUP);
     if file.exists() {
         let keys = fs::read(&file).map_err(CliError::file("read", &file))?;
         DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(CliError::file("create", &dir))?;
-        write_private(&target, &keys).map_err(CliError::file("write", &target))?;
+        write_private(&target, &keys)?;
         print_stderr!("the cluster's keys are restored from {}", file.display());
     } else if contains(snapshot, AUTHORITY)? {
         let (file, target, dir) = (file.display(), target.display(), dir.display());
@@ -94,12 +96,6 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
 }
 
 /// Writes a file that only its owner can read. An existing file is replaced only when the new one is complete.
-fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
-    let draft = path.with_added_extension("part");
-    // An interrupted run may have left the temporary file, and `create_new` would fail on it.
-    let _ = fs::remove_file(&draft);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(draft, path)
+fn write_private(path: &Path, content: &[u8]) -> Result<(), CliError> {
+    private_file::replace(path, &path.with_added_extension("part"), content).map_err(CliError::file("write", path))
 }
