@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::{
     Resource, claims,
     scheduling::{NO_EXECUTE, covers},
-    v1::{Node, Pod, Taint, Time},
+    v1::{Node, Pod, PodStatus, Taint, Time},
 };
 
 /// The annotation with which a pod asks to be moved.
@@ -24,6 +24,8 @@ pub const MOVABLE: &str = "minipod.dev/Movable";
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// The entry in `status.declaredFeatures` by which a node promises to give every movable pod a deadline.
 pub const DEADLINES: &str = "PodDeadlines";
+/// The reason in the conditions, container states and events of a node whose machine shuts down, and of its pods.
+pub const SHUTDOWN: &str = "NodeShutdown";
 
 /// The containers of a movable pod get SIGTERM this long after the node's grace period has ended. That period
 /// (`--node-grace`) begins at the last confirmed heartbeat.
@@ -160,6 +162,28 @@ pub fn leaves_at(pod: &Pod, node: &Node, taint: &Taint) -> Result<Time, Stays> {
     } else {
         tolerated_until(pod, taint).ok_or(Stays::Tolerates)
     }
+}
+
+/// Whether the node's agent has announced that its machine shuts down, and has not started again since then.
+pub fn is_shut_down(node: &Node) -> bool {
+    node.condition("Ready").is_some_and(|ready| ready.reason == SHUTDOWN)
+}
+
+/// Whether an agent reports with this status that the pod has no process any more because the machine shuts down. The
+/// agent has then given up the pod's lease.
+pub fn is_stopped_by_shutdown(status: &PodStatus) -> bool {
+    status.conditions.iter().any(|one| one.r#type == "PodReadyToStartContainers" && one.reason == SHUTDOWN)
+}
+
+/// Whether the pod leaves a node that shuts down as soon as its containers have ended. `false`: the pod tolerates the
+/// loss of its node for some time, and moves only if the node stays away for longer.
+///
+/// # Errors
+/// The reason why the pod does not move at all.
+pub fn leaves_at_shutdown(pod: &Pod, node: &Node, now: Time) -> Result<bool, Stays> {
+    let (key, effect) = (UNREACHABLE.to_owned(), NO_EXECUTE.to_owned());
+    let taint = Taint { key, value: String::new(), effect, time_added: Some(now) };
+    leaves_at(pod, node, &taint).map(|at| at.unix_ms() <= now.unix_ms())
 }
 
 #[cfg(test)]
