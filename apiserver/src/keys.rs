@@ -70,6 +70,11 @@ pub fn token_key() -> Vec<u8> {
     format!("{PREFIX}tokenkey").into_bytes()
 }
 
+/// Prefix of all ledgers.
+pub fn ledger_prefix() -> String {
+    format!("{PREFIX}ledger/")
+}
+
 /// Key of a node's ledger.
 pub fn ledger(node: &str) -> Vec<u8> {
     format!("{PREFIX}ledger/{node}").into_bytes()

@@ -29,6 +29,7 @@ mod error;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
 mod identities;
+mod inspections;
 mod login;
 mod options;
 pub mod queue;

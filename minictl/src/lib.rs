@@ -16,6 +16,7 @@
 //! objects      objects as JSON, and their names in messages
 //! error        why a command failed, with advice for the user
 //!
+//! check        checks the invariants of a live cluster
 //! view         formats objects for the user: pure functions of objects and the time
 //! local        starts a whole cluster on this machine, and removes it
 //! ```
@@ -24,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 mod args;
+pub mod check;
 pub mod cli;
 mod commands;
 mod connection;

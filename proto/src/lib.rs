@@ -27,6 +27,7 @@ pub mod conditions;
 pub mod defaults;
 pub mod disruption;
 mod documents;
+pub mod features;
 mod json;
 mod kinds;
 pub mod manifest;

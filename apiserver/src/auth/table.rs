@@ -187,6 +187,11 @@ pub fn needs(path: &str) -> Option<Needs> {
             "Images/List" => Rights(|_| Ok(vec![own("list", "images")])),
             "Images/Save" => Rights(|_| Ok(vec![own("get", "images")])),
             "Images/Prune" | "Images/Remove" => Rights(|_| Ok(vec![own("delete", "images")])),
+            // The answer has whole pods and nodes.
+            "Inspections/Store" => Rights(|_| {
+                Ok(vec![own("get", "inspections"), Right::new("list", "", "pods"), Right::new("list", "", "nodes")])
+            }),
+            "Inspections/Members" | "Inspections/Node" => Rights(|_| Ok(vec![own("get", "inspections")])),
             "Stores/Status" => Rights(|_| Ok(vec![own("get", "stores")])),
             // The verb is not `get`, because a snapshot contains all data, including Secrets.
             "StoreAdmin/Snapshot" => Rights(|_| Ok(vec![own("create", "stores")])),
@@ -222,7 +227,7 @@ pub fn needs(path: &str) -> Option<Needs> {
             // does not allow them. API servers need the right too: the secret in their requests is no proof, because
             // every backup of the store has it.
             "ClusterKeys/Export" | "KeyPeers/SharedFiles" => Rights(|_| Ok(vec![own("export", "clusterkeys")])),
-            "Relays/Relay" | "KeyPeers/KeyState" | "StorePeers/Status" => ApiServer,
+            "Relays/Relay" | "KeyPeers/KeyState" | "StorePeers/Status" | "StorePeers/Hash" => ApiServer,
             _ => return None,
         });
     }

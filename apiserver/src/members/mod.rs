@@ -147,6 +147,39 @@ impl Members {
         Ok(join_answers(known, replies))
     }
 
+    /// The hash of each member's content up to a revision, or the reason why the member has given none. `members` is
+    /// the result of [`Members::report`]. Of an etcd, only the members at this server's addresses are asked.
+    pub async fn hashes(&self, members: &[v1::StoreMember], revision: i64) -> Vec<v1::MemberHash> {
+        let named = |name: &str, hash: Result<v1::MemberHash, String>| v1::MemberHash {
+            member: name.to_owned(),
+            ..hash.unwrap_or_else(|problem| v1::MemberHash { problem, ..v1::MemberHash::default() })
+        };
+        match &*self.0 {
+            Backend::Own(own) => {
+                let own_id = own.store.status().await.ok().map(|reply| reply.member_id);
+                join_all(members.iter().map(async |member| {
+                    let hash = if own_id == Some(member.id) {
+                        peers::hash_of(&own.store, revision).await
+                    } else {
+                        peers::ask_hash(&own.dialer, member, revision).await
+                    };
+                    named(&member.name, hash)
+                }))
+                .await
+            }
+            Backend::Etcd(etcds) => {
+                join_all(etcds.iter().map(async |etcd| {
+                    let hash = match etcd.connected().await {
+                        Ok(remote) => peers::hash_of(remote, revision).await,
+                        Err(error) => Err(with_causes(&error)),
+                    };
+                    named(&etcd.address, hash)
+                }))
+                .await
+            }
+        }
+    }
+
     /// Begins a snapshot of all data, from the first member that answers.
     ///
     /// # Errors

@@ -1,11 +1,11 @@
 //! The store is replicated. When it is embedded, each API server runs one replica, a *member*. With this module, API
-//! servers ask each other for the status of their members.
+//! servers ask each other for the status and the hash of their members.
 
 use std::time::Duration;
 
 use minipod_proto::v1::{
-    StoreMember, StoreMemberStatus, StorePeerStatusRequest, store_peers_client::StorePeersClient,
-    store_peers_server::StorePeers,
+    InspectMembersRequest, MemberHash, StoreMember, StoreMemberStatus, StorePeerStatusRequest,
+    store_peers_client::StorePeersClient, store_peers_server::StorePeers,
 };
 use minipod_store::{
     remote::{Known, Remote},
@@ -17,6 +17,9 @@ use crate::tunnels::relay::Dialer;
 
 /// Time limit for the answer of a member. Members answer from memory.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Time limit for the hash of a member, which reads all its data for it.
+const HASH_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The problem that is shown for a member whose API server does not know this call.
 pub const OLDER: &str = "its API server is of version 0.1.0, which does not tell other API servers its status";
@@ -47,6 +50,45 @@ async fn ask_at(dialer: &Dialer, url: &str, id: u64) -> Result<StoreMemberStatus
     }
 }
 
+/// Asks another member for its hash. Tries its peer addresses one after the other.
+///
+/// # Errors
+/// The error at the last address, if none answers.
+pub async fn ask_hash(dialer: &Dialer, member: &StoreMember, revision: i64) -> Result<MemberHash, String> {
+    // A member that has not sent its status would only use up the time limit.
+    if !member.problem.is_empty() {
+        return Err(member.problem.clone());
+    }
+    let mut last_error = "it has no address where other members reach it".to_owned();
+    for url in &member.peer_urls {
+        let ask = async {
+            let channel = dialer.connect(url).await.map_err(|why| format!("{url} does not answer: {why}"))?;
+            let answer = StorePeersClient::new(channel).hash(InspectMembersRequest { revision }).await;
+            answer.map(Response::into_inner).map_err(|status| match status.code() {
+                Code::Unimplemented => "its API server is too old to send a hash".to_owned(),
+                _ => format!("{url}: {}", status.message()),
+            })
+        };
+        match tokio::time::timeout(HASH_TIMEOUT, ask).await {
+            Ok(Ok(hash)) => return Ok(hash),
+            Ok(Err(problem)) => last_error = problem,
+            Err(_) => last_error = format!("{url} has not answered within {} s", HASH_TIMEOUT.as_secs()),
+        }
+    }
+    Err(last_error)
+}
+
+/// The hash of a member that this process has a client for.
+///
+/// # Errors
+/// When the member does not answer, or does not have the revision.
+pub async fn hash_of(member: &Remote, revision: i64) -> Result<MemberHash, String> {
+    let late = |_| format!("it has not sent its hash within {} s", HASH_TIMEOUT.as_secs());
+    let found = tokio::time::timeout(HASH_TIMEOUT, member.hash(revision)).await.map_err(late)?;
+    let found = found.map_err(|error| with_causes(&error))?;
+    Ok(MemberHash { hash: found.hash, compacted: found.compacted, ..MemberHash::default() })
+}
+
 /// Answers other API servers with the status of the member in this process.
 pub struct PeersApi(pub Remote);
 
@@ -56,5 +98,9 @@ impl StorePeers for PeersApi {
         let member_status = self.0.status().await.map_err(|error| Status::unavailable(with_causes(&error)))?;
         let id = member_status.member_id;
         Ok(Response::new(StoreMember { id, status: Some(member_status.into()), ..StoreMember::default() }))
+    }
+
+    async fn hash(&self, request: Request<InspectMembersRequest>) -> Result<Response<MemberHash>, Status> {
+        hash_of(&self.0, request.into_inner().revision).await.map(Response::new).map_err(Status::failed_precondition)
     }
 }

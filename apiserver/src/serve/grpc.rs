@@ -7,9 +7,10 @@ use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
         cluster_keys_server::ClusterKeysServer, explaining_server::ExplainingServer,
-        identities_server::IdentitiesServer, images_server::ImagesServer, key_peers_server::KeyPeersServer,
-        node_access_server::NodeAccessServer, pod_access_server::PodAccessServer, relays_server::RelaysServer,
-        scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer, stores_server::StoresServer,
+        identities_server::IdentitiesServer, images_server::ImagesServer, inspections_server::InspectionsServer,
+        key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, pod_access_server::PodAccessServer,
+        relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
+        stores_server::StoresServer,
     },
 };
 use tokio::sync::{mpsc, watch};
@@ -32,6 +33,7 @@ use crate::{
         explaining::ExplainingApi,
         identities::IdentitiesApi,
         images::ImagesApi,
+        inspections::InspectionsApi,
         nodes::{NodeAccessApi, NodesApi},
         objects::ObjectsApi,
         pod_access::PodAccessApi,
@@ -103,6 +105,7 @@ pub fn services(
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(NodeAccessServer::new(NodeAccessApi::new(tunnels())));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
+    services.add_service(InspectionsServer::new(InspectionsApi::new(registry(), parts.members.clone(), tunnels())));
     services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&parts.keeper))));
     let (access, pki, own) = (Arc::clone(&parts.access), parts.pki.clone(), parts.sessions.identity().clone());
     services.add_service(IdentitiesServer::new(IdentitiesApi::new(registry(), access, pki, own)));

@@ -5,6 +5,7 @@ pub mod encoded;
 pub mod explaining;
 pub mod identities;
 pub mod images;
+pub mod inspections;
 pub mod nodes;
 pub mod objects;
 pub mod pod_access;

@@ -18,6 +18,7 @@
 //! | `images` | `get` | saves images to a file | |
 //! | `images` | `create` | loads and pulls images | |
 //! | `images` | `delete` | removes images, by name or because no pod uses them | |
+//! | `inspections` | `get` | reads the store and the nodes' kernels for `minictl check` | |
 //! | `stores` | `get` | shows the members of the store and their status | |
 //! | `stores` | `create` | makes a snapshot | |
 //! | `stores` | `update` | adds and removes members | |

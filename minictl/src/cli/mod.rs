@@ -16,6 +16,7 @@ use crate::commands::annotate;
 use crate::commands::apply::{self, ApplyArgs};
 use crate::commands::attach::{self, AttachArgs};
 use crate::commands::auth::{self, AuthCommand};
+use crate::commands::check::{self, CheckArgs};
 use crate::commands::completion::{self, CompletionArgs};
 use crate::commands::config::{self, ConfigCommand};
 use crate::commands::cordon::{self, NodesArgs};
@@ -144,6 +145,8 @@ enum Command {
     /// Manage the store: status, members, snapshots, checks, restore.
     #[command(subcommand)]
     Store(StoreCommand),
+    /// Check that the API, the store and the nodes' kernels agree. It changes nothing.
+    Check(CheckArgs),
     /// Start a cluster on this machine (needs root) and leave it running.
     Up(UpArgs),
     /// End clusters that `up` or `demo --keep` has left running on this machine.
@@ -222,6 +225,7 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Command::Auth(command) => auth::run(&connect()?, command).await,
         Command::Token(command) => token::run(&connect()?, command).await,
         Command::Secrets(command) => secrets::run(&connect()?, command).await,
+        Command::Check(options) => check::run(&connect()?, options).await,
         Command::Join(options) => join::run(options).await,
         // These commands work without an API server, or at least some of their subcommands do.
         Command::Config(command) => config::run(args, command),

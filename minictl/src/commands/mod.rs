@@ -5,6 +5,7 @@ pub mod annotate;
 pub mod apply;
 pub mod attach;
 pub mod auth;
+pub mod check;
 pub mod completion;
 pub mod config;
 pub mod cordon;

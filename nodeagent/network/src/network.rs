@@ -24,7 +24,7 @@ use super::ports::{PortForward, PortForwards, PortMapping};
 use super::reachability::{ProbedNodes, Reachability};
 use super::requests::{all_links, delete_link, find_link, is_errno, netlink_error};
 use super::routes::{self, NodeRoute, Tunnel};
-use super::{ApiForward, Cidr, NetError, Netns, conntrack, echo, firewall};
+use super::{ApiForward, Attachment, Cidr, NetError, Netns, conntrack, echo, firewall, inspect};
 
 /// The name of the interface inside every pod.
 const POD_IFNAME: &str = "eth0";
@@ -276,6 +276,34 @@ impl Network {
             delete_link(&mut state.netlink, &link)?;
         }
         Ok(dead)
+    }
+
+    /// The veths and reserved addresses that the kernel and the disk have, by the pod's uid. This does not use the
+    /// agent's memory of them, and takes no lock.
+    ///
+    /// # Errors
+    /// When the links or the address book cannot be read.
+    pub fn attachments(&self) -> Result<BTreeMap<String, Attachment>, NetError> {
+        let config = &self.shared.config;
+        let mut netlink = Netlink::open().map_err(|e| netlink_error("open a netlink socket for", &config.bridge, e))?;
+        let mut all: BTreeMap<String, Attachment> = BTreeMap::new();
+        for link in self.shared.veths(&mut netlink)? {
+            // A veth without an alias belongs to no known pod, so its name stands for the uid.
+            let uid = link.alias.strip_prefix(ALIAS).unwrap_or(&link.name).to_owned();
+            all.entry(uid).or_default().veths.push(link.name);
+        }
+        for (uid, ip) in inspect::reserved(&config.data_dir)? {
+            all.entry(uid).or_default().reserved.push(ip);
+        }
+        Ok(all)
+    }
+
+    /// The addresses of the node's pod CIDR that a pod's network namespace has. Empty for the node's own namespace.
+    ///
+    /// # Errors
+    /// When the namespace cannot be entered or read.
+    pub fn addresses_in(&self, netns: &Netns) -> io::Result<Vec<Ipv4Addr>> {
+        inspect::addresses(netns, self.shared.config.pod_cidr)
     }
 
     /// Whether no pod has an address.

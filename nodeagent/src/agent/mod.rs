@@ -191,6 +191,8 @@ impl Agent {
             pods: states,
             images,
             security,
+            network: network.clone(),
+            cgroup_root: config.cgroup_root.clone(),
         });
         let sessions = Sessions {
             servers: config.server.clone(),
@@ -350,7 +352,8 @@ fn pod_settings(config: &Config) -> PodSettings {
     }
 }
 
-fn node_settings(config: &Config, features: Vec<String>) -> NodeSettings {
+fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
+    features.push(minipod_proto::features::INSPECTION.to_owned());
     NodeSettings {
         labels: config.labels.clone(),
         taints: config.taints.clone(),

@@ -5,6 +5,7 @@
 mod copy;
 mod exec;
 mod images;
+mod inspect;
 mod limits;
 mod logs;
 mod ports;
@@ -21,6 +22,7 @@ use tonic::{Code, Status};
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
 use crate::manifest::{Uid, any_container};
+use crate::node::network::NodeNetwork;
 use crate::paths::Paths;
 use crate::pod::images::Images;
 use crate::pod::shim::Shim;
@@ -54,6 +56,10 @@ pub struct Streams {
     pub images: Arc<Images>,
     /// The pods' user ids.
     pub security: Arc<Security>,
+    /// The pod network.
+    pub network: Arc<NodeNetwork>,
+    /// Name of the cgroup that contains all pods.
+    pub cgroup_root: String,
 }
 
 /// A container of a pod on this node.
@@ -134,6 +140,9 @@ impl Streams {
             Some(Request::ImageSave(request)) => images::save(&self.images, tunnel, request).await,
             Some(Request::ImagePull(request)) => images::pull(&self.images, tunnel, request).await,
             Some(Request::ClaimRemove(request)) => self.remove_claim(request).await,
+            Some(Request::Inspect(_)) => {
+                inspect::send(tunnel, self.paths.clone(), self.cgroup_root.clone(), self.network.now()).await
+            }
             Some(Request::Accept(_)) => self.accept_cluster(),
             None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))

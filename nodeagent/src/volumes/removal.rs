@@ -37,7 +37,7 @@ pub fn remove_tree(dir: &Path) -> Result<(), VolumeError> {
 }
 
 /// Mount points at or below `dir`, the innermost last.
-pub(super) fn mounts_below(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
+pub(crate) fn mounts_below(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
     let file = Path::new("/proc/self/mountinfo");
     let text = std::fs::read(file).map_err(file_error("read", file))?;
     // The kernel's list contains resolved paths.

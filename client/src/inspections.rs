@@ -1,0 +1,65 @@
+//! Calls that read the real state of the store and of the nodes, for `minictl check`. Every call can fail with
+//! `Unsupported` if the API server is too old, and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among
+//! others; see [`ClientError`].
+
+use std::time::Duration;
+
+use minipod_proto::v1::inspections_client::InspectionsClient;
+use minipod_proto::v1::{
+    InspectMembersRequest, InspectNodeRequest, InspectStoreRequest, MembersInspection, NodeInspection, StorePiece,
+};
+
+use crate::client::{Client, MAX_MESSAGE_BYTES};
+use crate::error::{ClientError, Operation};
+use crate::servers::Retry;
+use crate::transport::Transport;
+
+/// Time limit for an answer, or for the next piece of one. The API server waits up to 15 s for a node or a member.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+fn api(channel: Transport) -> InspectionsClient<Transport> {
+    InspectionsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+impl Client {
+    /// Reads all nodes, pods and ledgers from the store at one revision, and passes each piece to `take`. There is at
+    /// least one piece.
+    ///
+    /// # Errors
+    /// The errors that every call has. Then `take` has not got all pieces.
+    pub async fn inspect_store(&self, mut take: impl FnMut(StorePiece)) -> Result<(), ClientError> {
+        let operation = Operation::new("inspect", "the store");
+        let call = |channel| async move { api(channel).store(InspectStoreRequest {}).await };
+        let mut pieces = self.call(operation.clone(), Retry::Always, call).await?;
+        loop {
+            match tokio::time::timeout(TIMEOUT, pieces.message()).await {
+                Ok(Ok(Some(piece))) => take(piece),
+                Ok(Ok(None)) => return Ok(()),
+                Ok(Err(status)) => return Err(ClientError::from_status(operation, &status)),
+                Err(_) => return Err(ClientError::Timeout { operation, seconds: TIMEOUT.as_secs() }),
+            }
+        }
+    }
+
+    /// Reads the status of the store's members, and the hash of each member's content up to `revision`.
+    ///
+    /// # Errors
+    /// The errors that every call has. A member that does not answer is no error.
+    pub async fn inspect_members(&self, revision: i64) -> Result<MembersInspection, ClientError> {
+        let call = |channel| async move { api(channel).members(InspectMembersRequest { revision }).await };
+        self.call_for(TIMEOUT, Operation::new("inspect", "the members of the store"), Retry::Always, call).await
+    }
+
+    /// Reads the things of pods that a node's kernel and disk have.
+    ///
+    /// # Errors
+    /// `Refused` when the node does not answer, `Unsupported` when its agent is too old, and the errors that every call
+    /// has.
+    pub async fn inspect_node(&self, node: &str) -> Result<NodeInspection, ClientError> {
+        let call = |channel| {
+            let request = InspectNodeRequest { node: node.to_owned() };
+            async move { api(channel).node(request).await }
+        };
+        self.call_for(TIMEOUT, Operation::new("inspect", format!("node {node}")), Retry::Always, call).await
+    }
+}

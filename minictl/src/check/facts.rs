@@ -1,0 +1,48 @@
+//! The facts that the looks have read. The newest answer of each source replaces the one before.
+
+use std::collections::{BTreeMap, HashMap};
+
+use minipod_proto::Kind;
+use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Pod, StoredLedger};
+
+/// Everything that is known about the cluster.
+#[derive(Debug, Default)]
+pub struct Facts {
+    pub store: Stored,
+    /// The lists of each API server that the client knows, by the server's address.
+    pub lists: BTreeMap<String, Result<Listed, Unanswered>>,
+    /// The store's members, with the revision of their hashes.
+    pub members: Option<(i64, Result<MembersInspection, Unanswered>)>,
+    /// The answers of the nodes, by their names.
+    pub kernels: BTreeMap<String, Result<NodeInspection, Unanswered>>,
+}
+
+/// The content of the store at one revision. Each object has its resourceVersion.
+#[derive(Debug, Default)]
+pub struct Stored {
+    pub revision: i64,
+    /// The API server's time at that revision, milliseconds since the Unix epoch.
+    pub now_ms: i64,
+    pub nodes: BTreeMap<String, Node>,
+    pub pods: Vec<Pod>,
+    pub ledgers: BTreeMap<String, StoredLedger>,
+    /// The objects that cannot be decoded, each with its key and the reason.
+    pub damaged: Vec<(Kind, String, String)>,
+}
+
+/// The revision of each pod and node that an API server lists, by kind and key. The server has made the lists after the
+/// store was read.
+pub type Listed = HashMap<(Kind, String), i64>;
+
+/// The reason why a source has not answered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unanswered {
+    pub reason: String,
+    /// Whether the source may answer if it is asked again soon.
+    pub is_transient: bool,
+}
+
+/// Whether the API servers hear nothing from the node's agent.
+pub fn is_silent(node: &Node) -> bool {
+    node.condition("Ready").is_some_and(|ready| ready.status == "Unknown")
+}

@@ -1,0 +1,118 @@
+//! The invariants, and what a rule can say about them.
+
+/// A statement that holds in every healthy cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Invariant {
+    Single,
+    Durable,
+    Converged,
+    Orphans,
+    InitOrder,
+    Alive,
+    Bounded,
+    Resources,
+}
+
+impl Invariant {
+    /// All invariants, in the order of the report.
+    pub const ALL: [Invariant; 8] = [
+        Self::Single,
+        Self::Durable,
+        Self::Converged,
+        Self::Orphans,
+        Self::InitOrder,
+        Self::Alive,
+        Self::Bounded,
+        Self::Resources,
+    ];
+
+    /// The invariant's letter and its statement.
+    pub fn words(self) -> (char, &'static str) {
+        match self {
+            Self::Single => ('S', "no pod that may move runs twice"),
+            Self::Durable => ('D', "the store's members and the API servers have the same data"),
+            Self::Converged => ('C', "the cluster has converged"),
+            Self::Orphans => ('O', "no process, cgroup, mount, directory or address outlives its pod"),
+            Self::InitOrder => ('I', "init containers run in their order"),
+            Self::Alive => ('A', "each running container has its process"),
+            Self::Bounded => ('B', "memory, descriptors and disks are within their bounds"),
+            Self::Resources => ('R', "ledgers equal their pods, and nothing is given twice or overcommitted"),
+        }
+    }
+}
+
+/// A part of the cluster that a look can read or leave out. Each look reads the store.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    /// The lists that the API servers serve from their caches.
+    Lists,
+    /// The members of the store.
+    Members,
+    /// The kernel and disk of this node.
+    Node(String),
+}
+
+/// The evidence that turns a finding into a violation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Proof {
+    /// One look, because all facts of the finding are from one revision.
+    Once,
+    /// Two looks in a row. Two processes that both looks have seen were alive together between the looks.
+    Twice,
+    /// All looks for a long time, because a healthy cluster passes through this state.
+    Lasting,
+}
+
+/// Something that contradicts an invariant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    pub invariant: Invariant,
+    pub proof: Proof,
+    /// Identifies the finding from one look to the next.
+    pub id: String,
+    /// A sentence that names the objects.
+    pub text: String,
+    /// The next look must read these again.
+    pub sources: Vec<Source>,
+}
+
+impl Finding {
+    /// A finding from the store alone. Its text is also its id.
+    pub fn new(invariant: Invariant, proof: Proof, text: String) -> Finding {
+        Finding { invariant, proof, id: text.clone(), text, sources: Vec::new() }
+    }
+
+    /// Adds a source.
+    pub fn from(mut self, source: Source) -> Finding {
+        self.sources.push(source);
+        self
+    }
+
+    /// Adds nodes as sources.
+    pub fn on<'a>(self, nodes: impl IntoIterator<Item = &'a str>) -> Finding {
+        nodes.into_iter().fold(self, |finding, node| finding.from(Source::Node(node.to_owned())))
+    }
+
+    /// Adds details to the text that may change from one look to the next.
+    pub fn with_details(mut self, details: &str) -> Finding {
+        self.text = format!("{}: {details}", self.text);
+        self
+    }
+}
+
+/// The reason why some invariants could not be checked completely.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Gap {
+    pub invariants: &'static [Invariant],
+    pub source: Source,
+    pub text: String,
+    /// Whether the source may answer if it is asked again soon.
+    pub is_transient: bool,
+}
+
+/// Everything that the rules say about the facts.
+#[derive(Debug, Default)]
+pub struct Judgement {
+    pub findings: Vec<Finding>,
+    pub gaps: Vec<Gap>,
+}

@@ -1,0 +1,107 @@
+//! Reads the facts from the cluster. It judges nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use minipod_client::{Client, ClientError, Query};
+use minipod_proto::v1::{Node, NodeInspection, Object, Pod, StoredObject};
+use minipod_proto::{Kind, Resource, features};
+
+use super::facts::{Facts, Listed, Stored, Unanswered, is_silent};
+use super::finding::Source;
+
+/// The number of nodes that are asked at the same time. Each request costs the API server a new TLS connection, and it
+/// lets at most 1,024 requests of all users wait for nodes.
+const NODES_AT_ONCE: usize = 64;
+
+/// Reads the store, and then the given sources; `None`: all of them.
+pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Source>>) -> Result<(), ClientError> {
+    // A large store must not be in memory twice.
+    facts.store = Stored::default();
+    facts.store = stored(client).await?;
+    let Facts { store, lists, members, kernels } = facts;
+    let is_wanted = |source: Source| only.is_none_or(|only| only.contains(&source));
+    kernels.retain(|name, _| store.nodes.contains_key(name));
+    let read_lists = async {
+        if is_wanted(Source::Lists) {
+            *lists = all_lists(client).await;
+        }
+    };
+    let read_members = async {
+        if is_wanted(Source::Members) {
+            *members = Some((store.revision, client.inspect_members(store.revision).await.map_err(unanswered)));
+        }
+    };
+    let nodes = store.nodes.values().filter(|node| is_wanted(Source::Node(node.name().to_owned())));
+    let requests: Vec<_> = nodes.map(|node| named_kernel(client, node)).collect();
+    let read_kernels = futures_util::stream::iter(requests).buffer_unordered(NODES_AT_ONCE).collect::<Vec<_>>();
+    let ((), (), answers) = tokio::join!(read_lists, read_members, read_kernels);
+    kernels.extend(answers);
+    Ok(())
+}
+
+async fn stored(client: &Client) -> Result<Stored, ClientError> {
+    let mut store = Stored::default();
+    let read = client.inspect_store(|piece| {
+        (store.revision, store.now_ms) = (piece.revision, piece.now_ms);
+        for node in piece.nodes {
+            let node = decode::<Node>(node, &mut store.damaged);
+            store.nodes.extend(node.map(|node| (node.name().to_owned(), node)));
+        }
+        for pod in piece.pods {
+            store.pods.extend(decode::<Pod>(pod, &mut store.damaged));
+        }
+        store.ledgers.extend(piece.ledgers.into_iter().map(|ledger| (ledger.node.clone(), ledger)));
+    });
+    read.await?;
+    Ok(store)
+}
+
+fn decode<K: Resource>(stored: StoredObject, damaged: &mut Vec<(Kind, String, String)>) -> Option<K> {
+    match Object::decode_inner(K::KIND, &stored.value) {
+        Ok(mut object) => {
+            object.shrink_to_fit();
+            let mut object = K::try_from(object).ok()?;
+            object.meta_mut().resource_version = stored.revision.to_string();
+            Some(object)
+        }
+        Err(error) => {
+            damaged.push((K::KIND, stored.key, error.to_string()));
+            None
+        }
+    }
+}
+
+async fn all_lists(client: &Client) -> BTreeMap<String, Result<Listed, Unanswered>> {
+    let servers: Vec<Client> = client.each().collect();
+    let answers = join_all(servers.iter().map(listed)).await;
+    servers.iter().map(Client::servers).zip(answers).collect()
+}
+
+async fn listed(server: &Client) -> Result<Listed, Unanswered> {
+    let mut all = Listed::new();
+    for kind in [Kind::Node, Kind::Pod] {
+        let list = server.list_objects(kind, &Query::all()).await.map_err(unanswered)?;
+        let revision = |object: &Object| object.meta().resource_version.parse().unwrap_or(0);
+        all.extend(list.items.iter().map(|object| ((kind, object.key()), revision(object))));
+    }
+    Ok(all)
+}
+
+async fn named_kernel(client: &Client, node: &Node) -> (String, Result<NodeInspection, Unanswered>) {
+    let not_asked = |reason: &str| Err(Unanswered { reason: reason.to_owned(), is_transient: false });
+    let answer = if is_silent(node) {
+        not_asked("it is silent")
+    } else if !node.status().declared_features.iter().any(|feature| feature == features::INSPECTION) {
+        not_asked("its agent is too old to tell what the kernel has")
+    } else {
+        client.inspect_node(node.name()).await.map_err(unanswered)
+    };
+    (node.name().to_owned(), answer)
+}
+
+fn unanswered(error: ClientError) -> Unanswered {
+    let is_transient = !matches!(error, ClientError::Unsupported { .. } | ClientError::Denied { .. });
+    Unanswered { reason: error.to_string(), is_transient }
+}

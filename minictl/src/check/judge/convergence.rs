@@ -1,0 +1,64 @@
+//! Finds work that the cluster owes. A pod that fits nowhere, keeps failing or has finished is no such work.
+
+use minipod_proto::v1::{Node, Pod};
+use minipod_proto::{Resource, defaults};
+
+use crate::check::facts::{Stored, is_silent};
+use crate::check::finding::Finding;
+use crate::check::finding::Invariant::{Bounded, Converged};
+use crate::check::finding::Proof::{Lasting, Twice};
+
+pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
+    for node in store.nodes.values() {
+        judge_node(node, out);
+    }
+    for pod in &store.pods {
+        if let Some(problem) = problem_of(pod, store) {
+            let text = format!("pod {} (uid {}) {problem}", pod.key(), pod.uid());
+            out.push(Finding::new(Converged, Lasting, text).on(pod.node_name()));
+        }
+    }
+}
+
+fn judge_node(node: &Node, out: &mut Vec<Finding>) {
+    let name = node.name();
+    if is_silent(node) {
+        // The API server has already waited for the node's grace period.
+        out.push(Finding::new(Converged, Twice, format!("node {name} is silent")));
+        return;
+    }
+    if !node.is_ready() {
+        let why = node.condition("Ready").map_or("its agent has not reported yet", |ready| &ready.message);
+        out.push(Finding::new(Converged, Lasting, format!("node {name} is not ready")).with_details(why).on([name]));
+    }
+    for kind in ["MemoryPressure", "DiskPressure", "PIDPressure"] {
+        if node.condition(kind).is_some_and(|condition| condition.status == "True") {
+            out.push(Finding::new(Bounded, Twice, format!("node {name} has the condition {kind}")));
+        }
+    }
+}
+
+fn problem_of(pod: &Pod, store: &Stored) -> Option<String> {
+    let meta = pod.meta();
+    if let Some(deadline) = meta.deletion_timestamp {
+        // Only the owner of a finalizer can remove it. But the node must end the pod all the same.
+        let is_held = !meta.finalizers.is_empty() && (pod.is_terminal() || pod.node_name().is_none());
+        let is_late = !is_held && deadline.unix_ms() < store.now_ms;
+        return is_late.then(|| format!("is not gone, although the grace period of its deletion ended at {deadline}"));
+    }
+    if pod.is_terminal() {
+        return None;
+    }
+    let Some(name) = pod.node_name() else {
+        // A scheduler with another name may run only from time to time.
+        let is_unseen = pod.condition("PodScheduled").is_none() && pod.spec().scheduler_name == defaults::SCHEDULER;
+        return is_unseen.then(|| "has no node, and no scheduler has said why".to_owned());
+    };
+    match store.nodes.get(name) {
+        None => Some(format!("is bound to node {name}, which does not exist")),
+        Some(node) if node.is_ready() && pod.status().start_time.is_none() => {
+            Some(format!("is bound to the ready node {name}, which has not taken it up"))
+        }
+        Some(_) => None,
+    }
+}

@@ -1,0 +1,101 @@
+//! Compares the copies of the data: the members of the store with each other, and the API servers' caches with the
+//! store.
+
+use std::collections::BTreeSet;
+
+use minipod_proto::v1::MembersInspection;
+use minipod_proto::{Kind, Resource};
+
+use crate::check::facts::{Facts, Listed, Stored};
+use crate::check::finding::Invariant::{Bounded, Converged, Durable};
+use crate::check::finding::Proof::{Lasting, Once, Twice};
+use crate::check::finding::{Finding, Gap, Judgement, Source};
+
+pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+    for (kind, key, why) in &facts.store.damaged {
+        out.findings.push(Finding::new(Durable, Once, format!("the stored {kind} {key} cannot be decoded: {why}")));
+    }
+    for (server, answer) in &facts.lists {
+        match answer {
+            Ok(listed) => judge_list(&facts.store, server, listed, &mut out.findings),
+            Err(why) => {
+                out.gaps.push(gap(Source::Lists, format!("API server {server}: {}", why.reason), why.is_transient))
+            }
+        }
+    }
+    match &facts.members {
+        Some((revision, Ok(members))) => {
+            judge_hashes(members, *revision, out);
+            judge_statuses(members, &mut out.findings);
+        }
+        Some((_, Err(why))) => out.gaps.push(gap(Source::Members, why.reason.clone(), why.is_transient)),
+        None => {}
+    }
+}
+
+fn gap(source: Source, text: String, is_transient: bool) -> Gap {
+    Gap { invariants: &[Durable], source, text, is_transient }
+}
+
+/// The list is younger than the read of the store. So it may have newer states and new objects, and it may lack an
+/// object that was deleted in between. The next look does not find that object in the store.
+fn judge_list(store: &Stored, server: &str, listed: &Listed, out: &mut Vec<Finding>) {
+    let nodes = store.nodes.values().map(|node| ((Kind::Node, node.key()), node.revision()));
+    let stored: Listed = nodes.chain(store.pods.iter().map(|pod| ((Kind::Pod, pod.key()), pod.revision()))).collect();
+    let mut found = |text: String| {
+        out.push(Finding::new(Durable, Twice, format!("API server {server} {text}")).from(Source::Lists));
+    };
+    for (id @ (kind, key), revision) in &stored {
+        match listed.get(id) {
+            None => found(format!("does not list {kind} {key}, which the store has from revision {revision}")),
+            Some(shown) if shown != revision && *shown <= store.revision => {
+                found(format!(
+                    "lists {kind} {key} from revision {shown}, and the store has it from revision {revision}"
+                ));
+            }
+            Some(_) => {}
+        }
+    }
+    for ((kind, key), shown) in
+        listed.iter().filter(|(id, shown)| **shown <= store.revision && !stored.contains_key(id))
+    {
+        found(format!("lists {kind} {key} from revision {shown}, which the store does not have"));
+    }
+}
+
+fn judge_hashes(members: &MembersInspection, revision: i64, out: &mut Judgement) {
+    let (hashes, missing): (Vec<_>, Vec<_>) = members.hashes.iter().partition(|hash| hash.problem.is_empty());
+    for hash in missing {
+        out.gaps.push(gap(Source::Members, format!("member {} of the store: {}", hash.member, hash.problem), true));
+    }
+    if members.hashes.len() < members.members.len() {
+        let text = "the API server does not have the address of every member of the store".to_owned();
+        out.gaps.push(gap(Source::Members, text, false));
+    }
+    if hashes.windows(2).any(|pair| pair[0].compacted != pair[1].compacted) {
+        let text = "the members of the store have compacted their history to different revisions".to_owned();
+        out.gaps.push(gap(Source::Members, text, true));
+    } else if hashes.windows(2).any(|pair| pair[0].hash != pair[1].hash) {
+        let each: Vec<String> = hashes.iter().map(|hash| format!("{} has {}", hash.member, hash.hash)).collect();
+        let finding = Finding::new(Durable, Twice, "the members of the store have different hashes".to_owned());
+        out.findings
+            .push(finding.with_details(&format!("at revision {revision}, {}", each.join(", "))).from(Source::Members));
+    }
+}
+
+fn judge_statuses(members: &MembersInspection, out: &mut Vec<Finding>) {
+    let name_of = |id: u64| {
+        let member = members.members.iter().find(|member| member.id == id && !member.name.is_empty());
+        member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
+    };
+    for member in members.members.iter().filter(|member| !member.problem.is_empty()) {
+        let text = format!("member {} of the store does not answer", name_of(member.id));
+        out.push(Finding::new(Converged, Lasting, text).with_details(&member.problem).from(Source::Members));
+    }
+    let alarms = members.members.iter().flat_map(|member| &member.status).flat_map(|status| &status.alarms);
+    for (id, kind) in alarms.map(|alarm| (alarm.member_id, alarm.kind.as_str())).collect::<BTreeSet<_>>() {
+        let invariant = if kind == "NOSPACE" { Bounded } else { Durable };
+        let text = format!("member {} of the store has the alarm {kind}; see minictl store status", name_of(id));
+        out.push(Finding::new(invariant, Once, text));
+    }
+}

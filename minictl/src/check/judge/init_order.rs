@@ -1,0 +1,75 @@
+//! Checks the order of init containers, in the pods' statuses and in the kernel. A sidecar may restart at any time, so
+//! only its first run must be in its place.
+
+use minipod_proto::Resource;
+use minipod_proto::v1::{Container, ContainerStateTerminated, ContainerStatus, Pod, PodRemains};
+
+use super::{ByUid, all_remains, is_running, live_runs, process_words, statuses};
+use crate::check::facts::Facts;
+use crate::check::finding::Invariant::InitOrder;
+use crate::check::finding::{Finding, Proof};
+
+pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    for pod in facts.store.pods.iter().filter(|pod| !pod.spec().init_containers.is_empty()) {
+        let finding = |problem| Finding::new(InitOrder, Proof::Twice, format!("pod {}: {problem}", pod.key()));
+        out.extend(pairs(pod).filter_map(|(earlier, later)| in_status(pod, earlier, later)).map(finding));
+    }
+    for (node, remains) in all_remains(facts) {
+        let Some(pod) = pods.get(remains.uid.as_str()) else { continue };
+        let finding = |problem| {
+            Finding::new(InitOrder, Proof::Twice, format!("pod {} on node {node}: {problem}", pod.key())).on([node])
+        };
+        out.extend(pairs(pod).filter_map(|(earlier, later)| in_kernel(remains, earlier, later)).map(finding));
+    }
+}
+
+/// Each container of the init list, with each container that must start after it.
+fn pairs(pod: &Pod) -> impl Iterator<Item = (&Container, &Container)> {
+    let spec = pod.spec();
+    spec.init_containers.iter().enumerate().flat_map(move |(index, earlier)| {
+        spec.init_containers[index + 1..].iter().chain(&spec.containers).map(move |later| (earlier, later))
+    })
+}
+
+fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String> {
+    let status_of = |container: &Container| statuses(pod).find(|status| status.name == container.name);
+    let (first, second) = (status_of(earlier)?, status_of(later)?);
+    // In a new sandbox the init list runs again, and a container that has ended may be from the former sandbox. All runs
+    // are from one sandbox if none was repeated, or if the later container runs now.
+    let are_first_runs = first.restart_count == 0 && second.restart_count == 0;
+    if !(are_first_runs || is_running(second) && !earlier.is_sidecar()) {
+        return None;
+    }
+    let (started_ms, (name, next)) = (started_ms(second)?, (&earlier.name, &later.name));
+    if earlier.is_sidecar() {
+        let is_early = self::started_ms(first).is_some_and(|sidecar_ms| started_ms < sidecar_ms);
+        return is_early.then(|| format!("container {next} started before the sidecar {name}"));
+    }
+    match ended(first) {
+        Some(end) if end.exit_code == 0 => end
+            .finished_at
+            .is_some_and(|finished| started_ms < finished.unix_ms())
+            .then(|| format!("container {next} started before the init container {name} had ended")),
+        // A container that has ended may wait for the init list of a new sandbox, which has not begun yet.
+        None if !is_running(second) => None,
+        _ => Some(format!("container {next} has started, although the init container {name} has not succeeded")),
+    }
+}
+
+fn ended(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    status.state.as_ref()?.terminated.as_ref()
+}
+
+fn started_ms(status: &ContainerStatus) -> Option<i64> {
+    let running = status.state.as_ref()?.running.as_ref().and_then(|running| running.started_at);
+    running.or_else(|| ended(status)?.started_at).map(|time| time.unix_ms())
+}
+
+fn in_kernel(remains: &PodRemains, earlier: &Container, later: &Container) -> Option<String> {
+    let run_of = |container: &Container| live_runs(remains).find(|run| run.container == container.name);
+    let (first, second) = (run_of(earlier)?, run_of(later)?);
+    (!earlier.is_sidecar()).then(|| {
+        let [one, other] = [first.process, second.process].map(process_words);
+        format!("the init container {} ({one}) runs beside container {} ({other})", earlier.name, later.name)
+    })
+}

@@ -1,0 +1,121 @@
+//! Compares what each node's kernel and disk have with the pods in the store.
+
+use std::collections::HashMap;
+
+use minipod_proto::Resource;
+use minipod_proto::v1::{NodeInspection, Pod, PodRemains};
+
+use super::{ByUid, all_remains, is_running, live_runs, process_words, statuses};
+use crate::check::facts::Facts;
+use crate::check::finding::Finding;
+use crate::check::finding::Invariant::{Alive, Bounded, Converged, Orphans};
+use crate::check::finding::Proof::Lasting;
+
+/// An agent may have this many descriptors, and [`DESCRIPTORS_PER_POD`] more for each pod. The largest allowed number
+/// of users' streams needs about half of them.
+const DESCRIPTORS: u64 = 4_096;
+const DESCRIPTORS_PER_POD: u64 = 16;
+/// An agent may have this much memory, and [`MEMORY_BYTES_PER_POD`] more for each pod. The largest allowed number of
+/// users' streams can need half of it.
+const MEMORY_BYTES: u64 = 1 << 30;
+const MEMORY_BYTES_PER_POD: u64 = 1 << 20;
+
+pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    let mut on_nodes = HashMap::new();
+    for (node, remains) in all_remains(facts) {
+        on_nodes.insert((node, remains.uid.as_str()), remains);
+        out.extend(orphans(node, remains, pods.get(remains.uid.as_str()).copied()));
+    }
+    let nothing = PodRemains::default();
+    for pod in facts.store.pods.iter().filter(|pod| !pod.is_terminal()) {
+        let has_answered = |node: &&str| facts.kernels.get(*node).is_some_and(Result::is_ok);
+        if let Some(node) = pod.node_name().filter(has_answered) {
+            judge_pod(node, pod, on_nodes.get(&(node, pod.uid())).copied().unwrap_or(&nothing), out);
+        }
+    }
+    for (node, answer) in &facts.kernels {
+        out.extend(answer.iter().flat_map(|kernel| bounds(node, kernel)));
+    }
+}
+
+/// The things that the node should not have, because their pod is gone, is elsewhere or has ended.
+fn orphans(node: &str, remains: &PodRemains, pod: Option<&Pod>) -> Option<Finding> {
+    let mut things = things_of_a_live_pod(remains);
+    let is_here = pod.filter(|pod| pod.node_name() == Some(node));
+    let why = match (pod, is_here) {
+        // A pod that has ended keeps its record and its logs.
+        (_, Some(pod)) if pod.is_terminal() && !statuses(pod).any(is_running) => "has ended",
+        (_, Some(_)) => return None,
+        (Some(_), None) => "is not bound to this node",
+        (None, None) => "is not in the store",
+    };
+    if is_here.is_none() {
+        let kept = [&remains.run_directory, &remains.log_directory];
+        things.extend(kept.into_iter().filter(|path| !path.is_empty()).map(|path| format!("directory {path}")));
+    }
+    let finding = Finding::new(Orphans, Lasting, format!("node {node} keeps things of the uid {}", remains.uid));
+    let name = pod.map_or_else(|| remains.key.clone(), Resource::key);
+    let whose = if name.is_empty() { "its pod".to_owned() } else { format!("pod {name}") };
+    (!things.is_empty()).then(|| finding.with_details(&format!("{}; {whose} {why}", things.join(", "))).on([node]))
+}
+
+fn things_of_a_live_pod(remains: &PodRemains) -> Vec<String> {
+    let mut things = Vec::new();
+    for cgroup in &remains.cgroups {
+        things.extend(cgroup.processes.first().map(|process| format!("process {} in {}", process.pid, cgroup.name)));
+    }
+    things.extend(remains.supervisors.iter().map(|process| format!("supervisor {}", process.pid)));
+    things.extend(remains.has_cgroup.then(|| "a cgroup".to_owned()));
+    things.extend(remains.mounts.iter().map(|path| format!("mount {path}")));
+    things.extend(remains.veths.iter().map(|name| format!("veth {name}")));
+    things.extend(remains.reserved_addresses.iter().map(|address| format!("address {address}")));
+    things.extend((!remains.data_directory.is_empty()).then(|| format!("directory {}", remains.data_directory)));
+    things
+}
+
+/// Compares the status of a pod that has not ended with its node's kernel.
+fn judge_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>) {
+    let mut found = |invariant, problem: String| {
+        let text = format!("pod {} (uid {}) on node {node}: {problem}", pod.key(), pod.uid());
+        out.push(Finding::new(invariant, Lasting, text).on([node]));
+    };
+    for status in statuses(pod).filter(|status| is_running(status)) {
+        let (name, attempt) = (&status.name, status.restart_count);
+        if !live_runs(remains).any(|run| run.container == name && run.attempt == attempt) {
+            found(Alive, format!("run {attempt} of container {name} is reported as running, and has no process"));
+        }
+    }
+    for run in live_runs(remains) {
+        let words = format!("run {} of container {} ({})", run.attempt, run.container, process_words(run.process));
+        let status = statuses(pod).find(|status| status.name == run.container);
+        let has_ended = status.and_then(|status| status.state.as_ref()).is_some_and(|state| state.terminated.is_some());
+        match status.map(|status| status.restart_count) {
+            Some(reported) if run.attempt < reported || run.attempt == reported && has_ended => {
+                found(Orphans, format!("{words} is alive, and is reported as ended"));
+            }
+            Some(reported) if run.attempt == reported => {}
+            _ => found(Converged, format!("the node has not reported {words}")),
+        }
+    }
+    let (address, runs) = (&pod.status().pod_ip, statuses(pod).any(is_running) && live_runs(remains).next().is_some());
+    if runs && !pod.spec().host_network && !remains.addresses.contains(address) {
+        found(Converged, format!("its network namespace lacks the reported address {address}"));
+    }
+    if pod.status().start_time.is_some() && !pod.is_terminating() && remains.run_directory.is_empty() {
+        found(Converged, "the node has reported the pod, and has no record of it".to_owned());
+    }
+}
+
+fn bounds(node: &str, kernel: &NodeInspection) -> Vec<Finding> {
+    let pods = kernel.pods.len() as u64;
+    let nearly_all = if kernel.descriptor_limit == 0 { u64::MAX } else { kernel.descriptor_limit / 10 * 9 };
+    let measures = [
+        ("descriptors", kernel.descriptors, (DESCRIPTORS + pods * DESCRIPTORS_PER_POD).min(nearly_all)),
+        ("MiB of memory", kernel.memory_bytes >> 20, (MEMORY_BYTES + pods * MEMORY_BYTES_PER_POD) >> 20),
+    ];
+    let finding = |(what, amount, bound)| {
+        let text = format!("the agent of node {node} has too many {what}");
+        Finding::new(Bounded, Lasting, text).with_details(&format!("{amount}, and the bound is {bound}")).on([node])
+    };
+    measures.into_iter().filter(|(_, amount, bound)| amount > bound).map(finding).collect()
+}

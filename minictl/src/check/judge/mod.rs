@@ -1,0 +1,89 @@
+//! The rules. They are pure functions from facts to findings, and their time grows with the number of pods and nodes.
+
+mod convergence;
+mod copies;
+mod init_order;
+mod kernel;
+mod ledgers;
+#[cfg(test)]
+mod tests;
+mod twice;
+
+use std::collections::HashMap;
+
+use minipod_proto::Resource;
+use minipod_proto::v1::pod_remains::{Cgroup, Process};
+use minipod_proto::v1::{ContainerStatus, Pod, PodRemains};
+
+use super::facts::Facts;
+use super::finding::{Gap, Invariant, Judgement, Source};
+
+/// The invariants that need every node's kernel.
+const NEED_KERNELS: &[Invariant] = &[
+    Invariant::Single,
+    Invariant::Orphans,
+    Invariant::InitOrder,
+    Invariant::Alive,
+    Invariant::Bounded,
+    Invariant::Resources,
+];
+
+/// The stored pods by their uids.
+type ByUid<'a> = HashMap<&'a str, &'a Pod>;
+
+/// Applies all rules.
+pub fn judge(facts: &Facts) -> Judgement {
+    let mut out = Judgement::default();
+    let pods: ByUid<'_> = facts.store.pods.iter().map(|pod| (pod.uid(), pod)).collect();
+    copies::judge(facts, &mut out);
+    ledgers::judge(&facts.store, &mut out.findings);
+    convergence::judge(&facts.store, &mut out.findings);
+    init_order::judge(facts, &pods, &mut out.findings);
+    kernel::judge(facts, &pods, &mut out.findings);
+    twice::judge(facts, &pods, &mut out.findings);
+    for (node, answer) in &facts.kernels {
+        if let Err(why) = answer {
+            let (source, text) = (Source::Node(node.clone()), format!("node {node}: {}", why.reason));
+            out.gaps.push(Gap { invariants: NEED_KERNELS, source, text, is_transient: why.is_transient });
+        }
+    }
+    out
+}
+
+/// Everything that the nodes have of pods, each with its node.
+fn all_remains(facts: &Facts) -> impl Iterator<Item = (&str, &PodRemains)> {
+    let answered = facts.kernels.iter().filter_map(|(node, answer)| Some((node.as_str(), answer.as_ref().ok()?)));
+    answered.flat_map(|(node, kernel)| kernel.pods.iter().map(move |remains| (node, remains)))
+}
+
+/// A run of a container that has a process.
+struct LiveRun<'a> {
+    container: &'a str,
+    attempt: i32,
+    /// The oldest process.
+    process: &'a Process,
+}
+
+/// The runs of a pod's containers that have a process. The infra container is none of them.
+fn live_runs(remains: &PodRemains) -> impl Iterator<Item = LiveRun<'_>> {
+    fn of(cgroup: &Cgroup) -> Option<LiveRun<'_>> {
+        let (container, attempt) = cgroup.name.rsplit_once('.')?;
+        Some(LiveRun { container, attempt: attempt.parse().ok()?, process: cgroup.processes.first()? })
+    }
+    remains.cgroups.iter().filter_map(of)
+}
+
+/// Words that identify a process, although the kernel reuses process ids.
+fn process_words(process: &Process) -> String {
+    format!("process {} since tick {}", process.pid, process.start_ticks)
+}
+
+/// The statuses of all containers of a pod.
+fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    let status = pod.status();
+    status.init_container_statuses.iter().chain(&status.container_statuses).chain(&status.ephemeral_container_statuses)
+}
+
+fn is_running(status: &ContainerStatus) -> bool {
+    status.state.as_ref().is_some_and(|state| state.running.is_some())
+}

@@ -1,0 +1,93 @@
+//! Finds things that exist twice in the cluster: instances of a pod, addresses, and ranges of addresses.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_proto::v1::PodRemains;
+use minipod_proto::{Resource, node_loss};
+
+use super::{ByUid, all_remains, is_running, live_runs, process_words, statuses};
+use crate::check::facts::Facts;
+use crate::check::finding::Finding;
+use crate::check::finding::Invariant::{Resources, Single};
+use crate::check::finding::Proof::{Lasting, Once, Twice};
+
+/// One of several holders of the same thing: its node, and words that name it.
+type Holder<'a> = (&'a str, String);
+
+pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    instances(facts, pods, out);
+    addresses(facts, pods, out);
+    let ranges =
+        facts.store.nodes.iter().map(|(name, node)| (node.spec().pod_cidr.as_str(), (name.as_str(), name.clone())));
+    for (range, nodes) in shared(ranges.filter(|(range, _)| !range.is_empty())) {
+        out.push(Finding::new(Resources, Once, format!("the nodes {} have the same pod range {range}", list(&nodes))));
+    }
+}
+
+/// A moved pod keeps its name and gets a new uid, so the name connects its instances.
+fn instances(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    let stored = facts.store.pods.iter().filter(|pod| node_loss::is_movable(pod)).map(Resource::key);
+    let on_nodes = all_remains(facts).filter(|(_, remains)| remains.is_movable).map(|(_, remains)| remains.key.clone());
+    let movable: BTreeSet<String> = stored.chain(on_nodes).collect();
+    let (mut by_name, mut by_uid) = (Vec::new(), Vec::new());
+    for (node, remains) in all_remains(facts) {
+        let Some(run) = live_runs(remains).min_by_key(|run| run.process.start_ticks) else { continue };
+        let holder = (node, format!("on node {node} (uid {}, {})", remains.uid, process_words(run.process)));
+        let name = name_of(remains, pods);
+        if movable.contains(&name) {
+            by_name.push((name, holder));
+        } else {
+            by_uid.push((remains.uid.as_str(), holder));
+        }
+    }
+    for (name, holders) in shared(by_name) {
+        out.push(Finding::new(Single, Twice, format!("pod {name} runs {}", list(&holders))).on(nodes(&holders)));
+    }
+    for (_, holders) in shared(by_uid) {
+        out.push(Finding::new(Resources, Twice, format!("one pod runs {}", list(&holders))).on(nodes(&holders)));
+    }
+}
+
+fn addresses(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    let mut in_kernels = Vec::new();
+    for (node, remains) in all_remains(facts) {
+        let holder = (node, format!("{} (uid {}, node {node})", name_of(remains, pods), remains.uid));
+        in_kernels.extend(remains.addresses.iter().map(|address| (address.as_str(), holder.clone())));
+    }
+    let mut known = BTreeSet::new();
+    for (address, holders) in shared(in_kernels) {
+        known.insert(address);
+        let text = format!("the pods {} have the same address {address}", list(&holders));
+        out.push(Finding::new(Resources, Twice, text).on(nodes(&holders)));
+    }
+    // The statuses also cover the nodes that cannot be inspected.
+    let running = facts.store.pods.iter().filter(|pod| !pod.spec().host_network && statuses(pod).any(is_running));
+    let reported = running.filter_map(|pod| Some((pod.status().pod_ip.as_str(), (pod.node_name()?, pod.key()))));
+    for (address, holders) in shared(reported.filter(|(address, _)| !address.is_empty() && !known.contains(address))) {
+        let text = format!("the pods {} report the same address {address}", list(&holders));
+        out.push(Finding::new(Resources, Lasting, text).on(nodes(&holders)));
+    }
+}
+
+/// The pod's `namespace/name`, from the store or else from the node's files.
+fn name_of(remains: &PodRemains, pods: &ByUid<'_>) -> String {
+    pods.get(remains.uid.as_str()).map_or_else(|| remains.key.clone(), |pod| pod.key())
+}
+
+/// The things that have several holders.
+fn shared<'a, K: Ord>(all: impl IntoIterator<Item = (K, Holder<'a>)>) -> BTreeMap<K, Vec<Holder<'a>>> {
+    let mut holders: BTreeMap<K, Vec<Holder<'a>>> = BTreeMap::new();
+    for (thing, holder) in all {
+        holders.entry(thing).or_default().push(holder);
+    }
+    holders.retain(|_, holders| holders.len() > 1);
+    holders
+}
+
+fn list(holders: &[Holder<'_>]) -> String {
+    holders.iter().map(|(_, words)| words.as_str()).collect::<Vec<_>>().join(" and ")
+}
+
+fn nodes<'a>(holders: &[Holder<'a>]) -> Vec<&'a str> {
+    holders.iter().map(|(node, _)| *node).collect()
+}

@@ -1,0 +1,49 @@
+//! Checks the invariants of a live cluster, and changes nothing. `minictl check` and the chaos tests use this module.
+//!
+//! A *look* reads the store at one revision, and then the API servers' lists, the store's members and the nodes'
+//! kernels. The cluster goes on meanwhile, so a difference between two of these may be a change on its way. Such a
+//! finding is a *suspect*, and further looks confirm or clear it.
+//!
+//! ```text
+//! gather     reads the facts; the only module with I/O
+//! suspects   decides which findings are proven, and what the next look reads
+//! judge      the rules: facts go in, findings come out
+//! report     the result, as text and as JSON
+//! facts      the result of the looks
+//! finding    the invariants, and what a rule can say about them
+//! ```
+
+mod facts;
+mod finding;
+mod gather;
+mod judge;
+mod report;
+mod suspects;
+
+use std::time::Instant;
+
+use minipod_client::{Client, ClientError};
+
+use self::facts::Facts;
+pub use self::report::Report;
+use self::suspects::Suspects;
+
+/// Checks the cluster. A healthy cluster at rest needs one look. With suspects the check takes about 15 s more, and at
+/// most twice that long.
+///
+/// # Errors
+/// When no API server can read the store, the user lacks a right, or the API server is of version 0.1.0. A node or a
+/// member of the store that does not answer is no error: the report names it.
+pub async fn run(client: &Client) -> Result<Report, ClientError> {
+    let (mut facts, mut suspects) = (Facts::default(), Suspects::default());
+    gather::look(client, &mut facts, None).await?;
+    let begun = Instant::now();
+    loop {
+        let judgement = judge::judge(&facts);
+        let Some(next) = suspects.note(&judgement, begun.elapsed()) else {
+            return Ok(Report::new(&facts, suspects.into_proven(), &judgement.gaps));
+        };
+        tokio::time::sleep(next.pause).await;
+        gather::look(client, &mut facts, Some(&next.sources)).await?;
+    }
+}

@@ -1,0 +1,140 @@
+//! The result of a check, as text and as JSON.
+
+use std::fmt;
+
+use serde_json::{Value, json};
+
+use super::facts::Facts;
+use super::finding::{Gap, Invariant};
+use crate::view::text;
+
+/// The text shows this many violations and gaps of each invariant. JSON has all of them.
+const SHOWN: usize = 10;
+
+/// The result of [`super::run`]. Its text has a line for each invariant.
+#[derive(Debug, Clone)]
+pub struct Report {
+    violations: Vec<(Invariant, String)>,
+    gaps: Vec<(Invariant, String)>,
+    revision: i64,
+    nodes: usize,
+    inspected_nodes: usize,
+    pods: usize,
+}
+
+impl Report {
+    pub(super) fn new(facts: &Facts, violations: Vec<(Invariant, String)>, gaps: &[Gap]) -> Report {
+        let of_gap = |gap: &Gap| gap.invariants.iter().map(|one| (*one, gap.text.clone())).collect::<Vec<_>>();
+        let mut gaps: Vec<_> = gaps.iter().flat_map(of_gap).collect();
+        gaps.sort();
+        Report {
+            violations,
+            gaps,
+            revision: facts.store.revision,
+            nodes: facts.store.nodes.len(),
+            inspected_nodes: facts.kernels.values().filter(|answer| answer.is_ok()).count(),
+            pods: facts.store.pods.len(),
+        }
+    }
+
+    /// All violations. Each begins with its invariant's letter, a colon and a space.
+    #[must_use]
+    pub fn broken(&self) -> Vec<String> {
+        lettered(&self.violations)
+    }
+
+    /// All reasons why an invariant could not be checked completely, in the form of [`Report::broken`].
+    #[must_use]
+    pub fn unchecked(&self) -> Vec<String> {
+        lettered(&self.gaps)
+    }
+
+    /// The report as JSON.
+    #[must_use]
+    pub fn json(&self) -> Value {
+        let of_invariant = |invariant: Invariant| {
+            let (letter, statement) = invariant.words();
+            json!({
+                "letter": letter,
+                "statement": statement,
+                "result": self.result(invariant),
+                "broken": texts(&self.violations, invariant),
+                "unchecked": texts(&self.gaps, invariant),
+            })
+        };
+        json!({
+            "revision": self.revision,
+            "nodes": self.nodes,
+            "inspectedNodes": self.inspected_nodes,
+            "pods": self.pods,
+            "invariants": Invariant::ALL.map(of_invariant),
+        })
+    }
+
+    fn result(&self, invariant: Invariant) -> &'static str {
+        let names = |list: &[(Invariant, String)]| list.iter().any(|(one, _)| *one == invariant);
+        match (names(&self.violations), names(&self.gaps)) {
+            (true, _) => "broken",
+            (false, true) => "unchecked",
+            (false, false) => "holds",
+        }
+    }
+}
+
+fn lettered(list: &[(Invariant, String)]) -> Vec<String> {
+    list.iter().map(|(invariant, text)| format!("{}: {text}", invariant.words().0)).collect()
+}
+
+fn texts(list: &[(Invariant, String)], invariant: Invariant) -> Vec<&str> {
+    list.iter().filter(|(one, _)| *one == invariant).map(|(_, text)| text.as_str()).collect()
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for invariant in Invariant::ALL {
+            let (letter, statement) = invariant.words();
+            writeln!(f, "{letter}  {:<9}  {statement}", self.result(invariant))?;
+            for (list, prefix) in [(&self.violations, ""), (&self.gaps, "not checked: ")] {
+                let all = texts(list, invariant);
+                for one in all.iter().take(SHOWN) {
+                    writeln!(f, "     {prefix}{}", text::line(one))?;
+                }
+                if all.len() > SHOWN {
+                    writeln!(f, "     {prefix}and {} more; -o json shows all", all.len() - SHOWN)?;
+                }
+            }
+        }
+        let Report { revision, nodes, inspected_nodes, pods, .. } = self;
+        writeln!(f, "revision {revision}, pods: {pods}, nodes: {nodes}, kernels read: {inspected_nodes}")?;
+        writeln!(
+            f,
+            "D and A show the present state. A write that all members have lost, or a past restart, is not seen."
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::finding::Source;
+    use super::*;
+
+    #[test]
+    fn each_invariant_has_a_line() {
+        let invariants = &[Invariant::Orphans, Invariant::Alive];
+        let gap = Gap { invariants, source: Source::Lists, text: "node a: old".into(), is_transient: false };
+        let violations = (0..12).map(|n| (Invariant::Orphans, format!("\x1b[2J{n}"))).collect();
+        let report = Report::new(&Facts::default(), violations, &[gap]);
+        let shown = report.to_string();
+        let results: Vec<&str> =
+            shown.lines().filter(|line| line[1..].starts_with("  ") && !line.starts_with(' ')).collect();
+        let results: Vec<&str> = results.iter().map(|line| line[..12].trim_end()).collect();
+        assert_eq!(
+            results,
+            ["S  holds", "D  holds", "C  holds", "O  broken", "I  holds", "A  unchecked", "B  holds", "R  holds"]
+        );
+        assert!(shown.contains("and 2 more") && !shown.contains('\x1b'), "{shown}");
+        assert_eq!(report.unchecked(), ["O: node a: old", "A: node a: old"]);
+        assert_eq!(report.broken()[0], "O: \x1b[2J0");
+        assert_eq!(report.json()["invariants"][3]["broken"].as_array().map(Vec::len), Some(12));
+    }
+}

@@ -1,0 +1,135 @@
+//! Decides which findings are violations, and whether there is another look. The time comes from outside.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::finding::{Finding, Invariant, Judgement, Proof, Source};
+
+/// A finding with [`Proof::Lasting`] must last this long. A pod that was deleted by force has 2 s for its end, and the
+/// rest is for a busy node. A source that does not answer is asked again for the same time.
+const PATIENCE: Duration = Duration::from_secs(15);
+/// The pause after the first look. Each further pause is twice as long, up to [`LONGEST_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+
+/// The findings of the looks so far.
+#[derive(Debug, Default)]
+pub struct Suspects {
+    looks: u32,
+    /// The time at which each unproven finding was first seen.
+    open: BTreeMap<(Invariant, String), Duration>,
+    proven: BTreeMap<(Invariant, String), String>,
+    /// The sources that are asked again because they have not answered.
+    retried: BTreeSet<Source>,
+}
+
+/// The next look.
+#[derive(Debug, PartialEq, Eq)]
+pub struct NextLook {
+    pub pause: Duration,
+    pub sources: BTreeSet<Source>,
+}
+
+impl Suspects {
+    /// Notes the result of a look at the time `now`, which counts from the first look. Returns `None` if no further
+    /// look is needed.
+    pub fn note(&mut self, judgement: &Judgement, now: Duration) -> Option<NextLook> {
+        let before = std::mem::take(&mut self.open);
+        let mut sources = BTreeSet::new();
+        for finding in &judgement.findings {
+            let key = (finding.invariant, finding.id.clone());
+            let since = before.get(&key).copied();
+            if self.proven.contains_key(&key) || since.is_none() && !self.admits(finding) {
+                continue;
+            }
+            let is_proven = match finding.proof {
+                Proof::Once => true,
+                Proof::Twice => since.is_some(),
+                Proof::Lasting => since.is_some_and(|since| now >= since + PATIENCE),
+            };
+            if is_proven {
+                self.proven.insert(key, finding.text.clone());
+            } else {
+                self.open.insert(key, since.unwrap_or(now));
+                sources.extend(finding.sources.iter().cloned());
+            }
+        }
+        let gaps = || judgement.gaps.iter().filter(|_| now < PATIENCE);
+        self.retried = gaps().map(|gap| gap.source.clone()).collect();
+        sources.extend(self.retried.iter().cloned());
+        let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.looks)).min(LONGEST_PAUSE);
+        self.looks += 1;
+        (!self.open.is_empty() || gaps().any(|gap| gap.is_transient)).then_some(NextLook { pause, sources })
+    }
+
+    /// Whether a new finding counts. After the first look, most sources are not read again, and a busy cluster has new
+    /// suspects at every moment. So only a source that was missing so far can bring new ones.
+    fn admits(&self, finding: &Finding) -> bool {
+        self.looks == 0
+            || finding.proof == Proof::Once
+            || finding.sources.iter().any(|source| self.retried.contains(source))
+    }
+
+    /// The violations, each with its text.
+    pub fn into_proven(self) -> Vec<(Invariant, String)> {
+        self.proven.into_iter().map(|((invariant, _), text)| (invariant, text)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::finding::Gap;
+    use super::*;
+
+    /// A look as words. `1x`, `2x` and `Lx` are findings on node x with the proofs Once, Twice and Lasting. `?x` and
+    /// `!x` say that node x has not answered, for a transient and for a lasting reason.
+    fn judgement(words: &str) -> Judgement {
+        let mut judgement = Judgement::default();
+        for (sign, node) in words.split_whitespace().map(|word| word.split_at(1)) {
+            let proof = match sign {
+                "1" => Proof::Once,
+                "2" => Proof::Twice,
+                "L" => Proof::Lasting,
+                _ => {
+                    let (source, text) = (Source::Node(node.to_owned()), String::new());
+                    judgement.gaps.push(Gap { invariants: &[], source, text, is_transient: sign == "?" });
+                    continue;
+                }
+            };
+            judgement.findings.push(Finding::new(Invariant::Orphans, proof, node.to_owned()).on([node]));
+        }
+        judgement
+    }
+
+    #[test]
+    fn only_proven_findings_are_reported() {
+        // The looks are 6 s apart. Each row has exactly the looks that the check must ask for.
+        for (why, looks, proven) in [
+            ("healthy", "", ""),
+            ("one revision is proof", "1a", "a"),
+            ("seen once", "2a|", ""),
+            ("seen twice", "2a|2a", "a"),
+            ("passes", "La|La|La|", ""),
+            ("lasts", "La|La|La|La", "a"),
+            ("a busy cluster has other suspects each time", "La|Lb", ""),
+            ("a proven finding stays", "2a Lb|2a Lb|", "a"),
+            ("an old agent is not waited for", "!a", ""),
+            ("a node that stays away", "?a|?a|?a|?a", ""),
+            ("a late node's suspects get their whole time", "?a|La|La|La|La", "a"),
+            ("a suspect's node is away in between", "La|?a|La|La|La|La", "a"),
+        ] {
+            let (mut suspects, looks) = (Suspects::default(), looks.split('|').collect::<Vec<_>>());
+            for (index, look) in looks.iter().enumerate() {
+                let next = suspects.note(&judgement(look), Duration::from_secs(6 * index as u64));
+                assert_eq!(next.is_some(), index + 1 < looks.len(), "{why}: after look {index}");
+            }
+            assert_eq!(suspects.into_proven().into_iter().map(|(_, text)| text).collect::<String>(), proven, "{why}");
+        }
+    }
+
+    #[test]
+    fn the_next_look_reads_only_suspects_and_missing_nodes() {
+        let next = Suspects::default().note(&judgement("1a Lb ?c"), Duration::ZERO).expect("another look");
+        assert_eq!(next.sources, ["b", "c"].map(|node| Source::Node(node.to_owned())).into());
+    }
+}

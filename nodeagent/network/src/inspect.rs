@@ -1,0 +1,41 @@
+//! Reads what the kernel and the disk have of the pod network, for `minictl check`. Nothing here changes anything.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::{fs, io};
+
+use minipod_podshim::file_error::file_error;
+
+use super::netlink::Netlink;
+use super::{Cidr, NetError, Netns, links};
+
+/// The things of the pod network that belong to one pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Attachment {
+    /// The names of its veths on the node.
+    pub veths: Vec<String>,
+    /// The addresses that the address book has reserved for it.
+    pub reserved: Vec<Ipv4Addr>,
+}
+
+/// The entries of the address books of all ranges that the node has had: a pod's uid and its address.
+pub(super) fn reserved(data_dir: &Path) -> Result<Vec<(String, Ipv4Addr)>, NetError> {
+    let books = data_dir.join("ipam");
+    let mut all = Vec::new();
+    for book in fs::read_dir(&books).map_err(file_error("list", &books))?.flatten() {
+        for file in fs::read_dir(book.path()).into_iter().flatten().flatten() {
+            let ip = file.file_name().to_str().and_then(|name| name.parse().ok());
+            // An empty or unreadable file means a free address.
+            let uid = fs::read_to_string(file.path()).ok().filter(|uid| !uid.is_empty());
+            all.extend(uid.zip(ip));
+        }
+    }
+    Ok(all)
+}
+
+/// The addresses for pods of `cidr` that the namespace has. The bridge's address is none of them.
+pub(super) fn addresses(netns: &Netns, cidr: Cidr) -> io::Result<Vec<Ipv4Addr>> {
+    let answers = Netlink::open_in(netns)?.dump(links::all_addresses())?;
+    let all = answers.iter().filter_map(links::own_address).map(|(ip, _)| ip);
+    Ok(all.filter(|ip| cidr.pod_number(*ip).is_some()).collect())
+}

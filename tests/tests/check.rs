@@ -1,0 +1,117 @@
+//! `minictl check` on real clusters: it is quiet on a busy healthy cluster, and finds faults that the test plants in
+//! the kernel and in the store.
+
+use std::process::Command;
+
+use minictl::check;
+use minictl::local::{NodeOptions, Options};
+use minipod_proto::Resource;
+use minipod_proto::v1::Pod;
+use minipod_tests::cluster::{Cluster, bin_dir, example, pod, text};
+use minipod_tests::{kernel, wait};
+
+fn sleeper(name: &str, spec: &str, script: &str) -> Pod {
+    pod(&format!(
+        "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec:\n  terminationGracePeriodSeconds: 1\n  {spec}\n  \
+         initContainers:\n  - {{name: init, image: busybox, command: ['true']}}\n  \
+         - {{name: side, image: busybox, restartPolicy: Always, command: [sleep, '1000']}}\n  \
+         containers:\n  - {{name: app, image: busybox, command: [sh, -c, '{script}'], resources: {{requests: {{cpu: 10m}}}}}}\n"
+    ))
+}
+
+async fn start(apiservers: usize) -> Cluster {
+    let nodes = ["a", "b"].map(|name| NodeOptions::with_memory(name, "1Gi")).into();
+    Cluster::start_with(Options { apiservers, ..Options::new(bin_dir(), nodes) }).await
+}
+
+#[tokio::test]
+async fn a_busy_healthy_cluster_gives_no_alarm() {
+    let cluster = start(3).await;
+    for (name, spec, script) in [
+        ("runs", "volumes: [{name: v, emptyDir: {medium: Memory}}]", "sleep 1000"),
+        ("host", "hostNetwork: true", "sleep 1000"),
+        ("crashes", "", "exit 1"),
+        ("done", "restartPolicy: Never", "true"),
+        ("nowhere", "nodeSelector: {is: none}", "true"),
+    ] {
+        cluster.create(sleeper(name, spec, script)).await;
+    }
+    cluster.create(pod(&example("move.yaml"))).await;
+    cluster.until_phase("done", "Succeeded").await;
+    let load = async {
+        for round in 0.. {
+            let name = format!("load-{round}");
+            cluster.create(sleeper(&name, "", "sleep 1000")).await;
+            cluster.until_phase(&name, "Running").await;
+            cluster.delete(&name).await;
+        }
+    };
+    let checks = async {
+        for _ in 0..5 {
+            let report = check::run(cluster.client()).await.expect("a report");
+            assert!(report.broken().is_empty() && report.unchecked().is_empty(), "{report}");
+        }
+    };
+    tokio::select! {
+        () = load => unreachable!("the load has no end"),
+        () = checks => {}
+    }
+    let output = cluster.minictl(&["check", "-o", "json"]);
+    let json: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert!(output.status.success() && json["inspectedNodes"] == 2, "{json:#}");
+}
+
+#[tokio::test]
+async fn faults_in_the_kernel_are_named() {
+    let mut cluster = start(1).await;
+    let mut pods = Vec::new();
+    for (name, node) in [("one", "a"), ("two", "a"), ("three", "b")] {
+        cluster.create(sleeper(name, &format!("nodeName: {node}"), "exec sleep 1000")).await;
+        let ready = cluster.minictl(&["wait", &format!("pod/{name}"), "--for=condition=Ready", "--timeout=3m"]);
+        assert!(ready.status.success(), "{}", text(&ready.stderr));
+        pods.push(cluster.until_phase(name, "Running").await);
+    }
+    let app = |pod: &Pod| kernel::containers(pod.uid())["app"].pid.to_string();
+    let run = |line: &str| assert!(Command::new("sh").args(["-c", line]).status().expect("sh").success(), "{line}");
+
+    // Pod two also gets the address of pod one.
+    let address = &pods[0].status().pod_ip;
+    run(&format!("nsenter -t {} -n ip address add {address}/32 dev eth0", app(&pods[1])));
+    // A supervisor that stands still cannot report that its container has ended.
+    let supervisor = kernel::processes_with_argument(&format!("--uid {}", pods[2].uid()))[0].pid;
+    run(&format!("kill -STOP {supervisor} && kill -KILL {}", app(&pods[2])));
+    // Node a has a directory and a mount of a pod that nobody knows.
+    let forgotten = cluster.local.names().expect("a slot").node_data_dir(0).join("pods/forgotten");
+    run(&format!("mkdir {0} && mount -t tmpfs tmpfs {0}", forgotten.display()));
+
+    let output = cluster.minictl(&["check"]);
+    run(&format!("kill -CONT {supervisor}; umount {0} && rmdir {0}", forgotten.display()));
+    run(&format!("nsenter -t {} -n ip address del {address}/32 dev eth0", app(&pods[1])));
+    let shown = text(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{shown}{}", text(&output.stderr));
+    let mount = format!("node a keeps things of the uid forgotten: mount {}", forgotten.display());
+    let parts = [
+        "O  broken",
+        &mount,
+        "A  broken",
+        "default/three",
+        "has no process",
+        "R  broken",
+        "the same address",
+        "S  holds",
+    ];
+    assert!(parts.iter().all(|part| shown.contains(part)), "{shown}");
+
+    cluster.local.daemon("b").expect("the agent of node b").kill();
+    let report = wait::until("node b to be silent", || async {
+        let node: minipod_proto::v1::Node = cluster.client().get("", "b").await.map_err(|error| error.to_string())?;
+        if node.is_ready() {
+            Err("it is ready".to_owned())
+        } else {
+            check::run(cluster.client()).await.map_err(|error| error.to_string())
+        }
+    })
+    .await;
+    assert_eq!(report.broken(), ["C: node b is silent"], "{report}");
+    assert!(report.unchecked().contains(&"O: node b: it is silent".to_owned()), "{report}");
+}
