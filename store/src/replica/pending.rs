@@ -86,25 +86,25 @@ impl<W> Proposals<W> {
     }
 }
 
-/// Linearizable reads in progress. One round of raft confirms all reads that arrived before the round began. There is
-/// only one round at a time.
+/// Linearizable reads in progress. One round of raft confirms all reads that arrived before the round began. The next
+/// round begins when the present one is answered or given up.
 #[derive(Debug)]
 pub struct Reads<W> {
     /// The number of the last round.
     round: u64,
-    /// Reads that arrived after the present round began, each with its age in ticks.
+    /// Ticks since the last round began; `None` once it is answered or given up.
+    round_ticks: Option<u32>,
+    /// Reads that arrived after the last round began, each with its age in ticks.
     waiting: Vec<(W, u32)>,
-    /// Reads of the present round, each with its age in ticks.
-    in_round: Vec<(W, u32)>,
-    /// Ticks since the present round began.
-    round_ticks: u32,
-    /// Confirmed reads by the index that must be applied before they are answered. The indexes never decrease.
+    /// Unconfirmed reads, by the first round that began after their arrival.
+    asked: VecDeque<(u64, Vec<(W, u32)>)>,
+    /// Confirmed reads by the index that must be applied before they are answered.
     confirmed: VecDeque<(u64, Vec<(W, u32)>)>,
 }
 
 impl<W> Default for Reads<W> {
     fn default() -> Self {
-        Self { round: 0, waiting: Vec::new(), in_round: Vec::new(), round_ticks: 0, confirmed: VecDeque::new() }
+        Self { round: 0, round_ticks: None, waiting: Vec::new(), asked: VecDeque::new(), confirmed: VecDeque::new() }
     }
 }
 
@@ -114,47 +114,49 @@ impl<W> Reads<W> {
         self.waiting.push((waiter, 0));
     }
 
-    /// Begins a round if reads wait and no round is in progress. Returns its number.
+    /// Begins a round if there are unconfirmed reads and no round is in progress. Returns its number.
     pub fn begin_round(&mut self) -> Option<u64> {
-        if self.waiting.is_empty() || !self.in_round.is_empty() {
+        if self.round_ticks.is_some() || (self.waiting.is_empty() && self.asked.is_empty()) {
             return None;
         }
-        std::mem::swap(&mut self.waiting, &mut self.in_round);
-        self.round_ticks = 0;
+        self.round_ticks = Some(0);
         self.round += 1;
+        if !self.waiting.is_empty() {
+            self.asked.push_back((self.round, std::mem::take(&mut self.waiting)));
+        }
         Some(self.round)
     }
 
-    /// Moves the reads of the present round into the next one. This is necessary when a round gets no answer or the
+    /// Lets the next round begin without an answer to the present one. This is necessary when a round takes long or the
     /// leader changes. Raft drops reads silently while there is no leader, or the leader has committed nothing yet.
     pub fn give_up_round(&mut self) {
-        self.waiting.append(&mut self.in_round);
+        self.round_ticks = None;
     }
 
     /// Advances the clock by one tick. Repeats a round that has had no answer for `retry_ticks`. Removes and returns
     /// the reads that have waited `limit_ticks`.
     pub fn tick(&mut self, retry_ticks: u32, limit_ticks: u32) -> Vec<W> {
-        self.round_ticks += 1;
-        let confirmed = self.confirmed.iter_mut().flat_map(|(_, reads)| reads.iter_mut());
-        for (_, age) in self.waiting.iter_mut().chain(self.in_round.iter_mut()).chain(confirmed) {
-            *age += 1;
+        self.round_ticks = self.round_ticks.map(|ticks| ticks + 1).filter(|ticks| *ticks < retry_ticks);
+        let groups = self.asked.iter_mut().chain(&mut self.confirmed).map(|(_, reads)| reads);
+        let mut late = Vec::new();
+        for reads in groups.chain([&mut self.waiting]) {
+            reads.iter_mut().for_each(|(_, age)| *age += 1);
+            late.extend(reads.extract_if(.., |(_, age)| *age >= limit_ticks).map(|(waiter, _)| waiter));
         }
-        if self.round_ticks >= retry_ticks {
-            self.give_up_round();
-        }
-        let old = |(_, age): &mut (W, u32)| *age >= limit_ticks;
-        let mut late: Vec<W> = self.waiting.extract_if(.., old).map(|(waiter, _)| waiter).collect();
-        for (_, reads) in &mut self.confirmed {
-            late.extend(reads.extract_if(.., old).map(|(waiter, _)| waiter));
-        }
+        self.asked.retain(|(_, reads)| !reads.is_empty());
         late
     }
 
-    /// Takes the answer of a round: everything that was committed when the round began is at or before `index`. Answers
-    /// of abandoned rounds are ignored.
+    /// Takes the answer of a round: everything that was committed when the round began is at or before `index`.
+    ///
+    /// The late answer of a round that was given up counts too, for the reads that arrived before that round. Otherwise
+    /// no read would ever succeed over a link whose round trip is longer than the time between two rounds.
     pub fn confirm(&mut self, round: u64, index: u64) {
-        if round == self.round && !self.in_round.is_empty() {
-            self.confirmed.push_back((index, std::mem::take(&mut self.in_round)));
+        while let Some((_, reads)) = self.asked.pop_front_if(|(first, _)| *first <= round) {
+            self.confirmed.push_back((index, reads));
+        }
+        if self.asked.is_empty() {
+            self.round_ticks = None;
         }
     }
 
@@ -201,10 +203,13 @@ mod tests {
         assert_eq!(reads.applied(10), [("a", 10)]);
         assert_eq!(reads.begin_round(), Some(2), "b goes into the next one");
         reads.give_up_round();
+        reads.push("c");
         assert_eq!(reads.begin_round(), Some(3));
+        reads.confirm(1, 10);
+        assert_eq!(reads.applied(99), [], "the answer of a round that began before b and c");
         reads.confirm(2, 11);
-        assert_eq!(reads.applied(99), [], "the answer of a round that was given up");
+        assert_eq!(reads.applied(99), [("b", 99)], "a late answer counts for the reads before its round");
         assert_eq!(reads.tick(5, 2), Vec::<&str>::new());
-        assert_eq!(reads.tick(2, 2), ["b"], "too late");
+        assert_eq!(reads.tick(2, 2), ["c"], "too late");
     }
 }
