@@ -201,6 +201,10 @@ impl ClientError {
                 let problems = message.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned);
                 ClientError::Invalid { operation, problems: problems.collect() }
             }
+            // tonic has this code for a message above its limit. minipod's own use of the code is an expired revision.
+            Code::OutOfRange if message.contains("message length too large") => {
+                ClientError::TooLarge { operation, message }
+            }
             Code::OutOfRange => ClientError::Expired { operation, message },
             Code::ResourceExhausted => ClientError::TooLarge { operation, message },
             Code::PermissionDenied | Code::Unauthenticated => ClientError::Denied { operation, message },
