@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use minictl::local::{LocalCluster, NodeOptions, Options, Store};
-use minipod_client::{Client, DeleteOptions, ExecOutput, Options as ClientOptions};
+use minipod_client::{Client, DeleteOptions, ExecOutput, KUBECONFIG_VARIABLE, Options as ClientOptions};
 use minipod_proto::Resource;
 use minipod_proto::v1::{ExecStart, LogsRequest, Object, Pod};
 
@@ -123,7 +123,11 @@ impl Cluster {
     /// # Panics
     /// When it cannot be started.
     pub fn minictl(&self, arguments: &[&str]) -> Output {
-        minictl(self.local.server(), arguments)
+        let mut command = minictl_command(self.local.server());
+        if self.local.options().has_servers_apart {
+            command.env(KUBECONFIG_VARIABLE, self.local.admin_kubeconfig().expect("the cluster is up"));
+        }
+        output_of(command.args(arguments))
     }
 
     /// Creates a pod.
@@ -272,10 +276,17 @@ pub async fn logs(client: &Client, pod: &str, container: &str) -> Result<String,
 /// # Panics
 /// When it cannot be started.
 pub fn minictl(server: &str, arguments: &[&str]) -> Output {
-    let program = bin_dir().join("minictl");
-    let mut command = Command::new(&program);
-    command.args(arguments).env("MINIPOD_SERVER", server).stdin(Stdio::null());
-    command.output().unwrap_or_else(|error| panic!("start {}: {error}", program.display()))
+    output_of(minictl_command(server).args(arguments))
+}
+
+fn minictl_command(server: &str) -> Command {
+    let mut command = Command::new(bin_dir().join("minictl"));
+    command.env("MINIPOD_SERVER", server).stdin(Stdio::null());
+    command
+}
+
+fn output_of(command: &mut Command) -> Output {
+    command.output().unwrap_or_else(|error| panic!("start {}: {error}", command.get_program().display()))
 }
 
 /// Bytes as text. Invalid UTF-8 is replaced.

@@ -16,10 +16,10 @@ impl Cluster {
     /// When there is no such node.
     pub fn cut_link(&self, node: &str, is_cut: bool) {
         let index = self.local.options().nodes.iter().position(|known| known.name == node).expect("a node");
-        let switch = self.local.names().expect("the cluster is up").switch_netns();
+        let names = self.local.names().expect("the cluster is up");
+        let (switch, port) = (names.switch_netns(), names.switch_port(index));
         let change: &[&str] = if is_cut { &["nomaster"] } else { &["master", "switch"] };
-        let done =
-            Command::new("ip").args(["-n", &switch, "link", "set", &format!("node{index}")]).args(change).output();
+        let done = Command::new("ip").args(["-n", &switch, "link", "set", &port]).args(change).output();
         let done = done.expect("ip starts");
         assert!(done.status.success(), "{}", text(&done.stderr));
     }
@@ -34,6 +34,20 @@ impl Cluster {
             if node.is_ready() && node_loss::unreachable(&node).is_none() { Ok(()) } else { Err(format!("{node:?}")) }
         })
         .await;
+    }
+
+    /// The name of the API server whose member leads the embedded store.
+    ///
+    /// # Panics
+    /// When the store gets no leader in time.
+    pub async fn store_leader(&self) -> String {
+        wait::until("a leader of the embedded store", || async {
+            let members = self.client().store_status().await.map_err(|error| error.to_string())?.members;
+            let leader =
+                members.iter().find(|one| one.status.as_ref().is_some_and(|status| status.leader_id == one.id));
+            leader.map(|one| one.name.clone()).ok_or(format!("{members:?}"))
+        })
+        .await
     }
 
     /// Waits until a new pod has replaced `old` and runs.

@@ -101,6 +101,11 @@ pub fn rss_kb(pid: u32) -> Option<u64> {
     kilobytes(&format!("/proc/{pid}/status"), "VmRSS:")
 }
 
+/// The largest resident set size that a process has had, in kB.
+pub fn peak_rss_kb(pid: u32) -> Option<u64> {
+    kilobytes(&format!("/proc/{pid}/status"), "VmHWM:")
+}
+
 /// The CPU time of a process, user and system, in clock ticks of 1/100 s.
 pub fn cpu_ticks(pid: u32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
@@ -115,13 +120,18 @@ fn kilobytes(path: &str, key: &str) -> Option<u64> {
 
 /// Everything that remains of a pod: processes, cgroups, mounts in this mount namespace, and files below `roots`.
 pub fn remains(uid: &str, roots: &[&Path]) -> Vec<String> {
+    remains_of(&|text| text.contains(uid), roots)
+}
+
+/// As [`remains`], for many pods at once. `names_pod` says whether a path or a command line has the uid of one of them.
+pub fn remains_of(names_pod: &dyn Fn(&str) -> bool, roots: &[&Path]) -> Vec<String> {
+    let alive = processes(|process| names_pod(&process.cgroup) || names_pod(&process.command));
     let mut left: Vec<String> =
-        processes_in_cgroup(uid).iter().map(|process| format!("process {} {}", process.pid, process.command)).collect();
-    left.extend(processes_with_argument(uid).iter().map(|p| format!("process {} {}", p.pid, p.command)));
+        alive.iter().map(|process| format!("process {} {}", process.pid, process.command)).collect();
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    left.extend(mounts.lines().filter(|line| line.contains(uid)).map(|line| format!("mount {line}")));
+    left.extend(mounts.lines().filter(|line| names_pod(line)).map(|line| format!("mount {line}")));
     for root in roots.iter().copied().chain([Path::new("/sys/fs/cgroup")]) {
-        find_named(root, uid, 6, &mut left);
+        find_named(root, names_pod, 6, &mut left);
     }
     left
 }
@@ -139,14 +149,14 @@ pub fn cgroup_directories() -> Vec<String> {
     found
 }
 
-/// Adds the paths below `dir` whose file name contains `part`, down to `depth` more levels.
-fn find_named(dir: &Path, part: &str, depth: usize, found: &mut Vec<String>) {
+/// Adds the paths below `dir` whose file name `is_wanted`, down to `depth` more levels.
+fn find_named(dir: &Path, is_wanted: &dyn Fn(&str) -> bool, depth: usize, found: &mut Vec<String>) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
-        if entry.file_name().to_string_lossy().contains(part) {
+        if is_wanted(&entry.file_name().to_string_lossy()) {
             found.push(format!("file {}", path.display()));
         } else if depth > 0 && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            find_named(&path, part, depth - 1, found);
+            find_named(&path, is_wanted, depth - 1, found);
         }
     }
 }

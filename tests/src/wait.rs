@@ -25,6 +25,14 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(what: &str, 
     }
 }
 
+/// Waits until `condition` holds.
+///
+/// # Panics
+/// After [`PATIENCE`], with `what`.
+pub async fn until_true(what: &str, mut condition: impl FnMut() -> bool) {
+    until(what, || std::future::ready(if condition() { Ok(()) } else { Err("not yet") })).await;
+}
+
 /// Repeats `check` for the time `span`. Use it for something that must not happen.
 ///
 /// # Panics

@@ -1,21 +1,22 @@
 //! A running cluster on this machine: starts its daemons in order, and restarts or ends them.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use minipod_client::{Client, Options as ClientOptions, Query};
+use minipod_client::{Client, Credentials, Options as ClientOptions, Query};
 use minipod_identity::user::{MASTERS, NODES, SCHEDULER, User};
 use minipod_proto::Resource;
 use minipod_proto::v1::Node;
 
 use super::claim::claim;
 use super::error::LocalError;
-use super::logins::Logins;
+use super::logins::{self, Logins};
 use super::network;
 use super::options::{NodeOptions, Options, Store};
 use super::process::{self, Daemon, Launch};
-use super::remove::remove;
+use super::remove::{power_off, remove};
 use super::servers::{self, ServerAddresses};
 use super::slot::Slot;
 
@@ -47,29 +48,34 @@ impl LocalCluster {
             Store::Embedded => None,
         };
         let slot = claim(&options.name)?;
-        let servers = servers::choose_addresses(slot.gateway(), options.apiservers)?;
+        let host = |index| options.machine_of_server(index).map_or(slot.gateway(), |machine| slot.node_ip(machine));
+        let servers = servers::choose_addresses(host, options.apiservers)?;
         let addresses: Vec<String> = servers.iter().map(ServerAddresses::url).collect();
         let server = addresses.join(",");
-        let client =
-            Client::new(&ClientOptions::servers(&server)).map_err(|error| LocalError::Client(Box::new(error)))?;
+        let client = connect(&server, None)?;
         let mut cluster = LocalCluster { slot: Some(slot), options, daemons: BTreeMap::new(), server, client };
         cluster.start_all(etcd, &servers).await?;
         Ok(cluster)
     }
 
     async fn start_all(&mut self, etcd: Option<PathBuf>, servers: &[ServerAddresses]) -> Result<(), LocalError> {
-        network::create(self.slot()?, &self.options.nodes)?;
+        network::create(self.slot()?, self.options.machines())?;
         let etcd = etcd.map(|etcd| self.start_etcd(&etcd)).transpose()?;
         let secure = servers.iter().map(ServerAddresses::secure_url).collect();
         let logins = Logins::create(&self.slot()?.data().join("certs"), &servers::peers(servers), secure)?;
-        logins.write(&self.admin_kubeconfig()?, "admin", MASTERS)?;
-        for server in servers {
+        let admin = self.admin_kubeconfig()?;
+        logins.write(&admin, "admin", MASTERS)?;
+        if self.options.has_servers_apart {
+            self.server = logins.servers().join(",");
+            self.client = connect(&self.server, Some(logins::credentials(&admin)?))?;
+        }
+        for (index, server) in servers.iter().enumerate() {
             let (slot, own) = (self.slot()?, &self.options.apiserver_flags);
             let mut arguments = servers::arguments(server, servers, etcd.as_deref(), &slot.data());
             arguments.push(format!("--cluster-cidr={}", slot.cluster_cidr()));
             arguments.extend(logins.apiserver_flags());
             arguments.extend(own.iter().cloned());
-            self.spawn(&server.name, "minipod-apiserver", &arguments, None)?;
+            self.spawn(&server.name, "minipod-apiserver", &arguments, self.options.machine_of_server(index))?;
         }
         for index in 0..self.options.schedulers {
             self.start_scheduler(index, &logins)?;
@@ -82,7 +88,8 @@ impl LocalCluster {
 
     fn start_etcd(&mut self, etcd: &Path) -> Result<String, LocalError> {
         let (client_port, peer_port) = (process::free_port()?, process::free_port()?);
-        let client_url = format!("http://127.0.0.1:{client_port}");
+        let host = if self.options.has_servers_apart { self.slot()?.gateway() } else { Ipv4Addr::LOCALHOST };
+        let client_url = format!("http://{host}:{client_port}");
         let peer_url = format!("http://127.0.0.1:{peer_port}");
         let arguments = [
             format!("--data-dir={}", self.slot()?.data().join("etcd").display()),
@@ -95,7 +102,7 @@ impl LocalCluster {
             "--log-level=warn".to_owned(),
         ];
         self.spawn_program("etcd", etcd, &arguments, None)?;
-        Ok(format!("etcd://127.0.0.1:{client_port}"))
+        Ok(format!("etcd://{host}:{client_port}"))
     }
 
     fn start_scheduler(&mut self, index: usize, logins: &Logins) -> Result<(), LocalError> {
@@ -141,12 +148,18 @@ impl LocalCluster {
         self.spawn(&node.name, "minipod-nodeagent", &arguments, Some(index))
     }
 
-    fn spawn(&mut self, name: &str, binary: &str, arguments: &[String], node: Option<usize>) -> Result<(), LocalError> {
+    fn spawn(
+        &mut self,
+        name: &str,
+        binary: &str,
+        arguments: &[String],
+        machine: Option<usize>,
+    ) -> Result<(), LocalError> {
         let program = self.options.bin_dir.join(binary);
         if !program.is_file() {
             return Err(LocalError::NoProgram(program));
         }
-        self.spawn_program(name, &program, arguments, node)
+        self.spawn_program(name, &program, arguments, machine)
     }
 
     fn spawn_program(
@@ -154,16 +167,16 @@ impl LocalCluster {
         name: &str,
         program: &Path,
         arguments: &[String],
-        node: Option<usize>,
+        machine: Option<usize>,
     ) -> Result<(), LocalError> {
         let slot = self.slot()?;
+        let node = machine.and_then(|index| self.options.nodes.get(index));
+        let own_variables = node.into_iter().flat_map(|node| &node.environment);
         let launch = Launch {
             program: program.to_owned(),
             arguments: arguments.to_vec(),
-            environment: node
-                .and_then(|index| Some(self.options.nodes.get(index)?.environment.clone()))
-                .unwrap_or_default(),
-            netns: node.map(|index| slot.netns_path(index)),
+            environment: self.options.environment.iter().chain(own_variables).cloned().collect(),
+            netns: machine.map(|index| slot.netns_path(index)),
             log: slot.data().join(format!("{name}.log")),
         };
         let daemon = launch.start()?;
@@ -182,6 +195,19 @@ impl LocalCluster {
         *daemon = daemon.launch().start()?;
         let daemon = self.daemons.get(name).ok_or(LocalError::Down)?;
         self.slot()?.record_process(daemon)
+    }
+
+    /// Does to a node what a power cut does to a machine: it kills the agent and all pods, and keeps only the data
+    /// directory. [`restart`](LocalCluster::restart) switches the node on again.
+    ///
+    /// # Errors
+    /// When there is no such node, or a part of it cannot be removed.
+    pub fn power_off(&mut self, node: &str) -> Result<(), LocalError> {
+        let index = self.options.nodes.iter().position(|known| known.name == node);
+        let (index, agent) =
+            index.zip(self.daemons.get_mut(node)).ok_or_else(|| LocalError::NoSuchDaemon(node.to_owned()))?;
+        agent.kill();
+        power_off(self.slot()?, index)
     }
 
     async fn wait_ready(&mut self) -> Result<(), LocalError> {
@@ -235,7 +261,7 @@ impl LocalCluster {
     }
 
     /// The addresses of the API servers' ports without TLS, in the form of `MINIPOD_SERVER`. These ports accept only
-    /// processes of root.
+    /// processes of root. With [`Options::has_servers_apart`] these are the TLS ports.
     #[must_use]
     pub fn server(&self) -> &str {
         &self.server
@@ -267,6 +293,11 @@ impl LocalCluster {
         self.daemons.get_mut(name)
     }
 
+    /// All daemons with their names.
+    pub fn daemons(&mut self) -> impl Iterator<Item = (&String, &mut Daemon)> {
+        self.daemons.iter_mut()
+    }
+
     /// Keeps the cluster running after this value is dropped. `minictl down` ends it.
     ///
     /// # Errors
@@ -293,6 +324,11 @@ impl LocalCluster {
         self.daemons.values_mut().for_each(Daemon::reap);
         removed
     }
+}
+
+fn connect(servers: &str, credentials: Option<Credentials>) -> Result<Client, LocalError> {
+    let options = ClientOptions { credentials, ..ClientOptions::servers(servers) };
+    Client::new(&options).map_err(|error| LocalError::Client(Box::new(error)))
 }
 
 impl Drop for LocalCluster {

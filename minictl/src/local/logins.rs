@@ -11,6 +11,7 @@ use std::time::SystemTime;
 
 use minipod_identity::authority::{Authority, MONTH, Subject, YEAR};
 use minipod_identity::cluster_keys::{AUTHORITY_CERTIFICATE, AUTHORITY_KEY, SECRETS_KEYS, TOKEN_KEY};
+use minipod_identity::credentials::Credentials;
 use minipod_identity::kubeconfig::Kubeconfig;
 use minipod_identity::user::NODES;
 use minipod_store::admin::certs::{self, CLUSTER_KEYS};
@@ -75,6 +76,12 @@ impl Logins {
         let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
         file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(LocalError::file("write", path))
     }
+}
+
+/// Reads the login of a kubeconfig file.
+pub(super) fn credentials(path: &Path) -> Result<Credentials, LocalError> {
+    let login = Kubeconfig::read(path).and_then(|file| file.login(None, path)).map_err(failed)?;
+    Credentials::of(&login).map_err(failed)
 }
 
 fn failed(error: impl std::error::Error + Send + Sync + 'static) -> LocalError {

@@ -8,7 +8,6 @@
 use std::process::Command;
 
 use super::error::LocalError;
-use super::options::NodeOptions;
 use super::process;
 use super::slot::Slot;
 
@@ -17,8 +16,9 @@ const BRIDGE: &str = "switch";
 /// The end of this machine's veth pair at the bridge.
 const HOST: &str = "host";
 
-/// Creates the network. This machine gets the address [`Slot::gateway`] in it, on which the API servers will listen.
-pub(super) fn create(slot: &Slot, nodes: &[NodeOptions]) -> Result<(), LocalError> {
+/// Creates the network with a namespace for each of the `machines`. This machine gets the address [`Slot::gateway`] in
+/// it, on which API servers without a namespace will listen.
+pub(super) fn create(slot: &Slot, machines: usize) -> Result<(), LocalError> {
     let (switch, host) = (slot.switch_netns(), slot.host_link());
     ip(&["netns", "add", &switch])?;
     ip(&["-n", &switch, "link", "add", BRIDGE, "type", "bridge"])?;
@@ -27,18 +27,29 @@ pub(super) fn create(slot: &Slot, nodes: &[NodeOptions]) -> Result<(), LocalErro
     ip(&["-n", &switch, "link", "set", HOST, "master", BRIDGE, "up"])?;
     ip(&["address", "add", &format!("{}/24", slot.gateway()), "dev", &host])?;
     ip(&["link", "set", &host, "up"])?;
-    for index in 0..nodes.len() {
-        let (netns, outer) = (slot.netns(index), format!("node{index}"));
-        ip(&["netns", "add", &netns])?;
-        ip(&["-n", &switch, "link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &netns])?;
-        ip(&["-n", &switch, "link", "set", &outer, "master", BRIDGE, "up"])?;
-        let address = format!("{}/24", slot.node_ip(index));
-        ip(&["-n", &netns, "address", "add", &address, "dev", "eth0"])?;
-        ip(&["-n", &netns, "link", "set", "lo", "up"])?;
-        ip(&["-n", &netns, "link", "set", "eth0", "up"])?;
-        ip(&["-n", &netns, "route", "add", "default", "via", &slot.gateway().to_string()])?;
-    }
-    Ok(())
+    (0..machines).try_for_each(|index| add_machine(slot, index))
+}
+
+fn add_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
+    let (switch, netns, outer) = (slot.switch_netns(), slot.netns(index), slot.switch_port(index));
+    ip(&["netns", "add", &netns])?;
+    ip(&["-n", &switch, "link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &netns])?;
+    ip(&["-n", &switch, "link", "set", &outer, "master", BRIDGE, "up"])?;
+    let address = format!("{}/24", slot.node_ip(index));
+    ip(&["-n", &netns, "address", "add", &address, "dev", "eth0"])?;
+    ip(&["-n", &netns, "link", "set", "lo", "up"])?;
+    // A real machine keeps its MAC address when it reboots. So does this one after `renew_machine`.
+    let mac = format!("02:00:00:00:{:02x}:{index:02x}", slot.number());
+    ip(&["-n", &netns, "link", "set", "eth0", "address", &mac, "up"])?;
+    ip(&["-n", &netns, "route", "add", "default", "via", &slot.gateway().to_string()])
+}
+
+/// Replaces a machine's network namespace with a new one. Its links, routes and packet rules are gone, as after a
+/// reboot.
+pub(super) fn renew_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
+    ip(&["-n", &slot.switch_netns(), "link", "delete", &slot.switch_port(index)])?;
+    ip(&["netns", "delete", &slot.netns(index)])?;
+    add_machine(slot, index)
 }
 
 /// Removes all existing parts of the network. Returns an error message for each part that it could not remove.

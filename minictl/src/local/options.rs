@@ -44,12 +44,17 @@ pub struct Options {
     pub nodes: Vec<NodeOptions>,
     /// Number of API servers. Several of them share the etcd, or are the members of the embedded store.
     pub apiservers: usize,
+    /// Gives each API server a network namespace and an address of its own, as a node has. A test can then cut it off.
+    /// Only the servers' TLS ports can be reached from this machine then.
+    pub has_servers_apart: bool,
     /// Number of schedulers. They all work at the same time.
     pub schedulers: usize,
     /// The store for the cluster's objects: etcd, or the API servers' own.
     pub store: Store,
     /// More flags of every API server.
     pub apiserver_flags: Vec<String>,
+    /// Environment variables of all daemons.
+    pub environment: Vec<(String, String)>,
     /// Port of a registry on this machine, if there is one. The nodes pull missing images of `minipod.local` from it,
     /// at this machine's address in their network and without TLS. The registry may start later than the cluster.
     pub registry_port: Option<u16>,
@@ -64,10 +69,23 @@ impl Options {
             bin_dir: bin_dir.into(),
             nodes,
             apiservers: 1,
+            has_servers_apart: false,
             schedulers: 1,
             store: Store::default(),
             apiserver_flags: Vec::new(),
+            environment: Vec::new(),
             registry_port: None,
         }
+    }
+
+    /// The number of an API server's network namespace, if it has one. The nodes have the first numbers.
+    #[must_use]
+    pub fn machine_of_server(&self, index: usize) -> Option<usize> {
+        self.has_servers_apart.then_some(self.nodes.len() + index)
+    }
+
+    /// The number of network namespaces for nodes and API servers.
+    pub(super) fn machines(&self) -> usize {
+        self.machine_of_server(self.apiservers.max(1)).unwrap_or(self.nodes.len())
     }
 }

@@ -16,14 +16,24 @@ const TAIL_LINES: usize = 15;
 /// The command and environment of a daemon.
 #[derive(Debug, Clone)]
 pub struct Launch {
-    pub(super) program: PathBuf,
-    pub(super) arguments: Vec<String>,
-    pub(super) environment: Vec<(String, String)>,
+    /// The executable file.
+    pub program: PathBuf,
+    /// The arguments, each flag in the form `--NAME=VALUE`.
+    pub arguments: Vec<String>,
+    /// Variables that the daemon gets in addition to those of this process.
+    pub environment: Vec<(String, String)>,
     pub(super) netns: Option<PathBuf>,
     pub(super) log: PathBuf,
 }
 
 impl Launch {
+    /// Gives a flag this value, in place of an earlier one. `None` removes the flag.
+    pub fn set_flag(&mut self, name: &str, value: Option<&str>) {
+        let prefix = format!("--{name}=");
+        self.arguments.retain(|argument| !argument.starts_with(&prefix));
+        self.arguments.extend(value.map(|value| format!("{prefix}{value}")));
+    }
+
     /// Starts the daemon, in its network namespace if it has one. It gets its own process group, so that Ctrl-C on the
     /// terminal does not reach it: minictl ends the daemons in the right order.
     pub(super) fn start(&self) -> Result<Daemon, LocalError> {
@@ -57,8 +67,9 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    pub(super) fn launch(&self) -> Launch {
-        self.launch.clone()
+    /// The command of the daemon. Changes take effect when it is started again.
+    pub fn launch(&mut self) -> &mut Launch {
+        &mut self.launch
     }
 
     /// The daemon's PID.

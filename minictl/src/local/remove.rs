@@ -23,9 +23,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// [`LocalError::Remains`] with all parts that could not be removed.
 pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     end_daemons(slot);
-    end_pods(slot);
+    end_pods(&slot.run(), || cgroups(slot));
     let mut remains = network::remove(slot);
-    remains.extend(remove_cgroups(slot));
+    remains.extend(remove_cgroups(cgroups(slot)));
     remains.extend(unmount(&[slot.run(), slot.data()]));
     for dir in [slot.data(), slot.run()] {
         match fs::remove_dir_all(&dir) {
@@ -38,6 +38,21 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
         }
     }
     if remains.is_empty() { Ok(()) } else { Err(LocalError::Remains(remains.join("\n"))) }
+}
+
+/// Takes from a node what a machine loses when it is switched off: processes, cgroups, mounts, the run directory, and
+/// the state of its network. The node's data directory stays. The caller has ended the agent.
+pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
+    let (run, name) = (slot.node_run_dir(index), slot.node_cgroup(index));
+    let own_cgroups = || cgroups(slot).into_iter().filter(|dir| dir.ends_with(&name)).collect();
+    end_pods(&run, own_cgroups);
+    let mut remains = remove_cgroups(own_cgroups());
+    remains.extend(unmount(&[run.clone(), slot.node_data_dir(index)]));
+    if !remains.is_empty() {
+        return Err(LocalError::Remains(remains.join("\n")));
+    }
+    fs::remove_dir_all(&run).map_err(LocalError::file("remove", &run))?;
+    network::renew_machine(slot, index)
 }
 
 /// Removes every cluster that no running process owns: those left running on purpose, as by `minictl up`, and those
@@ -76,12 +91,11 @@ fn end_daemons(slot: &Slot) {
 }
 
 /// Kills the containers of all pods, and each pod's supervisor (`minipod-podshim`), because they outlive the node
-/// agents. Supervisors are found by the cluster's directory in their command line, and containers by the cluster's
-/// cgroups.
-fn end_pods(slot: &Slot) {
-    let run = format!("{}/", slot.run().display());
+/// agents. Supervisors are found by the directory `run` in their command line, and containers by their cgroups.
+fn end_pods(run: &Path, cgroups: impl Fn() -> Vec<PathBuf>) {
+    let run = format!("{}/", run.display());
     let supervisors = || process::all().into_iter().filter(|(_, command)| command.contains(&run)).map(|(pid, _)| pid);
-    let contained = || cgroups(slot).iter().flat_map(|dir| members(dir)).collect::<Vec<u32>>();
+    let contained = || cgroups().iter().flat_map(|dir| members(dir)).collect::<Vec<u32>>();
     wait(KILL_TIMEOUT, || {
         let left: Vec<u32> = supervisors().filter(|pid| *pid != std::process::id()).chain(contained()).collect();
         left.iter().for_each(|pid| process::signal(*pid, "KILL"));
@@ -125,7 +139,7 @@ fn child_dirs(dir: &Path) -> Vec<PathBuf> {
     entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
 }
 
-fn remove_cgroups(slot: &Slot) -> Vec<String> {
+fn remove_cgroups(roots: Vec<PathBuf>) -> Vec<String> {
     let try_remove = |dir: &Path| {
         fn remove(dir: &Path) {
             child_dirs(dir).iter().for_each(|child| remove(child));
@@ -137,7 +151,7 @@ fn remove_cgroups(slot: &Slot) -> Vec<String> {
         !dir.exists()
     };
     let stays = |dir: &PathBuf| !wait(KILL_TIMEOUT, || try_remove(dir));
-    cgroups(slot).into_iter().filter(stays).map(|dir| format!("cgroup {}", dir.display())).collect()
+    roots.into_iter().filter(stays).map(|dir| format!("cgroup {}", dir.display())).collect()
 }
 
 /// Unmounts everything below `roots`, the deepest mounts first. Returns the mounts that are left.

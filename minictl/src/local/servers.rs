@@ -38,11 +38,15 @@ impl ServerAddresses {
     }
 }
 
-/// Names and addresses for `count` API servers, at least one. Their ports are free now.
-pub(super) fn choose_addresses(host: Ipv4Addr, count: usize) -> Result<Vec<ServerAddresses>, LocalError> {
+/// Names and addresses for `count` API servers, at least one. `host` gives the IP address of each. Their ports are free
+/// now.
+pub(super) fn choose_addresses(
+    host: impl Fn(usize) -> Ipv4Addr,
+    count: usize,
+) -> Result<Vec<ServerAddresses>, LocalError> {
     let addresses = |index: usize| {
         let name = if count <= 1 { "apiserver".to_owned() } else { format!("apiserver-{index}") };
-        let address = || process::free_port().map(|port| SocketAddr::from((host, port)));
+        let address = || process::free_port().map(|port| SocketAddr::from((host(index), port)));
         Ok(ServerAddresses { name, local_port: process::free_port()?, secure: address()?, peer: address()? })
     };
     (0..count.max(1)).map(addresses).collect()
@@ -124,8 +128,9 @@ mod tests {
              --peer-cert-file=/d/certs/apiserver-0.pem --peer-key-file=/d/certs/apiserver-0-key.pem \
              --peer-trusted-ca-file=/d/certs/ca.pem"
         );
-        let names =
-            |count| choose_addresses(Ipv4Addr::LOCALHOST, count).expect("ports").into_iter().map(|server| server.name);
+        let names = |count| {
+            choose_addresses(|_| Ipv4Addr::LOCALHOST, count).expect("ports").into_iter().map(|server| server.name)
+        };
         assert_eq!(names(0).collect::<Vec<_>>(), ["apiserver"]);
         assert_eq!(names(2).collect::<Vec<_>>(), ["apiserver-0", "apiserver-1"]);
     }

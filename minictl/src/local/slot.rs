@@ -125,6 +125,12 @@ impl Slot {
         format!("mp{}s", self.number)
     }
 
+    /// The link that connects a node to the bridge, in the namespace [`Slot::switch_netns`].
+    #[must_use]
+    pub fn switch_port(&self, index: usize) -> String {
+        format!("node{index}")
+    }
+
     /// The common beginning of the names of all nodes' network namespaces.
     #[must_use]
     pub fn netns_prefix(&self) -> String {
