@@ -26,6 +26,9 @@ const SCALARS: &[&str] = &["Time", "MicroTime", "IntOrString"];
 /// Fields whose names prost would turn into bad Rust names (`pod_i_ps`), and the names to use instead.
 const RUST_NAMES: &[(&str, &str)] = &[("podIPs", "pod_ips"), ("hostIPs", "host_ips"), ("podCIDRs", "pod_cidrs")];
 
+/// Fields that exist only in gRPC and in the store. JSON and manifests do not have them.
+const NOT_IN_JSON: &[&str] = &["ObjectMeta.traceparent"];
+
 /// Fields that hold a quantity, or quantities by resource name.
 const QUANTITIES: &[&str] = &[
     "ResourceRequirements.limits",
@@ -223,7 +226,7 @@ fn fail(message: &str) -> ! {
 
 /// Fails the build if one of the tables above names a field that core.proto does not have.
 fn check_tables(messages: &[DescriptorProto]) {
-    for entry in QUANTITIES.iter().chain(ALWAYS).chain(BOXED) {
+    for entry in QUANTITIES.iter().chain(ALWAYS).chain(BOXED).chain(NOT_IN_JSON) {
         let (message, field) = entry.split_once('.').expect("Message.field");
         let known = messages.iter().any(|m| m.name() == message && m.field.iter().any(|f| f.name() == field));
         if !known {
@@ -272,7 +275,14 @@ fn shape(message: &DescriptorProto, field: &FieldDescriptorProto) -> Shape {
     }
 }
 
+fn is_in_json(message: &DescriptorProto, field: &FieldDescriptorProto) -> bool {
+    !NOT_IN_JSON.contains(&format!("{}.{}", message.name(), field.name()).as_str())
+}
+
 fn serde_attribute(message: &DescriptorProto, field: &FieldDescriptorProto) -> String {
+    if !is_in_json(message, field) {
+        return "#[serde(skip)]".to_owned();
+    }
     let shape = shape(message, field);
     let mut parts = vec![format!("rename = \"{}\"", field.name())];
     if !ALWAYS.contains(&format!("{}.{}", message.name(), field.name()).as_str()) {
@@ -308,7 +318,7 @@ fn schema(messages: &[DescriptorProto]) -> String {
     let mut text = String::new();
     for message in messages.iter().filter(|message| !SCALARS.contains(&message.name())) {
         text += &format!("static {}: Message = Message {{ name: {:?}, fields: &[\n", ident(message), message.name());
-        for field in &message.field {
+        for field in message.field.iter().filter(|field| is_in_json(message, field)) {
             let shape = shape(message, field);
             let cardinality = match (shape.list, shape.map) {
                 (true, _) => "List",

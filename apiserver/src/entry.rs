@@ -23,6 +23,9 @@ pub struct Entry {
     /// The revision of the last change of the spec. After a restart the server may know only a later revision, at which
     /// the spec was the same.
     pub spec_revision: i64,
+    /// The time at which the store reported the object's creation to the cache, in microseconds since 1970. 0 if the
+    /// cache did not follow the store at that time.
+    pub committed_us: u64,
 }
 
 impl Entry {
@@ -44,7 +47,7 @@ impl Entry {
         }
         object.shrink_to_fit();
         let inner = with_revision(value, revision);
-        Ok(Entry { object, key: key.to_owned(), inner, revision, spec_revision: revision })
+        Ok(Entry { object, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0 })
     }
 
     /// Makes an entry without decoding: `object` must be what `value` decodes to.
@@ -59,7 +62,7 @@ impl Entry {
         }
         object.shrink_to_fit();
         let inner = append_revision(value, revision);
-        Entry { object, key: key.to_owned(), inner, revision, spec_revision: revision }
+        Entry { object, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0 }
     }
 
     /// The last state of an object that was deleted at a revision.
@@ -69,7 +72,7 @@ impl Entry {
             meta.resource_version = revision.to_string();
         }
         let inner = with_revision(&self.inner, revision);
-        Entry { object, key: self.key.clone(), inner, revision, spec_revision: self.spec_revision }
+        Entry { object, key: self.key.clone(), inner, revision, ..*self }
     }
 
     /// The node of a bound pod; empty for everything else.

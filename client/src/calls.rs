@@ -7,11 +7,12 @@ use minipod_proto::v1::explaining_client::ExplainingClient;
 use minipod_proto::v1::node_access_client::NodeAccessClient;
 use minipod_proto::v1::objects_client::ObjectsClient;
 use minipod_proto::v1::scheduling_client::SchedulingClient;
+use minipod_proto::v1::timelines_client::TimelinesClient;
 use minipod_proto::v1::{
     AcceptNodeRequest, BindBatchRequest, BindBatchResponse, CreateManyRequest, CreateRequest, CreateResult,
     DeleteRequest, EvictRequest, ExplainRequest, Explanation, FitRequest, FitResponse, GetRequest, ListRequest, Object,
     ObjectMeta, PatchRequest, Pod, PreemptRequest, PreemptResponse, ReportUnschedulableRequest, ResizeRequest,
-    SchedulerMessage, SchedulerQuestion, UpdateRequest,
+    SchedulerMessage, SchedulerQuestion, Timeline, TimelineRequest, UpdateRequest,
 };
 use minipod_proto::{Kind, Resource};
 use prost::Message;
@@ -259,6 +260,20 @@ impl Client {
         })?;
         let missing = || ClientError::Answer { operation: operation.clone(), message: "it has no object".to_owned() };
         Ok((typed(answer.object.ok_or_else(missing)?, || operation)?, answer.gone))
+    }
+
+    /// Reads the times of a pod's start that its status does not have.
+    ///
+    /// # Errors
+    /// `NotFound`, `Refused` for another uid, `Unsupported` from an API server of version 0.1.0, and the errors that
+    /// every call has.
+    pub async fn timeline(&self, request: TimelineRequest) -> Result<Timeline, ClientError> {
+        let operation = Operation::new("get the timeline of", subject(Kind::Pod, &request.namespace, &request.pod));
+        let call = |channel| {
+            let request = request.clone();
+            async move { TimelinesClient::new(channel).get(request).await }
+        };
+        self.call(operation, Retry::Always, call).await
     }
 
     /// Lets a node that has pods of another cluster join this one. The node ends its pods that do not exist in this

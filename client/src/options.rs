@@ -33,6 +33,9 @@ pub struct Options {
     pub token: Option<Secret>,
     /// The user to act as.
     pub impersonation: Option<Impersonation>,
+    /// The trace that the client's requests belong to, as a traceparent of W3C Trace Context. Pods that the client
+    /// creates join this trace.
+    pub traceparent: Option<String>,
     /// Gets each warning that a server adds to an answer.
     pub on_warning: fn(&str),
 }
@@ -49,6 +52,7 @@ impl Default for Options {
             config: None,
             token: None,
             impersonation: None,
+            traceparent: None,
             on_warning: |warning| tracing::warn!(warning, "the API server warns"),
         }
     }

@@ -21,7 +21,7 @@ use crate::{
 /// The header with a bearer token.
 const AUTHORIZATION: &str = "authorization";
 
-/// A connection that adds headers to each request: the bearer token, and the user that the client acts as.
+/// A connection that adds headers to each request: the bearer token, the user that the client acts as, and the trace.
 pub(crate) type Transport = InterceptedService<Channel, Headers>;
 
 /// The headers of each request.
@@ -68,6 +68,9 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
     if let Some(Impersonation { user, groups }) = &options.impersonation {
         headers.add(IMPERSONATE_USER, user).map_err(bad)?;
         groups.iter().try_for_each(|group| headers.add(IMPERSONATE_GROUP, group)).map_err(bad)?;
+    }
+    if let Some(traceparent) = &options.traceparent {
+        headers.add(minipod_daemon::trace::HEADER, traceparent).map_err(bad)?;
     }
     if !address.starts_with("https://") {
         let endpoint = Endpoint::from_shared(address.to_owned()).map_err(|error| bad(error.to_string()))?;

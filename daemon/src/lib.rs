@@ -1,7 +1,7 @@
-//! Code that all of minipod's daemons share: logging and traces (`telemetry`), the orderly shutdown (`shutdown`),
-//! `/healthz` and `/metrics` (`http`, `metrics`), delays between retries (`backoff`), connections for many small calls
-//! (`coalesce`, `window`), the limit of open files (`open_file_limit`), the allocator's settings (`memory`), the
-//! machine's clocks (`clock`), panics (`panics`), and the texts of errors (`report`).
+//! Code that all of minipod's daemons share: logging and traces (`telemetry`, `trace`), the orderly shutdown
+//! (`shutdown`), `/healthz` and `/metrics` (`http`, `metrics`), delays between retries (`backoff`), connections for
+//! many small calls (`coalesce`, `window`), the limit of open files (`open_file_limit`), the allocator's settings
+//! (`memory`), the machine's clocks (`clock`), panics (`panics`), and the texts of errors (`report`).
 #![deny(unsafe_code)]
 
 pub mod backoff;
@@ -16,4 +16,5 @@ pub mod panics;
 pub mod report;
 pub mod shutdown;
 pub mod telemetry;
+pub mod trace;
 pub mod window;

@@ -2,24 +2,33 @@
 //!
 //! `RUST_LOG` filters the log, and `MINIPOD_LOG_FORMAT` sets its format. If the variables of the OpenTelemetry
 //! specification name a collector, the daemon also sends traces to it, as OTLP over gRPC. An example is
-//! `OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:4317`. The traces have the spans that pass the same filter as the log.
-//! The daemon uses TLS for an address that begins with `https://` or has no scheme. A wrong value of these variables is
-//! only a warning, because a daemon also works without a collector.
+//! `OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:4317`. The traces have the spans of [`crate::trace`], whatever
+//! `RUST_LOG` says. A wrong value of these variables is only a warning, because a daemon also works without a
+//! collector. docs/tracing.md lists the variables.
 
 use std::error::Error;
 use std::io::IsTerminal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::SdkTracerProvider;
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider, SpanData};
 use rustls::RootCertStore;
-use tonic::transport::{Certificate, ClientTlsConfig};
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry};
+
+/// The collector's address if `OTEL_TRACES_EXPORTER` asks for OTLP and no variable names an address.
+const DEFAULT_ENDPOINT: &str = "http://localhost:4317";
+/// The service of the spans that the agent sends for the supervisors of its pods.
+const SUPERVISOR: &str = "minipod-podshim";
 
 /// Settings for traces, from the variables of the OpenTelemetry specification. An empty variable counts as unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,16 +38,23 @@ struct Collector {
     /// File with the certificate authority to trust instead of those of the system:
     /// `OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE`, or else `OTEL_EXPORTER_OTLP_CERTIFICATE`.
     authority: Option<PathBuf>,
+    /// Files with the daemon's certificate and key for the collector: `OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE` and
+    /// `OTEL_EXPORTER_OTLP_CLIENT_KEY`, or their forms for traces.
+    login: Option<(PathBuf, PathBuf)>,
+    /// The value of `OTEL_EXPORTER_OTLP_PROTOCOL`, or of its form for traces, if it is not `grpc`.
+    other_protocol: Option<String>,
     /// Whether the environment names the service: `OTEL_SERVICE_NAME`, or `service.name` in `OTEL_RESOURCE_ATTRIBUTES`.
     names_service: bool,
 }
 
 impl Collector {
-    /// Reads the settings. `None` if the daemon must not send traces, because there is no endpoint or
-    /// `OTEL_SDK_DISABLED` is `true`.
+    /// Reads the settings. `None` if the daemon must not send traces, because there is no endpoint,
+    /// `OTEL_SDK_DISABLED` is `true`, or `OTEL_TRACES_EXPORTER` does not name `otlp`.
     fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Option<Collector> {
         let non_empty = |name: &str| variable(name).filter(|value| !value.trim().is_empty());
-        if non_empty("OTEL_SDK_DISABLED").is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+        let is = |value: &str, word: &str| value.trim().eq_ignore_ascii_case(word);
+        let wants_otlp = non_empty("OTEL_TRACES_EXPORTER").map(|list| list.split(',').any(|name| is(name, "otlp")));
+        if wants_otlp == Some(false) || non_empty("OTEL_SDK_DISABLED").is_some_and(|value| is(&value, "true")) {
             return None;
         }
         let trace_setting = |name: &str| {
@@ -47,9 +63,14 @@ impl Collector {
         };
         let attributes = non_empty("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
         let is_name = |pair: &str| pair.split_once('=').is_some_and(|(key, _)| key.trim() == "service.name");
+        let endpoint = trace_setting("ENDPOINT").or_else(|| wants_otlp.map(|_| DEFAULT_ENDPOINT.to_owned()))?;
+        let is_plain = !endpoint.contains("://") && trace_setting("INSECURE").is_some_and(|value| is(&value, "true"));
+        let file = |name: &str| trace_setting(name).map(PathBuf::from);
         Some(Collector {
-            endpoint: trace_setting("ENDPOINT")?,
-            authority: trace_setting("CERTIFICATE").map(PathBuf::from),
+            endpoint: if is_plain { format!("http://{endpoint}") } else { endpoint },
+            authority: file("CERTIFICATE"),
+            login: file("CLIENT_CERTIFICATE").zip(file("CLIENT_KEY")),
+            other_protocol: trace_setting("PROTOCOL").filter(|protocol| !is(protocol, "grpc")),
             names_service: non_empty("OTEL_SERVICE_NAME").is_some() || attributes.split(',').any(is_name),
         })
     }
@@ -79,9 +100,16 @@ pub enum TelemetryError {
         #[source]
         source: ExporterBuildError,
     },
-    /// The authority of the collector's certificate cannot be read.
-    #[error("OTEL_EXPORTER_OTLP_CERTIFICATE {}; name a PEM file", file.display())]
+    /// The environment asks for OTLP over HTTP.
+    #[error(
+        "OTEL_EXPORTER_OTLP_PROTOCOL {0:?}: only grpc is supported; name the collector's port for gRPC, often 4317"
+    )]
+    Protocol(String),
+    /// A certificate or key for the connection to the collector cannot be read.
+    #[error("OTEL_EXPORTER_OTLP_{setting} {}; name a PEM file", file.display())]
     Certificate {
+        /// The end of the variable's name.
+        setting: &'static str,
         /// The value of the variable.
         file: PathBuf,
         /// The system's reason.
@@ -93,8 +121,37 @@ pub enum TelemetryError {
     Twice,
 }
 
-/// Keeps spans until the exporter sends them. A process has one provider, because it has one subscriber.
-static TRACES: OnceLock<SdkTracerProvider> = OnceLock::new();
+/// Makes the spans of one service, and keeps them until the exporter sends them.
+struct Traces {
+    provider: SdkTracerProvider,
+    tracer: SdkTracer,
+    collector: Collector,
+}
+
+impl Traces {
+    /// `service` replaces the name of this process's service.
+    fn new(collector: Collector, service: Option<&'static str>) -> Result<Traces, TelemetryError> {
+        let provider = exporter(collector.clone(), service)?;
+        Ok(Traces { tracer: provider.tracer("minipod"), provider, collector })
+    }
+}
+
+/// The traces of this process. Not set if the process sends none.
+static TRACES: OnceLock<Traces> = OnceLock::new();
+/// The traces of the pods' supervisors. A provider has only one service, so they need a second one.
+static SUPERVISOR_TRACES: OnceLock<Option<Traces>> = OnceLock::new();
+
+/// The tracer of this process, if it sends traces.
+pub(crate) fn tracer() -> Option<&'static SdkTracer> {
+    TRACES.get().map(|traces| &traces.tracer)
+}
+
+/// The tracer for the pods' supervisors, if this process sends traces. Call this function within a tokio runtime.
+pub(crate) fn supervisor_tracer() -> Option<&'static SdkTracer> {
+    let collector = &TRACES.get()?.collector;
+    let traces = SUPERVISOR_TRACES.get_or_init(|| Traces::new(collector.clone(), Some(SUPERVISOR)).ok());
+    traces.as_ref().map(|traces| &traces.tracer)
+}
 
 /// Sends the process's log to stderr: level info unless `RUST_LOG` says otherwise, as text or, with
 /// `MINIPOD_LOG_FORMAT=json`, as one JSON object a line. Also begins to send traces if the environment names a
@@ -108,19 +165,19 @@ pub fn init() -> Result<(), TelemetryError> {
     let filter =
         EnvFilter::try_new(directives).map_err(|source| TelemetryError::Filter { value: value.clone(), source })?;
     let lines = log_lines(&std::env::var("MINIPOD_LOG_FORMAT").unwrap_or_default())?;
-    let (provider, problem) = match Collector::from_variables(|name| std::env::var(name).ok()).map(exporter) {
-        Some(Ok(provider)) => (Some(provider), None),
-        Some(Err(problem)) => (None, Some(problem)),
-        None => (None, None),
-    };
-    let spans = provider.map(|provider| {
-        let tracer = provider.tracer("minipod");
-        // `set` fails only in a second call of `init`, and `try_init` below reports that.
-        let _ = TRACES.set(provider);
-        tracing_opentelemetry::layer().with_tracer(tracer)
-    });
-    let layers = lines.and_then(spans);
-    tracing_subscriber::registry().with(layers.with_filter(filter)).try_init().map_err(|_| TelemetryError::Twice)?;
+    let mut layers = vec![lines.with_filter(filter).boxed()];
+    let collector = Collector::from_variables(|name| std::env::var(name).ok());
+    let mut problem = None;
+    match collector.map(|collector| Traces::new(collector, None)) {
+        Some(Ok(traces)) => {
+            layers.push(span_layer(traces.tracer.clone()));
+            // `set` fails only in a second call of `init`, and `try_init` below reports that.
+            let _ = TRACES.set(traces);
+        }
+        Some(Err(error)) => problem = Some(error),
+        None => {}
+    }
+    tracing_subscriber::registry().with(layers).try_init().map_err(|_| TelemetryError::Twice)?;
     if let Some(problem) = problem {
         let reason = problem.source().map(ToString::to_string).unwrap_or_default();
         tracing::warn!(reason, "traces are not sent: {problem}");
@@ -130,11 +187,19 @@ pub fn init() -> Result<(), TelemetryError> {
 
 /// Sends the remaining traces. Call this at the very end of the process. It blocks for a moment.
 pub fn flush() {
-    if let Some(provider) = TRACES.get()
-        && let Err(error) = provider.shutdown()
-    {
-        tracing::debug!(%error, "some traces were not sent");
+    for traces in TRACES.get().into_iter().chain(SUPERVISOR_TRACES.get().into_iter().flatten()) {
+        if let Err(error) = traces.provider.shutdown() {
+            tracing::debug!(%error, "some traces were not sent");
+        }
     }
+}
+
+/// The layer that passes the spans of [`crate::trace`] to OpenTelemetry.
+fn span_layer(tracer: SdkTracer) -> Box<dyn Layer<Registry> + Send + Sync> {
+    let layer = tracing_opentelemetry::layer().with_tracer(tracer);
+    // One function makes all spans, so their place in the code says nothing.
+    let layer = layer.with_location(false).with_target(false).with_threads(false).with_tracked_inactivity(false);
+    layer.with_filter(Targets::new().with_target(crate::trace::TARGET, LevelFilter::INFO)).boxed()
 }
 
 fn log_lines(format: &str) -> Result<Box<dyn Layer<Registry> + Send + Sync>, TelemetryError> {
@@ -146,28 +211,71 @@ fn log_lines(format: &str) -> Result<Box<dyn Layer<Registry> + Send + Sync>, Tel
     }
 }
 
-fn exporter(collector: Collector) -> Result<SdkTracerProvider, TelemetryError> {
-    let Collector { endpoint, authority, names_service } = collector;
+fn exporter(collector: Collector, service: Option<&'static str>) -> Result<SdkTracerProvider, TelemetryError> {
+    if let Some(protocol) = collector.other_protocol {
+        return Err(TelemetryError::Protocol(protocol));
+    }
+    let endpoint = collector.endpoint.clone();
     let builder = SpanExporter::builder().with_tonic().with_endpoint(&endpoint);
     let builder =
-        if endpoint.starts_with("http://") { builder } else { builder.with_tls_config(tls_config(authority)?) };
+        if endpoint.starts_with("http://") { builder } else { builder.with_tls_config(tls_config(&collector)?) };
     let exporter = builder.build().map_err(|source| TelemetryError::Endpoint { endpoint, source })?;
+    let exporter = LoggingExporter { exporter, is_failing: AtomicBool::new(false) };
     // The builder reads the service's name and attributes from the environment.
-    let resource = Resource::builder();
-    let resource = if names_service { resource } else { resource.with_service_name(program_name()) };
+    let resource = match service {
+        Some(service) => Resource::builder().with_service_name(service),
+        None if collector.names_service => Resource::builder(),
+        None => Resource::builder().with_service_name(program_name()),
+    };
     Ok(SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource.build()).build())
 }
 
-/// TLS settings that accept certificates of this authority. Without an authority, they accept those of the authorities
-/// that the system trusts.
-fn tls_config(authority: Option<PathBuf>) -> Result<ClientTlsConfig, TelemetryError> {
-    if let Some(file) = authority {
-        let pem = std::fs::read(&file).map_err(|source| TelemetryError::Certificate { file, source })?;
-        return Ok(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)));
+/// An exporter that logs when the collector stops taking spans, and when it takes them again.
+#[derive(Debug)]
+struct LoggingExporter {
+    exporter: SpanExporter,
+    is_failing: AtomicBool,
+}
+
+impl opentelemetry_sdk::trace::SpanExporter for LoggingExporter {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        let result = self.exporter.export(batch).await;
+        match (&result, self.is_failing.swap(result.is_err(), Ordering::Relaxed)) {
+            (Err(error), false) => {
+                tracing::warn!(%error, "the collector takes no traces; spans are lost until it does")
+            }
+            (Ok(()), true) => tracing::info!("the collector takes traces again"),
+            _ => {}
+        }
+        result
+    }
+
+    fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
+        self.exporter.shutdown_with_timeout(timeout)
+    }
+
+    fn set_resource(&mut self, resource: &Resource) {
+        self.exporter.set_resource(resource);
+    }
+}
+
+/// TLS settings that accept certificates of the collector's authority. Without an authority, they accept those of the
+/// authorities that the system trusts.
+fn tls_config(collector: &Collector) -> Result<ClientTlsConfig, TelemetryError> {
+    let read = |setting, file: &Path| {
+        std::fs::read(file).map_err(|source| TelemetryError::Certificate { setting, file: file.to_owned(), source })
+    };
+    let mut config = ClientTlsConfig::new();
+    if let Some((certificate, key)) = &collector.login {
+        config =
+            config.identity(Identity::from_pem(read("CLIENT_CERTIFICATE", certificate)?, read("CLIENT_KEY", key)?));
+    }
+    if let Some(file) = &collector.authority {
+        return Ok(config.ca_certificate(Certificate::from_pem(read("CERTIFICATE", file)?)));
     }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    Ok(ClientTlsConfig::new().trust_anchors(roots.roots))
+    Ok(config.trust_anchors(roots.roots))
 }
 
 /// The name of the executable.
@@ -178,13 +286,11 @@ fn program_name() -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{TraceService, TraceServiceServer};
     use opentelemetry_proto::tonic::collector::trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse};
     use tokio::sync::mpsc;
     use tokio_stream::wrappers::TcpListenerStream;
-    use tonic::transport::{Identity, Server, ServerTlsConfig};
+    use tonic::transport::{Server, ServerTlsConfig};
     use tonic::{Request, Response, Status};
 
     use super::*;
@@ -204,26 +310,29 @@ mod tests {
     }
 
     /// Sends one span to a collector and checks that it arrives. `scheme`: the beginning of the collector's address.
-    /// `identity`: the certificate and key for TLS, if any.
-    async fn assert_span_arrives(scheme: &str, identity: Option<(&str, Identity)>) {
+    /// `identity`: the certificate and key for TLS, if any. Both sides use them.
+    async fn assert_span_arrives(scheme: &str, identity: Option<(&str, &str)>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let endpoint = format!("{scheme}{}", listener.local_addr().expect("bound"));
         let (sender, mut received) = mpsc::channel(4);
         let mut server = Server::builder();
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let authority = identity.map(|(pem, identity)| {
-            let tls = ServerTlsConfig::new().identity(identity);
-            server = std::mem::take(&mut server).tls_config(tls).expect("a certificate with its key");
-            std::fs::write(dir.path().join("ca.pem"), pem).expect("written");
-            dir.path().join("ca.pem")
-        });
+        let mut collector = Collector { endpoint, ..Collector::default() };
+        if let Some((pem, key)) = identity {
+            let tls = ServerTlsConfig::new().identity(Identity::from_pem(pem, key));
+            server = server.tls_config(tls.client_ca_root(Certificate::from_pem(pem))).expect("a certificate");
+            let (pem_file, key_file) = (dir.path().join("own.pem"), dir.path().join("own.key"));
+            std::fs::write(&pem_file, pem).and_then(|()| std::fs::write(&key_file, key)).expect("written");
+            (collector.authority, collector.login) = (Some(pem_file.clone()), Some((pem_file, key_file)));
+        }
         let server = server.add_service(TraceServiceServer::new(TestCollector(sender)));
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
 
-        let provider = exporter(Collector { endpoint, authority, names_service: false }).expect("the address is good");
-        let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
+        let provider = exporter(collector, None).expect("the address is good");
+        let layer = span_layer(provider.tracer("test"));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
-            tracing::info_span!("bind", pod = "default/web").in_scope(|| tracing::info!("decided"));
+            drop(tracing::info_span!("of a library"));
+            drop(tracing::info_span!(target: crate::trace::TARGET, "bind", pod = "default/web"));
         });
         let flushed = tokio::task::spawn_blocking(move || provider.shutdown()).await.expect("no panic");
         flushed.expect("the collector answers");
@@ -246,7 +355,7 @@ mod tests {
         let (pem, key) = (generated.cert.pem(), generated.signing_key.serialize_pem());
         // An address without a scheme means TLS, as in the OpenTelemetry specification.
         for scheme in ["https://", ""] {
-            assert_span_arrives(scheme, Some((&pem, Identity::from_pem(&pem, &key)))).await;
+            assert_span_arrives(scheme, Some((&pem, &key))).await;
         }
     }
 
@@ -270,6 +379,20 @@ mod tests {
             ("EXPORTER_OTLP_ENDPOINT=a EXPORTER_OTLP_TRACES_ENDPOINT=", to("a")),
             ("EXPORTER_OTLP_ENDPOINT=a SDK_DISABLED=True", None),
             ("EXPORTER_OTLP_ENDPOINT=a SDK_DISABLED=false", to("a")),
+            ("EXPORTER_OTLP_ENDPOINT=a TRACES_EXPORTER=none", None),
+            ("EXPORTER_OTLP_ENDPOINT=a TRACES_EXPORTER=console,otlp", to("a")),
+            ("TRACES_EXPORTER=otlp", to(DEFAULT_ENDPOINT)),
+            ("EXPORTER_OTLP_ENDPOINT=a EXPORTER_OTLP_INSECURE=true", to("http://a")),
+            ("EXPORTER_OTLP_ENDPOINT=https://a EXPORTER_OTLP_INSECURE=true", to("https://a")),
+            ("EXPORTER_OTLP_ENDPOINT=a EXPORTER_OTLP_PROTOCOL=http/json EXPORTER_OTLP_TRACES_PROTOCOL=grpc", to("a")),
+            (
+                "EXPORTER_OTLP_ENDPOINT=a EXPORTER_OTLP_PROTOCOL=http/json",
+                to("a").map(|plain| Collector { other_protocol: Some("http/json".into()), ..plain }),
+            ),
+            (
+                "EXPORTER_OTLP_ENDPOINT=a EXPORTER_OTLP_CLIENT_CERTIFICATE=c EXPORTER_OTLP_TRACES_CLIENT_KEY=k",
+                to("a").map(|plain| Collector { login: Some(("c".into(), "k".into())), ..plain }),
+            ),
             ("EXPORTER_OTLP_ENDPOINT=a SERVICE_NAME=", to("a")),
             ("EXPORTER_OTLP_ENDPOINT=a SERVICE_NAME=x", named.clone()),
             ("EXPORTER_OTLP_ENDPOINT=a RESOURCE_ATTRIBUTES=k=v,service.name=x", named),
@@ -283,12 +406,15 @@ mod tests {
     async fn a_wrong_collector_or_format_is_said() {
         let exporter_for = |endpoint: &str, authority: Option<&str>| {
             let (endpoint, authority) = (endpoint.to_owned(), authority.map(PathBuf::from));
-            exporter(Collector { endpoint, authority, names_service: false })
+            exporter(Collector { endpoint, authority, ..Collector::default() }, None)
         };
         let error = exporter_for("not a url", None).expect_err("refused").to_string();
         assert!(error.contains("not a url") && error.contains("http://127.0.0.1:4317"), "{error}");
         let error = exporter_for("https://127.0.0.1:1", Some("/nowhere.pem")).expect_err("refused").to_string();
         assert!(error.contains("/nowhere.pem") && error.contains("PEM"), "{error}");
+        let over_http = Collector { other_protocol: Some("http/json".into()), ..Collector::default() };
+        let error = exporter(over_http, None).expect_err("refused").to_string();
+        assert!(error.contains("http/json") && error.contains("only grpc"), "{error}");
         let error = log_lines("xml").map(|_| ()).expect_err("refused").to_string();
         assert!(error.contains("only text and json"), "{error}");
     }

@@ -6,6 +6,7 @@
 //! | `run` | lists and watches the cluster, passes events to `plan`, and sends the bindings that `plan` proposes |
 //! | `claims` | makes sure that a pod goes to the node that has the data of its volume claims |
 //! | `answer` | answers the API server's questions for `minictl why` and `minictl fit` |
+//! | `spans` | adds the scheduler's spans to the traces of pods |
 //! | `cases` | compares decisions with known results |
 //! | `sim` | compares scheduling strategies in virtual time. The daemon does not use it |
 //!
@@ -18,3 +19,4 @@ pub mod claims;
 pub mod plan;
 pub mod run;
 pub mod sim;
+mod spans;

@@ -33,6 +33,7 @@ use crate::plan::needs::NeedsError;
 use crate::plan::{
     BATCH, Binding, Budget, Event, Eviction, NodeInfo, Outcome, Planner, PodInfo, Report, Settings, Step,
 };
+use crate::spans::Spans;
 
 /// The loop plans nothing new while this many requests are under way: the API server commits one batch of bindings, one
 /// is on its way, and the scheduler decides the next. More batches would be smaller, and would be decided with older
@@ -151,6 +152,7 @@ struct Loop {
     name: String,
     planner: Planner,
     claims: Claims,
+    spans: Spans,
     requests: JoinSet<RequestResult>,
     /// Failed reports that wait for their repetition. The loop does not wait for them.
     failed_reports: JoinSet<Vec<Report>>,
@@ -181,6 +183,7 @@ pub async fn run(
         name: settings.name.clone(),
         planner: Planner::new(settings),
         claims: Claims::default(),
+        spans: Spans::default(),
         requests: JoinSet::new(),
         failed_reports: JoinSet::new(),
         metrics: Metrics::new(registry),
@@ -281,6 +284,7 @@ impl Loop {
     }
 
     fn handle_pod(&mut self, delta: Delta<Pod>) {
+        self.spans.follow(&delta, &self.name);
         match delta {
             Delta::Added(pod) => {
                 self.observe_pod(&pod);
@@ -456,6 +460,7 @@ impl Loop {
 
     fn bind(&mut self, bindings: Vec<Binding>, mode: Mode) {
         self.metrics.decided.add(bindings.len() as u64);
+        self.spans.add_events("proposed", bindings.iter().map(|binding| (&*binding.uid, binding.node.as_str())));
         let items = bindings.iter().map(|binding| Item {
             namespace: binding.namespace.clone(),
             pod: binding.pod.to_string(),
@@ -495,6 +500,7 @@ impl Loop {
     }
 
     fn report(&mut self, reports: Vec<Report>) {
+        self.spans.add_events("unschedulable", reports.iter().map(|report| (&*report.uid, report.message.as_str())));
         let with_claims = |report: &Report| {
             let claim_reason = self.claims.waiting_reason(&report.uid);
             // `claim_reason` is empty for a pod without claims, and every message contains the empty string.

@@ -10,8 +10,8 @@ use minipod_proto::{
         AcceptNodeRequest, AgentMessage, BindBatchRequest, CopyFrame, CreateJoinTokenRequest, CreateManyRequest,
         CreateRequest, CreateTokenRequest, DeleteRequest, EvictRequest, ExecFrame, ExplainRequest, FitRequest,
         GetRequest, ListRequest, LogsRequest, Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest,
-        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, UpdateRequest, WatchRequest, agent_message,
-        copy_frame, exec_frame, port_frame,
+        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, TimelineRequest, UpdateRequest, WatchRequest,
+        agent_message, copy_frame, exec_frame, port_frame,
     },
 };
 use prost::{DecodeError, Message};
@@ -178,6 +178,11 @@ pub fn needs(path: &str) -> Option<Needs> {
                 Ok(distinct(namespaces, |namespace| Right { namespace, ..own("fit", "schedulings") }))
             }),
             "Explaining/Answer" => Rights(|_| Ok(vec![own("update", "schedulings")])),
+
+            "Timelines/Get" => Rights(|bytes| {
+                let request = TimelineRequest::decode(bytes)?;
+                Ok(vec![of_pod("get", "", request.namespace, request.pod)])
+            }),
 
             "NodeAccess/Accept" => Rights(|bytes| {
                 let AcceptNodeRequest { node } = AcceptNodeRequest::decode(bytes)?;

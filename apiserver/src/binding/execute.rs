@@ -15,7 +15,10 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use minipod_daemon::backoff::Backoff;
+use minipod_daemon::{
+    backoff::Backoff,
+    trace::{self, Span},
+};
 use minipod_proto::{
     Kind,
     v1::{BindResult, Object, Pod, bind_batch_request::Item, bind_result::Code},
@@ -224,7 +227,9 @@ impl Binder {
     /// Writes one batch in a transaction, and repeats it until each item is bound or refused.
     async fn bind_batch(&self, batch: Vec<Candidate>, all_or_none: bool) -> Results {
         let mut contention = Contention::default();
+        let spans = begin_spans(&batch);
         let done = self.bind_with_retries(batch, &mut contention, all_or_none).await;
+        end_spans(spans, &done);
         self.release(contention).await;
         done
     }
@@ -490,6 +495,27 @@ impl Binder {
             batch.clear();
         }
         batch.retain(|candidate| !settled.contains(&candidate.index));
+    }
+}
+
+/// Begins a span for each pod that has a trace, by the position of its item in the request.
+fn begin_spans(batch: &[Candidate]) -> BTreeMap<usize, Span> {
+    if !trace::is_on() {
+        return BTreeMap::new();
+    }
+    let begin = |candidate: &Candidate| {
+        let span = Span::child("bind", &candidate.pod.object.meta().traceparent);
+        span.set(trace::NODE, candidate.node());
+        (candidate.index, span)
+    };
+    batch.iter().map(begin).collect()
+}
+
+fn end_spans(spans: BTreeMap<usize, Span>, results: &Results) {
+    for (index, result) in results {
+        if let Some(span) = spans.get(index).filter(|_| result.code() != Code::Bound) {
+            span.fail(&format_args!("{}: {}", result.code().as_str_name(), result.message));
+        }
     }
 }
 

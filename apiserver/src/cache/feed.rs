@@ -107,6 +107,7 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
 async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Result<(), StoreError> {
     storage.cluster().await?;
     let locked = cache.locked();
+    cache.set_replayed_until(storage.revision().await?);
     let mut feed = storage.feed(cache.revision() + 1).await?;
     loop {
         let trouble = cache.trouble().is_some();

@@ -183,6 +183,10 @@ impl Cache {
         self.trouble.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    fn set_replayed_until(&self, revision: i64) {
+        self.write().replayed_until = revision;
+    }
+
     fn set_trouble(&self, trouble: Option<String>) {
         *self.trouble.write().unwrap_or_else(PoisonError::into_inner) = trouble;
     }

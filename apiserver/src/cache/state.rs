@@ -73,7 +73,14 @@ impl Change {
 /// A placeholder, so that [`Change::last`] need not panic. It is never used, because every change has a state.
 static NOTHING: std::sync::LazyLock<Arc<Entry>> = std::sync::LazyLock::new(|| {
     let object = Object::empty(Kind::Pod);
-    Arc::new(Entry { object, key: String::new(), inner: bytes::Bytes::new(), revision: 0, spec_revision: 0 })
+    Arc::new(Entry {
+        object,
+        key: String::new(),
+        inner: bytes::Bytes::new(),
+        revision: 0,
+        spec_revision: 0,
+        committed_us: 0,
+    })
 });
 
 /// The objects of one kind, and the watchers of that kind.
@@ -91,6 +98,9 @@ pub(super) struct KindState {
 
 pub(super) struct State {
     pub revision: i64,
+    /// The store's revision when the cache began its present watch. Changes up to it arrive late, so the time of their
+    /// arrival says nothing.
+    pub replayed_until: i64,
     limits: Limits,
     kinds: [KindState; Kind::ALL.len()],
     pub history: History,
@@ -307,6 +317,7 @@ impl State {
     pub fn new(limits: Limits) -> State {
         State {
             revision: 0,
+            replayed_until: 0,
             limits,
             kinds: std::array::from_fn(|_| KindState::new()),
             history: History::default(),
@@ -453,7 +464,7 @@ impl State {
     /// Applies changes and sends their events. Returns the number of watches that it has ended, because their clients
     /// were too slow or gone.
     pub fn apply(&mut self, decoded: Vec<Decoded>, revision: i64) -> u64 {
-        let mut cut = 0;
+        let (mut cut, now_us) = (0, minipod_daemon::clock::wall_us());
         let mut decoded = decoded.into_iter().peekable();
         while let Some(first) = decoded.next() {
             let at = first.revision;
@@ -463,7 +474,8 @@ impl State {
             }
             // After a break of the feed, the store may repeat changes that the cache has already.
             if at > self.revision {
-                cut += self.apply_transaction(group, at);
+                let seen_us = if at > self.replayed_until { now_us } else { 0 };
+                cut += self.apply_transaction(group, at, seen_us);
                 self.revision = at;
             }
         }
@@ -471,14 +483,15 @@ impl State {
         cut
     }
 
-    fn apply_transaction(&mut self, group: Vec<Record>, revision: i64) -> u64 {
+    /// `seen_us` is the time of the transaction for [`Entry::committed_us`].
+    fn apply_transaction(&mut self, group: Vec<Record>, revision: i64, seen_us: u64) -> u64 {
         let mut pending: HashMap<(Kind, u64), Vec<Delivery>> = HashMap::new();
         for content in group {
             let Record::Object(kind, key, entry) = content else {
                 self.apply_internal_record(content, revision);
                 continue;
             };
-            let Some(change) = self.change_object(kind, key, entry, revision) else { continue };
+            let Some(change) = self.change_object(kind, key, entry, (revision, seen_us)) else { continue };
             let state = &mut self.kinds[kind as usize];
             for change in change.per_object() {
                 for id in state.concerned(&change) {
@@ -507,7 +520,13 @@ impl State {
         cut
     }
 
-    fn change_object(&mut self, kind: Kind, key: String, entry: Option<Arc<Entry>>, revision: i64) -> Option<Change> {
+    fn change_object(
+        &mut self,
+        kind: Kind,
+        key: String,
+        entry: Option<Arc<Entry>>,
+        (revision, seen_us): (i64, u64),
+    ) -> Option<Change> {
         let objects = &mut self.kinds[kind as usize].objects;
         let Some(mut entry) = entry else {
             let before = objects.remove(&key)?;
@@ -521,14 +540,20 @@ impl State {
             btree_map::Entry::Occupied(mut present) => {
                 let (before, after) = (present.get(), &entry);
                 let (old, new) = (before.object.meta(), after.object.meta());
-                let same_spec = old.uid == new.uid && old.generation == new.generation;
+                let (same_object, same_generation) = (old.uid == new.uid, old.generation == new.generation);
                 // `get_mut` always succeeds, because the new entry is not shared yet.
-                if let Some(after) = Arc::get_mut(&mut entry).filter(|_| same_spec) {
-                    after.spec_revision = before.spec_revision;
+                if let Some(after) = Arc::get_mut(&mut entry) {
+                    after.committed_us = if same_object { before.committed_us } else { seen_us };
+                    if same_object && same_generation {
+                        after.spec_revision = before.spec_revision;
+                    }
                 }
                 Some(present.insert(Arc::clone(&entry)))
             }
             btree_map::Entry::Vacant(place) => {
+                if let Some(new) = Arc::get_mut(&mut entry) {
+                    new.committed_us = seen_us;
+                }
                 place.insert(Arc::clone(&entry));
                 None
             }

@@ -392,3 +392,16 @@ fn budgets_are_counted_as_if_anew() {
     }
     assert!(seen.iter().all(|count| *count > 2), "too little happened: {seen:?}");
 }
+
+#[test]
+fn a_pod_keeps_the_time_of_its_creation_unless_the_store_replays_it() {
+    let cache = cache(Limits::default());
+    let committed_us = |name: &str| cache.get(Kind::Pod, &format!("d/{name}")).expect("in the cache").committed_us;
+    cache.set_replayed_until(11);
+    cache.apply(vec![put(11, "old", "", "a"), put(12, "new", "", "a")], 12);
+    let first_us = committed_us("new");
+    assert!(first_us > 0);
+    std::thread::sleep(Duration::from_millis(1));
+    cache.apply(vec![put(13, "old", "n", "a"), put(14, "new", "n", "a")], 14);
+    assert_eq!((committed_us("old"), committed_us("new")), (0, first_us));
+}

@@ -1,6 +1,7 @@
 //! Takes pods from nodes that are lost (silent for too long) or tainted. Each call makes one attempt. If the pod or a
 //! key in the caller's guards has changed meanwhile, it writes nothing and returns [`Verdict::Keep`].
 
+use minipod_daemon::trace::{PodName, Span};
 use minipod_proto::{
     Kind, Resource,
     v1::{Object, Pod, Time},
@@ -17,11 +18,21 @@ impl Registry {
     /// Replaces a pod by a new one without a node, and frees its resources on the old node. A pod that is being deleted
     /// gets no successor. Returns the change that it has written.
     pub(crate) async fn move_pod(&self, entry: &Entry, guards: &[Guard]) -> Result<Verdict, ApiError> {
-        let verdict = match entry.object.as_pod().filter(|pod| !pod.is_terminating()) {
-            Some(pod) => Verdict::put(successor(pod, self.now())?),
-            None => delete::decide(&entry.object, Some(0), self.now())?,
+        let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating()) else {
+            return self.attempt(entry, delete::decide(&entry.object, Some(0), self.now())?, guards).await;
         };
-        self.attempt(entry, verdict, guards).await
+        // The successor is a new pod, so it gets a new trace.
+        let span = Span::first("move pod", "");
+        span.link(&pod.meta().traceparent);
+        let new = successor(pod, span.traceparent(), self.now())?;
+        span.set_pod(PodName { namespace: pod.namespace(), name: pod.name(), uid: &new.meta().uid });
+        let written = self.attempt(entry, Verdict::put(new), guards).await;
+        match &written {
+            Ok(Verdict::Keep) => span.fail(&"the pod or its node has changed meanwhile"),
+            Ok(_) => {}
+            Err(error) => span.fail(error),
+        }
+        written
     }
 
     /// Deletes a pod with its grace period, because of a taint. Returns what was written.
@@ -46,12 +57,28 @@ impl Registry {
 }
 
 /// A new pod with the name and the spec of `pod`.
-fn successor(pod: &Pod, now: Time) -> Result<Object, ApiError> {
+fn successor(pod: &Pod, traceparent: String, now: Time) -> Result<Object, ApiError> {
     let mut pod = pod.clone();
+    pod.meta_mut().traceparent = traceparent;
     pod.meta_mut().resource_version.clear();
     pod.spec_mut().node_name.clear();
     pod.spec_mut().ephemeral_containers.clear();
     let mut object = Object::from(pod);
     admission::prepare(&mut object, now)?;
     Ok(object)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moved_pod_leaves_its_uid_node_and_trace_behind() {
+        let mut pod = Pod::default();
+        (pod.meta_mut().uid, pod.meta_mut().traceparent) = ("old".into(), "of the old pod".into());
+        pod.spec_mut().node_name = "lost".into();
+        let new = Pod::try_from(successor(&pod, String::new(), Time::default()).expect("a pod")).expect("a pod");
+        assert_ne!(new.uid(), "old");
+        assert_eq!((new.node_name(), new.meta().traceparent.as_str()), (None, ""));
+    }
 }

@@ -24,7 +24,7 @@ pub(crate) use commit::{decode_ledger, encode};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minipod_daemon::metrics::Registry as Metrics;
+use minipod_daemon::{metrics::Registry as Metrics, trace::Span};
 use minipod_proto::{
     Kind,
     v1::{CreateRequest, GetRequest, Object, Time},
@@ -217,7 +217,8 @@ impl Registry {
             let (uid, value) = (object.meta().uid.clone(), object.encode_inner());
             return Ok(Stored { kind, key, uid, value, revision: 0 });
         }
-        self.insert(kind, &key, object, guard).await
+        let span = Span::child("commit", &object.meta().traceparent);
+        self.insert(kind, &key, object, guard).await.inspect_err(|error| span.fail(error))
     }
 
     /// Prepares and validates an object for its creation, and returns it with its kind and key.

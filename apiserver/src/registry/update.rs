@@ -245,6 +245,7 @@ fn keep_metadata(old: &Object, new: &mut Object) {
         meta.deletion_timestamp = stored.deletion_timestamp;
         meta.deletion_grace_period_seconds = stored.deletion_grace_period_seconds;
         meta.generation = stored.generation;
+        meta.traceparent.clone_from(&stored.traceparent);
     }
 }
 

@@ -10,7 +10,7 @@ use minipod_proto::{
         identities_server::IdentitiesServer, images_server::ImagesServer, inspections_server::InspectionsServer,
         key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, pod_access_server::PodAccessServer,
         relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
-        stores_server::StoresServer,
+        stores_server::StoresServer, timelines_server::TimelinesServer,
     },
 };
 use tokio::sync::{mpsc, watch};
@@ -39,6 +39,7 @@ use crate::{
         pod_access::PodAccessApi,
         scheduling::SchedulingApi,
         stores::StoresApi,
+        timelines::TimelinesApi,
     },
     tunnels::relay::RelayApi,
 };
@@ -103,6 +104,7 @@ pub fn services(
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
+    services.add_service(TimelinesServer::new(TimelinesApi::new(registry(), tunnels())));
     services.add_service(NodeAccessServer::new(NodeAccessApi::new(tunnels())));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
     services.add_service(InspectionsServer::new(InspectionsApi::new(registry(), parts.members.clone(), tunnels())));

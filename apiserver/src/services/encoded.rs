@@ -27,10 +27,9 @@ use tonic::{
 use super::{
     REQUEST_LIMIT_BYTES,
     nodes::NodesApi,
-    objects::{EventStream, ObjectsApi},
+    objects::{Creator, EventStream, ObjectsApi},
 };
 use crate::{
-    auth::Caller,
     services::withheld::MessageStream,
     wire::{Encoded, EncodedEvent, EncodedList, EncodedMessage, EncodedObject},
 };
@@ -137,8 +136,8 @@ impl UnaryService<CreateRequest> for Create {
 
     fn call(&mut self, request: Request<CreateRequest>) -> Self::Future {
         let api = Arc::clone(&self.0);
-        let user = Caller::of(&request).user;
-        Box::pin(async move { Ok(Response::new(api.create_encoded(request.into_inner(), &user).await?)) })
+        let creator = Creator::of(&request);
+        Box::pin(async move { Ok(Response::new(api.create_encoded(request.into_inner(), &creator).await?)) })
     }
 }
 

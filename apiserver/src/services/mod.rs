@@ -12,6 +12,7 @@ pub mod pod_access;
 pub mod scheduling;
 pub mod stores;
 mod streams;
+pub mod timelines;
 pub mod withheld;
 
 pub use crate::wire::REQUEST_LIMIT_BYTES;

@@ -3,6 +3,7 @@
 use std::{pin::Pin, sync::Arc};
 
 use futures_util::StreamExt;
+use minipod_daemon::trace::{self, PodName, Span};
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource, names,
@@ -51,6 +52,21 @@ const READ_AT_ONCE: i64 = 500;
 /// The events of a watch.
 pub type EventStream = ReceiverStream<Result<EncodedEvent, Status>>;
 
+/// The sender of a request to create objects.
+pub struct Creator {
+    user: Arc<User>,
+    /// The trace that the request belongs to; empty if the request names none.
+    traceparent: String,
+}
+
+impl Creator {
+    /// The sender of this request.
+    pub fn of<T>(request: &Request<T>) -> Creator {
+        let header = request.metadata().get(trace::HEADER).and_then(|value| value.to_str().ok());
+        Creator { user: Caller::of(request).user, traceparent: header.unwrap_or_default().to_owned() }
+    }
+}
+
 /// The service Objects.
 pub struct ObjectsApi {
     registry: Arc<Registry>,
@@ -92,17 +108,24 @@ impl ObjectsApi {
         Ok(deleted)
     }
 
-    async fn create_stored(&self, request: CreateRequest, user: &User) -> Result<Stored, ApiError> {
+    async fn create_stored(&self, mut request: CreateRequest, creator: &Creator) -> Result<Stored, ApiError> {
         if let Some(object) = &request.object {
-            self.access.may_write(user, None, object)?;
+            self.access.may_write(&creator.user, None, object)?;
         }
+        let span = begin_trace(&mut request, &creator.traceparent);
         let pod = request.object.as_ref().and_then(Object::as_pod);
-        if pod.is_some_and(|pod| pod.node_name().is_some()) {
+        let stored = if pod.is_some_and(|pod| pod.node_name().is_some()) {
             // Boxed, because this future is the larger one and rarely needed. Without the box, every creation would
             // need as much memory.
-            return Box::pin(self.binder.create(request)).await;
+            Box::pin(self.binder.create(request)).await
+        } else {
+            self.registry.create_stored(request).await
+        };
+        let stored = stored.inspect_err(|error| span.fail(error))?;
+        if span.is_on() {
+            let (namespace, name) = stored.key.split_once('/').unwrap_or_default();
+            span.set_pod(PodName { namespace, name, uid: &stored.uid });
         }
-        let stored = self.registry.create_stored(request).await?;
         self.apply_roles(Some(stored.kind)).await;
         Ok(stored)
     }
@@ -111,8 +134,8 @@ impl ObjectsApi {
     ///
     /// # Errors
     /// As [`Registry::create`], and when the object would grant rights that the user lacks.
-    pub async fn create_encoded(&self, request: CreateRequest, user: &User) -> Result<EncodedObject, ApiError> {
-        let stored = self.create_stored(request, user).await?;
+    pub async fn create_encoded(&self, request: CreateRequest, creator: &Creator) -> Result<EncodedObject, ApiError> {
+        let stored = self.create_stored(request, creator).await?;
         Ok(EncodedObject { kind: stored.kind, inner: stored.inner() })
     }
 
@@ -120,7 +143,11 @@ impl ObjectsApi {
     ///
     /// # Errors
     /// When there are too many objects for one call. Then none is created.
-    pub async fn create_many(&self, request: CreateManyRequest, user: &User) -> Result<CreateManyResponse, ApiError> {
+    pub async fn create_many(
+        &self,
+        request: CreateManyRequest,
+        creator: &Creator,
+    ) -> Result<CreateManyResponse, ApiError> {
         let CreateManyRequest { objects, dry_run } = request;
         if objects.len() > CREATE_LIMIT {
             return Err(ApiError::Invalid(format!(
@@ -129,7 +156,7 @@ impl ObjectsApi {
             )));
         }
         let results = futures_util::stream::iter(objects).map(|object| async move {
-            created(self.create_stored(CreateRequest { object: Some(object), dry_run }, user).await)
+            created(self.create_stored(CreateRequest { object: Some(object), dry_run }, creator).await)
         });
         Ok(CreateManyResponse { results: results.buffered(CREATE_AT_ONCE).collect().await })
     }
@@ -297,6 +324,21 @@ async fn forward(kind: Kind, mut subscription: Subscription, out: mpsc::Sender<R
     }
 }
 
+/// Begins the trace of a new pod, and writes its traceparent into the pod. `caller` is the request's traceparent.
+fn begin_trace(request: &mut CreateRequest, caller: &str) -> Span {
+    let is_traced = !request.dry_run && request.object.as_ref().is_some_and(|object| object.as_pod().is_some());
+    let span = if is_traced { Span::first("create pod", caller) } else { Span::default() };
+    // The field is always overwritten, because a client may send a copy of another pod.
+    if let Some(meta) = request.object.as_mut().and_then(Object::meta_mut) {
+        meta.traceparent = match (is_traced, span.is_on()) {
+            (false, _) => String::new(),
+            (true, false) => trace::passed_on(caller),
+            (true, true) => span.traceparent(),
+        };
+    }
+    span
+}
+
 /// A page of a list while it is filled.
 struct PageBuilder {
     items: Vec<Arc<Entry>>,
@@ -357,13 +399,13 @@ impl objects_server::Objects for ObjectsApi {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
 
     async fn create(&self, request: Request<CreateRequest>) -> Result<Response<Object>, Status> {
-        let user = Caller::of(&request).user;
-        Ok(Response::new(wire::decoded(&self.create_encoded(request.into_inner(), &user).await?)?))
+        let creator = Creator::of(&request);
+        Ok(Response::new(wire::decoded(&self.create_encoded(request.into_inner(), &creator).await?)?))
     }
 
     async fn create_many(&self, request: Request<CreateManyRequest>) -> Result<Response<CreateManyResponse>, Status> {
-        let user = Caller::of(&request).user;
-        Ok(Response::new(self.create_many(request.into_inner(), &user).await?))
+        let creator = Creator::of(&request);
+        Ok(Response::new(self.create_many(request.into_inner(), &creator).await?))
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Object>, Status> {

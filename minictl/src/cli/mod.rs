@@ -46,6 +46,7 @@ use crate::commands::resize::{self, ResizeArgs};
 use crate::commands::run::{self as run_pod, RunArgs};
 use crate::commands::secrets::{self, SecretsCommand};
 use crate::commands::store::{self, StoreCommand};
+use crate::commands::timeline::{self, TimelineArgs};
 use crate::commands::token::{self, TokenCommand};
 use crate::commands::uncordon;
 use crate::commands::up::{self, UpArgs};
@@ -95,6 +96,8 @@ enum Command {
     Describe(TargetArgs),
     /// Say why a pod is pending, or not ready.
     Why(WhyArgs),
+    /// Show how long each stage of a pod's start took, in milliseconds.
+    Timeline(TimelineArgs),
     /// Show on which nodes pods would run, without creating them.
     Fit(FitArgs),
     /// Change CPU and memory of a running pod's container, without a restart unless its resizePolicy asks for one.
@@ -207,6 +210,7 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Command::Events(options) => events::run(&connect()?, options).await,
         Command::Describe(options) => describe::run(&connect()?, options).await,
         Command::Why(options) => why::run(&connect()?, options).await,
+        Command::Timeline(options) => timeline::run(&connect()?, options).await,
         Command::Fit(options) => fit::run(&connect()?, options).await,
         Command::Resize(options) => resize::run(&connect()?, options).await,
         Command::Delete(options) => delete::run(&connect()?, options).await,

@@ -35,6 +35,7 @@ pub mod resize;
 pub mod run;
 pub mod secrets;
 pub mod store;
+pub mod timeline;
 pub mod token;
 pub mod uncordon;
 pub mod up;

@@ -10,6 +10,7 @@ use minipod_client::{
     Client, ClientError, Credentials, Impersonation, KUBECONFIG_VARIABLE, Kubeconfig, Options, SERVER_VARIABLE,
     local_server,
 };
+use minipod_daemon::trace;
 use minipod_identity::credentials::Secret;
 
 use crate::console::print_stderr;
@@ -118,9 +119,21 @@ fn options(args: &ConnectionArgs, servers: &str, credentials: Option<Credentials
         config: args.config.clone(),
         token: args.bearer_token.clone().map(Secret),
         impersonation: args.as_user.clone().map(|user| Impersonation { user, groups: args.as_groups.clone() }),
+        traceparent: traceparent(),
         on_warning: |warning| print_stderr!("warning: {warning}"),
         ..Options::servers(servers)
     })
+}
+
+/// The trace of the program that runs minictl, from the variable `TRACEPARENT`. A wrong value is only a warning, because
+/// W3C Trace Context says to ignore it.
+fn traceparent() -> Option<String> {
+    let value = std::env::var("TRACEPARENT").ok().filter(|value| !value.trim().is_empty())?;
+    let parsed = trace::parse(&value);
+    if parsed.is_none() {
+        print_stderr!("warning: TRACEPARENT {value:?} is ignored: want 00-<32 hex digits>-<16 hex digits>-01");
+    }
+    parsed
 }
 
 impl Connection {

@@ -10,4 +10,5 @@ pub mod outlook;
 pub mod pod_status;
 pub mod table;
 pub mod text;
+pub mod timeline;
 pub mod why;

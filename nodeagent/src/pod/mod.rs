@@ -6,6 +6,7 @@
 //! - [`container`] builds the specs of sandboxes and containers, and [`shim`] sends them to the pod's supervisor.
 //! - [`probe`] checks whether containers work.
 //! - [`record`] saves the state of a pod for the next agent, and [`recover`] finds it again.
+//! - [`stages`] records how long the parts of a pod's start take. Pure.
 //! - [`state`] and [`status`]: the pod as other tasks and as the API server see it.
 
 pub mod container;
@@ -20,6 +21,7 @@ pub mod record;
 pub mod recover;
 pub mod shim;
 pub mod spec_view;
+pub mod stages;
 pub mod state;
 pub mod status;
 pub mod step_permits;

@@ -19,6 +19,7 @@ use crate::pod::plan::backoff::Backoff;
 use crate::pod::plan::model::{
     Ended, Health, ObservedContainer, ObservedPod, PendingKill, Resources, Run, RunState, Terminal,
 };
+use crate::pod::stages::Stages;
 use minipod_podshim::file_error::{FileError, file_error};
 
 /// The names of the two files.
@@ -51,6 +52,8 @@ pub struct Record {
     pub volume_images: BTreeMap<String, String>,
     /// The runs of each container.
     pub containers: BTreeMap<String, Box<ContainerRecord>>,
+    /// The stages of the pod's first start.
+    pub stages: Stages,
 }
 
 /// A container's runs.

@@ -12,6 +12,7 @@ use minipod_proto::v1::Pod;
 use tokio::sync::watch;
 
 use super::shim::Shim;
+use super::stages::Stages;
 use crate::image::Digest;
 use crate::manifest::Uid;
 
@@ -32,6 +33,8 @@ pub struct PodState {
     pub is_known: bool,
     /// Ids of the images that the pod uses.
     pub images: BTreeSet<String>,
+    /// The stages of the pod's first start.
+    pub stages: Stages,
 }
 
 /// A container's newest run.
@@ -143,6 +146,7 @@ mod tests {
             runs: BTreeMap::new(),
             is_known,
             images: [image(number).as_str().to_owned()].into(),
+            stages: Stages::default(),
         };
         assert_eq!(states.images_in_use(), None, "the API server may know of some");
         states.has_snapshot.store(true, Ordering::Relaxed);

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::tunnel_frame::Frame;
-use minipod_proto::v1::{ClaimRemoveRequest, OpenStream, TunnelEnd};
+use minipod_proto::v1::{ClaimRemoveRequest, OpenStream, Timeline, TunnelEnd};
 use tonic::{Code, Status};
 
 use crate::api::cluster::Membership;
@@ -132,6 +132,10 @@ impl Streams {
             Some(Request::Port(start)) => {
                 let (_, pod) = self.find_pod(uid).await?;
                 ports::forward(tunnel, &pod, &start).await
+            }
+            Some(Request::Timeline(_)) => {
+                let stages = self.find_pod(uid).await?.1.stages.to_api();
+                tunnel.send(Frame::Timeline(Timeline { stages, ..Timeline::default() })).await
             }
             Some(Request::ImageLoad(start)) => images::load(&self.images, tunnel, start).await,
             Some(Request::ImageList(_)) => images::list(&self.images, tunnel).await,

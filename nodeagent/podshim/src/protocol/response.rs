@@ -77,12 +77,26 @@ pub struct Refused {
     pub fault: i32,
 }
 
+/// The time in which the supervisor worked on a request. The agent makes a span of the pod's trace from it.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Timing {
+    /// The beginning in microseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub began_wall_us: u64,
+    /// The end in microseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub ended_wall_us: u64,
+}
+
 /// The sandbox's namespaces exist.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct SandboxStarted {
     /// The process id of the infra container in the node's PID namespace.
     #[prost(uint32, tag = "1")]
     pub pause_pid: u32,
+    /// The supervisor's work on the sandbox. Older supervisors do not report it.
+    #[prost(message, optional, tag = "2")]
+    pub timing: Option<Timing>,
 }
 
 /// The program of a run has started.
@@ -106,6 +120,9 @@ pub struct Started {
     /// Settings that the node could not apply. The agent reports them as events of the pod.
     #[prost(string, repeated, tag = "6")]
     pub warnings: Vec<String>,
+    /// The supervisor's work from the run's cgroup to its program. Older supervisors do not report it.
+    #[prost(message, optional, tag = "7")]
+    pub timing: Option<Timing>,
 }
 
 /// A run has ended.

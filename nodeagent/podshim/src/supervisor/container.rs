@@ -15,7 +15,7 @@ use minipod_podshim::cgroup::Group;
 use minipod_podshim::process::{Pidfd, start_ticks};
 use minipod_podshim::protocol::{
     ContainerSpec, Ended, EventKind, Fault, Kill, LogSpec, MountKind, Refused, ResponseKind, Rootfs, Run, SandboxPhase,
-    Started,
+    Started, Timing,
 };
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -26,7 +26,9 @@ use super::attach::FirstOutput;
 use super::children::Role;
 use super::drain::{Drain, DrainLimits, OutputState};
 use super::sandbox::{Explain as _, cgroup_refused, null};
-use super::{FIRST_CHECK_MS, MAX_CONTAINERS, RequestId, Supervisor, Token, check_pause_ms, now_ms, refused, wall_ms};
+use super::{
+    FIRST_CHECK_MS, MAX_CONTAINERS, RequestId, Supervisor, Token, check_pause_ms, now_ms, refused, wall_ms, wall_us,
+};
 use crate::child::report::{Failure, Reporter, errno_of};
 use crate::child::users::Users;
 use crate::child::{self, Common, ContainerChild, Stdio};
@@ -277,6 +279,7 @@ impl Supervisor {
     }
 
     fn try_start(&mut self, request_id: RequestId, spec: ContainerSpec) -> Result<(), Refused> {
+        let began_wall_us = wall_us();
         let group = self.pod_group.child(&format!("{}.{}", spec.name, spec.attempt));
         // An earlier start with the same number may have failed and left this cgroup. It now belongs to the new start.
         self.leftovers.retain(|leftover| leftover.group != group);
@@ -299,6 +302,7 @@ impl Supervisor {
             pid: resources.pid,
             started_wall_ms: wall_ms(),
             warnings: Vec::new(),
+            timing: Some(Timing { began_wall_us, ended_wall_us: began_wall_us }),
         };
         // Keep only the fields that exec and attach need.
         let reduced_spec = ContainerSpec {
@@ -496,6 +500,7 @@ impl Supervisor {
         match failed {
             None => {
                 container.phase = Phase::Running;
+                container.started.timing.get_or_insert_default().ended_wall_us = wall_us();
                 let started = container.started.clone();
                 self.journal.append(EventKind::Started(started.clone()));
                 self.state_changed = true;

@@ -388,8 +388,13 @@ pub fn now_ms() -> u64 {
 
 /// The wall-clock time in milliseconds since 1970.
 pub fn wall_ms() -> u64 {
+    wall_us() / 1000
+}
+
+/// The wall-clock time in microseconds since 1970.
+pub fn wall_us() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(now.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// The pause before the next check whether killed processes have left their cgroup. It equals the time since the kill,

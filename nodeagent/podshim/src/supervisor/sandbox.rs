@@ -11,14 +11,14 @@ use std::path::Path;
 use minipod_podshim::process::start_ticks;
 use minipod_podshim::protocol::{
     ContainerSpec, EventKind, Fault, IdRange, Limits, Refused, ResponseKind, SandboxEnded, SandboxPhase, SandboxSpec,
-    SandboxStarted,
+    SandboxStarted, Timing,
 };
 use nix::fcntl::OFlag;
 use nix::sched::CloneFlags;
 
 use super::children::Role;
 use super::container::Container;
-use super::{RequestId, Supervisor, check_pause_ms, now_ms, refused};
+use super::{RequestId, Supervisor, check_pause_ms, now_ms, refused, wall_us};
 use crate::child::report::{Context as _, Failure, Reporter};
 use crate::child::{self, Common, OwnUsers, PauseChild, SharedMemory, Stdio};
 use crate::prepared;
@@ -102,8 +102,12 @@ fn own_namespaces(spec: &SandboxSpec) -> CloneFlags {
 
 impl Supervisor {
     pub(super) fn create_sandbox(&mut self, request_id: RequestId, spec: SandboxSpec) {
+        let began_wall_us = wall_us();
         match self.try_create_sandbox(spec) {
-            Ok(pause_pid) => self.respond(request_id, ResponseKind::SandboxStarted(SandboxStarted { pause_pid })),
+            Ok(pause_pid) => {
+                let timing = Some(Timing { began_wall_us, ended_wall_us: wall_us() });
+                self.respond(request_id, ResponseKind::SandboxStarted(SandboxStarted { pause_pid, timing }));
+            }
             Err(refused) => self.refuse(request_id, refused),
         }
     }

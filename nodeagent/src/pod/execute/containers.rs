@@ -157,7 +157,7 @@ pub(super) async fn start_container(job: Job, name: &str, attempt: u32) -> Resul
     if attempt > 0 {
         forget_old_attempts(&job, name, attempt);
     }
-    Ok(StepOutput::Started { sandbox: job.sandbox, wall_ms: started.started_wall_ms, process })
+    Ok(StepOutput::Started { sandbox: job.sandbox, wall_ms: started.started_wall_ms, process, timing: started.timing })
 }
 
 /// Removes the root file systems of earlier runs, and all logs except the newest two. This runs in the background and

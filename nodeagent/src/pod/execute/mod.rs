@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use minipod_podshim::protocol::Timing;
 use minipod_proto::v1::{Container, Pod};
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -75,7 +76,14 @@ pub enum StepOutput {
     Nothing,
     /// The connection to the supervisor, and the channel with its events.
     Shim(Shim, mpsc::Receiver<Box<ShimEvent>>),
-    /// The pod's network. Also the result of a `CreateSandbox` that has attached the network itself.
+    /// The sandbox exists.
+    Sandbox {
+        /// The pod's network, if the step has attached it too.
+        network: Option<PodNetwork>,
+        /// The supervisor's work, if the supervisor reports it.
+        timing: Option<Timing>,
+    },
+    /// The pod's network.
     Network(PodNetwork),
     /// The volumes exist. For volumes that show an image: the image's id, by volume name.
     Volumes(BTreeMap<String, String>),
@@ -98,6 +106,8 @@ pub enum StepOutput {
         wall_ms: u64,
         /// The user and the stop signal of the process.
         process: Box<ProcessSettings>,
+        /// The supervisor's work, if the supervisor reports it.
+        timing: Option<Timing>,
     },
 }
 

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use minipod_podshim::protocol::Refused;
+use minipod_podshim::protocol::{Refused, SandboxStarted};
 use minipod_proto::v1::{ContainerPort, Pod};
 
 use super::{Job, StepError, StepOutput, blocking, shim};
@@ -42,17 +42,17 @@ pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput
         Some(attached)
     };
     let (created, attached) = tokio::join!(shim.create_sandbox(spec), attach);
-    let pause = created.map_err(|error| StepError::Shim(blame_limit(job, error)))?;
+    let SandboxStarted { pause_pid, timing } = created.map_err(|error| StepError::Shim(blame_limit(job, error)))?;
     let (Some(prepared_netns), Some(Ok(network))) = (prepared_netns, attached) else {
         // The pod has no network yet, perhaps because of an error here. If it needs one, the step `AttachNetwork`
         // follows and reports its own error.
-        return Ok(StepOutput::Nothing);
+        return Ok(StepOutput::Sandbox { network: None, timing });
     };
     // The network counts as attached only if the sandbox really uses the prepared namespace. A sandbox that an earlier
     // request has created may have another namespace, and then the step `AttachNetwork` follows. The check also fails
     // if the infra container has already ended, which the supervisor reports as an event.
-    let uses_prepared_netns = netns_of(pause).is_ok_and(|netns| netns.is(&prepared_netns).unwrap_or(false));
-    Ok(if uses_prepared_netns { StepOutput::Network(network) } else { StepOutput::Nothing })
+    let uses_prepared_netns = netns_of(pause_pid).is_ok_and(|netns| netns.is(&prepared_netns).unwrap_or(false));
+    Ok(StepOutput::Sandbox { network: uses_prepared_netns.then_some(network), timing })
 }
 
 /// If the kernel has refused memory and the pod has a memory limit that is too small for any process, adds this limit

@@ -261,7 +261,7 @@ impl Shim {
     ///
     /// # Errors
     /// See [`ShimError`].
-    pub async fn create_sandbox(&self, spec: SandboxSpec) -> Result<u32, ShimError> {
+    pub async fn create_sandbox(&self, spec: SandboxSpec) -> Result<protocol::SandboxStarted, ShimError> {
         if spec.users.is_some() {
             self.require_level(USERS_SINCE, "hostUsers: false")?;
         }
@@ -272,7 +272,7 @@ impl Shim {
             self.require_level(SHARED_MEMORY_SINCE, "the pod's /dev/shm")?;
         }
         match self.request("create the sandbox", RequestKind::CreateSandbox(spec), ANSWER_TIMEOUT).await? {
-            ResponseKind::SandboxStarted(started) => Ok(started.pause_pid),
+            ResponseKind::SandboxStarted(started) => Ok(started),
             _ => Err(ShimError::Unexpected { operation: "create sandbox" }),
         }
     }

@@ -18,6 +18,7 @@ mod steps;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use minipod_proto::v1::Pod;
 use tokio::sync::watch;
 
 use crate::api::events::Severity;
-use crate::clock::{boot_ms, wall_ms};
+use crate::clock::{boot_ms, wall_ms, wall_us};
 use crate::image::ImageRecord;
 use crate::manifest::{Uid, any_container};
 use crate::node::admission;
@@ -40,6 +41,7 @@ use crate::pod::pods::Desired;
 use crate::pod::record::{self, Record};
 use crate::pod::shim::{Shim, ShimEvent};
 use crate::pod::spec_view::{granted, pod_spec_view};
+use crate::pod::stages::Stages;
 use crate::pod::state::{LatestRun, PodState};
 use lease::Lease;
 use outcomes::Failures;
@@ -71,6 +73,8 @@ struct Worker {
     /// The bytes that were last written for `record`, to skip a write without changes. A copy of the [`Record`] would
     /// serve too, but takes ten times the memory.
     saved_bytes: Box<[u8]>,
+    /// Whether a stage in `record` has ended since the last write.
+    has_unsaved_stages: bool,
     /// The images that were prepared, by container.
     images: BTreeMap<String, Box<ImageRecord>>,
     /// Set if the pod arrived while the node was under pressure, and the node therefore refuses the pod.
@@ -124,6 +128,7 @@ impl Worker {
             runs: BTreeMap::new(),
             is_known: false,
             images: BTreeSet::new(),
+            stages: Stages::default(),
         });
         host.states.insert(&uid, state.subscribe());
         Self {
@@ -134,6 +139,7 @@ impl Worker {
             observed: ObservedPod::default(),
             record: Record::default(),
             saved_bytes: Box::default(),
+            has_unsaved_stages: false,
             images: BTreeMap::new(),
             refused_on_arrival: None,
             supervisor: Supervisor::default(),
@@ -182,7 +188,8 @@ impl Worker {
                 && Arc::ptr_eq(&state.pod, &self.pod)
                 && state.shim.as_ref().map(Shim::id) == shim.as_ref().map(Shim::id);
             if !same {
-                *state = PodState { pod: self.pod.clone(), shim: shim.clone(), runs, is_known: true, images };
+                let stages = self.record.stages.clone();
+                *state = PodState { pod: self.pod.clone(), shim: shim.clone(), runs, is_known: true, images, stages };
             }
             !same
         });
@@ -222,6 +229,10 @@ impl Worker {
             // Puts the restart counts from the API server into the record, which the first step saves. Otherwise, if
             // the agent died right after that step, the next agent would count the restarts from 0.
             self.record.note(&self.observed);
+            // A pod with a start time has been on this node before, as before a reboot. So this is not its first start.
+            if self.pod.status().start_time.is_none() {
+                self.record.stages = Stages::new(wall_us());
+            }
             // The worker checks this only once, when the pod arrives. So the node keeps the pod even if it comes under
             // pressure while the pod's images are pulled.
             self.refused_on_arrival = admission::refusal(&self.pod, self.host.node.conditions());
@@ -243,12 +254,14 @@ impl Worker {
             self.end_needless_backoffs();
             let plan = self.plan(now_ms);
             self.report(&plan);
+            self.follow_stages(&plan);
             self.publish_state(&plan.view);
             if plan.finished {
                 return true;
             }
             self.cancel_fetches(&plan.given_up);
             self.begin_steps(&plan, now_ms);
+            self.publish_stages();
             let probe_at_ms = self.begin_probes();
             let event = self.wait([plan.wake_at_ms, probe_at_ms].into_iter().flatten().min()).await;
             if !self.handle(event).await {
@@ -355,6 +368,7 @@ impl Worker {
     }
 
     fn save(&mut self) {
+        self.has_unsaved_stages = false;
         self.record.note(&self.observed);
         if !self.observed.dir || self.observed.in_flight.contains(&Step::RemovePodDir) {
             return;

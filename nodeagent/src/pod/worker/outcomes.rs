@@ -57,6 +57,7 @@ impl Worker {
             // The container has another image by now, so this result is useless.
             return;
         }
+        self.note_outcome_in_stage(&step, &outcome);
         match outcome {
             Ok(output) => {
                 self.failures.steps.remove(&step.without_grace());
@@ -79,7 +80,7 @@ impl Worker {
             }
             (Step::CreateSandbox { attempt }, output) => {
                 self.record_sandbox(*attempt);
-                if let StepOutput::Network(network) = output {
+                if let StepOutput::Sandbox { network: Some(network), .. } = output {
                     self.record_network(*attempt, &network);
                 }
             }
@@ -97,7 +98,7 @@ impl Worker {
             (Step::PrepareImage { name, .. }, StepOutput::Image(image, origin)) => {
                 self.record_image(name, image, origin)
             }
-            (Step::StartContainer { name, attempt }, StepOutput::Started { sandbox, wall_ms, process }) => {
+            (Step::StartContainer { name, attempt }, StepOutput::Started { sandbox, wall_ms, process, .. }) => {
                 self.record.containers.entry(name.clone()).or_default().process = Some(process);
                 self.record_run_start(name, *attempt, sandbox, wall_ms);
             }

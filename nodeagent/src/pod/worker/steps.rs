@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 
 use super::Worker;
 use crate::api::events::Severity;
+use crate::clock::wall_us;
 use crate::image::ImageRecord;
 use crate::pod::execute::{Job, StepError, StepOutput, perform};
 use crate::pod::plan::Plan;
@@ -39,6 +40,7 @@ impl Worker {
             self.observed.in_flight.insert(step.clone());
             self.observed.blocked.remove(&step.without_grace());
             self.note_retry_inputs(&step);
+            self.record.stages.step_began(&step, &self.spec, wall_us());
             match &step {
                 // These are set before the step ends, because a step that fails can leave some of the directories.
                 Step::EnsurePodDir => (self.observed.data, self.observed.logs) = (true, true),

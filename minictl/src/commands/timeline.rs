@@ -1,0 +1,52 @@
+//! `timeline`: shows how long each stage of a pod's start took.
+
+use std::time::SystemTime;
+
+use clap::Args;
+use minipod_client::ClientError;
+use minipod_proto::Resource;
+use minipod_proto::v1::{Pod, Timeline, TimelineRequest};
+
+use crate::connection::Connection;
+use crate::console::{print, print_stderr};
+use crate::error::CliError;
+use crate::targets;
+use crate::view::{text, timeline};
+
+#[derive(Debug, Args)]
+pub struct TimelineArgs {
+    /// The pod.
+    pub pod: String,
+    /// json: the stages for scripts, with their full times.
+    #[arg(short, long, value_enum)]
+    pub output: Option<TimelineFormat>,
+}
+
+/// The formats of `timeline`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum TimelineFormat {
+    /// JSON.
+    Json,
+}
+
+/// Prints the stages. Without an answer of the pod's node, it prints the stages that the pod's status shows.
+pub async fn run(connection: &Connection, options: &TimelineArgs) -> Result<(), CliError> {
+    let name = targets::pod_name(&options.pod)?;
+    let pod: Pod = connection.client.get(&connection.namespace, name).await?;
+    let request = TimelineRequest { namespace: pod.namespace().into(), pod: name.into(), uid: pod.uid().into() };
+    let recorded = match connection.client.timeline(request).await {
+        Ok(recorded) => recorded,
+        Err(ClientError::Unsupported { .. }) => {
+            Timeline { node_problem: "the API server is too old to ask the node".into(), ..Timeline::default() }
+        }
+        Err(error) => return Err(error.into()),
+    };
+    if let Some(note) = timeline::note(&pod, &recorded) {
+        print_stderr!("note: {}", text::line(&note));
+    }
+    let rows = timeline::rows(&pod, &recorded);
+    match options.output {
+        Some(TimelineFormat::Json) => print(&timeline::json(&pod, &rows)),
+        None => print(&timeline::table(&pod, &rows, SystemTime::now().into())),
+    }
+}
