@@ -1,5 +1,5 @@
 //! `minictl check` on real clusters: it is quiet on a busy healthy cluster, and finds faults that the test plants in
-//! the kernel and in the store.
+//! the kernel.
 
 use std::process::Command;
 
@@ -10,12 +10,15 @@ use minipod_proto::v1::Pod;
 use minipod_tests::cluster::{Cluster, bin_dir, example, pod, text};
 use minipod_tests::{kernel, wait};
 
+const IMAGE: &str = "image: minipod.local/busybox, imagePullPolicy: Never";
+
 fn sleeper(name: &str, spec: &str, script: &str) -> Pod {
     pod(&format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec:\n  terminationGracePeriodSeconds: 1\n  {spec}\n  \
-         initContainers:\n  - {{name: init, image: busybox, command: ['true']}}\n  \
-         - {{name: side, image: busybox, restartPolicy: Always, command: [sleep, '1000']}}\n  \
-         containers:\n  - {{name: app, image: busybox, command: [sh, -c, '{script}'], resources: {{requests: {{cpu: 10m}}}}}}\n"
+         initContainers:\n  - {{name: init, {IMAGE}, command: ['true']}}\n  \
+         - {{name: side, {IMAGE}, restartPolicy: Always, command: [sleep, '1000']}}\n  \
+         containers:\n  - {{name: app, {IMAGE}, command: [sh, -c, '{script}'],\n     \
+         resources: {{requests: {{cpu: 10m}}}}}}\n"
     ))
 }
 

@@ -11,7 +11,7 @@ use crate::check::facts::{Facts, Listed, Stored, Unanswered};
 const NOW_MS: i64 = 1_800_000_000_000;
 
 fn object<K: Resource>(json: Value) -> K {
-    K::try_from(Object::from_json(K::KIND, json).expect("a valid object")).ok().expect("its kind")
+    K::try_from(Object::from_json(K::KIND, json).expect("a valid object")).expect("its kind")
 }
 
 fn at(second: i64) -> Time {
