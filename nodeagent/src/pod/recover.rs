@@ -58,11 +58,17 @@ fn placeholder_pod(uid: &Uid) -> Pod {
     Pod { metadata: Some(meta), ..Pod::default() }
 }
 
-/// Removes the data, logs and network of pods that do not exist any more. Call it after the first snapshot of the API
+/// Removes the cgroups, data, logs and network of pods that do not exist any more. Call it after the first snapshot of the API
 /// server, which says which pods the node should have. Blocks.
 pub fn remove_strays(host: &PodHost, pods: &Pods) {
     let paths = &host.paths;
     for uid in uids_in(&paths.pods_data()) {
+        // A reboot removes all cgroups, unless the node is a container: then they stay in the machine's hierarchy.
+        if !pods.has(&uid)
+            && let Err(error) = super::shim::remove_cgroups(&host.launch(&uid))
+        {
+            tracing::warn!(error = chain(&error), "the cgroups of a pod that is gone stay");
+        }
         remove_if_stray(pods, &uid, &paths.pod(&uid).data);
     }
     for entry in std::fs::read_dir(paths.logs()).into_iter().flatten().flatten() {
