@@ -4,6 +4,10 @@ FROM scratch AS etcd
 COPY etcd/ /
 ENTRYPOINT ["/usr/bin/etcd"]
 
+FROM scratch AS registry
+COPY registry/ /
+ENTRYPOINT ["/usr/bin/docker-registry", "serve", "/config.yml"]
+
 FROM scratch AS apiserver
 COPY apiserver/ /
 ENTRYPOINT ["/minipod-apiserver"]

@@ -1,5 +1,5 @@
 # With deploy/compose.yaml: each API server carries a replica of the store. They speak TLS to each other, with the certificates in
-# MINIPOD_CERTS, which `cargo xtask compose up` makes.
+# the volume certs, which `cargo xtask compose up` fills.
 
 x-member: &member
   MINIPOD_STORE: embedded
@@ -20,7 +20,7 @@ services:
       MINIPOD_ADVERTISE: api-1:6443
       MINIPOD_PEER_CERT_FILE: /certs/api-1.pem
       MINIPOD_PEER_KEY_FILE: /certs/api-1-key.pem
-    volumes: ["store-1:/data", "${MINIPOD_CERTS:?of the members: cargo xtask compose up makes them}:/certs:ro"]
+    volumes: ["store-1:/data", "certs:/certs:ro"]
   api-2:
     environment:
       <<: *member
@@ -28,7 +28,7 @@ services:
       MINIPOD_ADVERTISE: api-2:6443
       MINIPOD_PEER_CERT_FILE: /certs/api-2.pem
       MINIPOD_PEER_KEY_FILE: /certs/api-2-key.pem
-    volumes: ["store-2:/data", "${MINIPOD_CERTS:?of the members: cargo xtask compose up makes them}:/certs:ro"]
+    volumes: ["store-2:/data", "certs:/certs:ro"]
   api-3:
     environment:
       <<: *member
@@ -36,7 +36,7 @@ services:
       MINIPOD_ADVERTISE: api-3:6443
       MINIPOD_PEER_CERT_FILE: /certs/api-3.pem
       MINIPOD_PEER_KEY_FILE: /certs/api-3-key.pem
-    volumes: ["store-3:/data", "${MINIPOD_CERTS:?of the members: cargo xtask compose up makes them}:/certs:ro"]
+    volumes: ["store-3:/data", "certs:/certs:ro"]
 
 volumes:
   store-1:

@@ -1,5 +1,5 @@
 # With deploy/compose.yaml: the objects are in an etcd, which the API servers share. The etcd accepts only clients with a
-# certificate from MINIPOD_CERTS, which `cargo xtask compose up` makes.
+# certificate from the volume certs, which `cargo xtask compose up` fills.
 
 x-client: &client
   MINIPOD_STORE: etcd://etcd:2379
@@ -24,7 +24,7 @@ services:
       - --key-file=/certs/etcd-key.pem
       - --trusted-ca-file=/certs/ca.pem
       - --client-cert-auth
-    volumes: ["etcd:/data", "${MINIPOD_CERTS}:/certs:ro"]
+    volumes: ["etcd:/data", "certs:/certs:ro"]
 
   # The API servers pass requests for nodes on to each other, at the addresses in MINIPOD_ADVERTISE. /data keeps rotated keys.
   api-1:
@@ -34,7 +34,7 @@ services:
       MINIPOD_ADVERTISE: api-1:6443
       MINIPOD_ETCD_CERTFILE: /certs/api-1.pem
       MINIPOD_ETCD_KEYFILE: /certs/api-1-key.pem
-    volumes: ["keys-1:/data", "${MINIPOD_CERTS}:/certs:ro"]
+    volumes: ["keys-1:/data", "certs:/certs:ro"]
   api-2:
     depends_on: [etcd]
     environment:
@@ -42,7 +42,7 @@ services:
       MINIPOD_ADVERTISE: api-2:6443
       MINIPOD_ETCD_CERTFILE: /certs/api-2.pem
       MINIPOD_ETCD_KEYFILE: /certs/api-2-key.pem
-    volumes: ["keys-2:/data", "${MINIPOD_CERTS}:/certs:ro"]
+    volumes: ["keys-2:/data", "certs:/certs:ro"]
   api-3:
     depends_on: [etcd]
     environment:
@@ -50,7 +50,7 @@ services:
       MINIPOD_ADVERTISE: api-3:6443
       MINIPOD_ETCD_CERTFILE: /certs/api-3.pem
       MINIPOD_ETCD_KEYFILE: /certs/api-3-key.pem
-    volumes: ["keys-3:/data", "${MINIPOD_CERTS}:/certs:ro"]
+    volumes: ["keys-3:/data", "certs:/certs:ro"]
 
 volumes:
   etcd:

@@ -1,4 +1,4 @@
-# A cluster in containers: three API servers, two schedulers, three nodes. Where the objects are kept is in a second file:
+# A cluster in containers: three API servers, two schedulers, five nodes, a registry. A second file chooses the store:
 #
 #   compose.embedded.yaml   the API servers carry the store together: any one may die
 #   compose.etcd.yaml       an etcd, which all three share
@@ -6,10 +6,12 @@
 #   cargo xtask compose up [--store embedded|etcd]     builds the images and starts it; prints how to reach it
 #   cargo xtask compose test [--store embedded|etcd]   starts it, runs the helloworld example from outside, checks it on its node,
 #                                                      kills what may die, takes it down
+#   cargo xtask compose chaos [--minutes N] [--seed S]   starts it, breaks and heals it under load, checks it, takes it down
 #   cargo xtask compose down                           takes it down, with what the nodes left in the host's cgroups
 #
-# All connections use TLS. `cargo xtask compose up` starts the API servers first, and writes join tokens into node.env and
-# scheduler.env of the directory MINIPOD_CERTS. After that, Compose works by hand too (Debian 12 calls it docker-compose):
+# All connections use TLS. `cargo xtask compose up` copies certificates into volumes, starts the API servers, and writes join
+# tokens into node.env and scheduler.env of the directory MINIPOD_CERTS. After that, Compose works by hand too (Debian 12 calls
+# it docker-compose):
 #
 #   MINIPOD_CERTS=$PWD/target/compose/certs docker compose -p minipod -f deploy/compose.yaml -f deploy/compose.embedded.yaml ps
 #
@@ -65,6 +67,15 @@ services:
     container_name: minipod-api-3
     ports: ["127.0.0.1:${MINIPOD_PORT_3:-7652}:6443"]
 
+  # The nodes pull the images minipod.local/NAME from here. It has an authority of its own, which the nodes trust.
+  registry:
+    image: minipod.local/compose/registry
+    container_name: minipod-registry
+    restart: unless-stopped
+    ports: ["127.0.0.1:${MINIPOD_PORT_REGISTRY:-7653}:443"]
+    networks: {default: {aliases: [minipod.local]}}
+    volumes: ["registry:/data"]
+
   # Two of them without an election: the binding transaction decides between them.
   scheduler-1:
     <<: *scheduler
@@ -81,23 +92,40 @@ services:
     container_name: minipod-node-1
     hostname: node-1
     command: [*servers, "--name=node-1", "--cgroup-root=minipod-compose-1", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
-    volumes: ["node-1:/var/lib/minipod", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
+    volumes: ["node-1:/var/lib/minipod", "registry-ca:/etc/minipod/certs.d:ro", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
   node-2:
     <<: *node
     container_name: minipod-node-2
     hostname: node-2
     command: [*servers, "--name=node-2", "--cgroup-root=minipod-compose-2", "--allocatable=cpu=2,memory=2Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
-    volumes: ["node-2:/var/lib/minipod", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
+    volumes: ["node-2:/var/lib/minipod", "registry-ca:/etc/minipod/certs.d:ro", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
   node-3:
     <<: *node
     container_name: minipod-node-3
     hostname: node-3
     command: [*servers, "--name=node-3", "--cgroup-root=minipod-compose-3", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
-    volumes: ["node-3:/var/lib/minipod", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
+    volumes: ["node-3:/var/lib/minipod", "registry-ca:/etc/minipod/certs.d:ro", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
+  node-4:
+    <<: *node
+    container_name: minipod-node-4
+    hostname: node-4
+    command: [*servers, "--name=node-4", "--cgroup-root=minipod-compose-4", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
+    volumes: ["node-4:/var/lib/minipod", "registry-ca:/etc/minipod/certs.d:ro", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
+  node-5:
+    <<: *node
+    container_name: minipod-node-5
+    hostname: node-5
+    command: [*servers, "--name=node-5", "--cgroup-root=minipod-compose-5", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
+    volumes: ["node-5:/var/lib/minipod", "registry-ca:/etc/minipod/certs.d:ro", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
 
 volumes:
   node-1:
   node-2:
   node-3:
+  node-4:
+  node-5:
+  certs:
+  registry:
+  registry-ca:
   scheduler-1:
   scheduler-2:

@@ -29,6 +29,7 @@ usage: cargo xtask COMMAND
   bench NAME              run a benchmark on release binaries; without a right NAME it says which there are
   fuzz NAME [--minutes N] throw inputs at manifest, layer, image_config or shim_protocol (10 minutes)
   compose up|test [--store embedded|etcd]   the cluster of deploy/compose.yaml, in containers
+  compose chaos [--minutes N] [--seed S]    break and heal that cluster under load, and check it (10 minutes)
   compose down            takes it down, whichever store it has
 ";
 
@@ -46,6 +47,7 @@ fn main() -> ExitCode {
         ["fuzz", name, flags @ ..] => fuzz::run(name, flags),
         ["cases", directory] => cases(directory),
         ["compose", "down"] => compose::run("down", compose::Store::Embedded),
+        ["compose", "chaos", flags @ ..] => compose::chaos::run(flags),
         ["compose", verb @ ("up" | "test"), flags @ ..] => {
             compose::Store::of(flags).and_then(|store| compose::run(verb, store))
         }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The targets of the Dockerfile.
-pub const IMAGES: &[&str] = &["etcd", "apiserver", "scheduler", "node"];
+pub const IMAGES: &[&str] = &["etcd", "registry", "apiserver", "scheduler", "node"];
 
-/// Writes the files that the four images need and lets docker build the images.
+/// Writes the files that the images need and lets docker build the images.
 pub fn build_images() -> Result<(), String> {
     run::step("build the cluster's images");
     let context = run::target().join("compose/context");
@@ -18,6 +18,10 @@ pub fn build_images() -> Result<(), String> {
     }
     let etcd = run::find("etcd").ok_or("etcd is not installed: run `cargo xtask setup`")?;
     with_libraries(&etcd, Path::new("usr/bin/etcd"), &context.join("etcd"))?;
+    let registry = run::find("docker-registry").ok_or("docker-registry is not installed: run `cargo xtask setup`")?;
+    with_libraries(&registry, Path::new("usr/bin/docker-registry"), &context.join("registry"))?;
+    let config = context.join("registry/config.yml");
+    fs::write(&config, super::registry::CONFIG).map_err(|e| format!("write {}: {e}", config.display()))?;
     strip(&binary("minipod-apiserver"), &context.join("apiserver/minipod-apiserver"))?;
     strip(&binary("minipod-scheduler"), &context.join("scheduler/minipod-scheduler"))?;
     let node = context.join("node");
@@ -38,6 +42,19 @@ pub fn build_images() -> Result<(), String> {
 /// The name of the image for a target of the Dockerfile.
 pub fn image_name(target: &str) -> String {
     format!("minipod.local/compose/{target}")
+}
+
+/// Copies the content of a directory into a volume of the cluster. A bind mount would work only if docker's daemon
+/// sees the same files as xtask.
+pub fn fill_volume(volume: &str, from: &Path) -> Result<(), String> {
+    let mount = format!("--volume={}_{volume}:/volume", super::PROJECT);
+    // `docker cp` needs a container, which never runs.
+    let created =
+        run::output(Command::new("docker").args(["create", "--network=none", &mount, &image_name("registry")]))?;
+    let copied =
+        run::output(Command::new("docker").arg("cp").arg(from.join(".")).arg(format!("{}:/volume", created.trim())));
+    let removed = run::output(Command::new("docker").args(["rm", created.trim()]));
+    copied.and(removed).map(drop)
 }
 
 fn binary(name: &str) -> PathBuf {

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The daemons that join with a token, and the number of their containers in `deploy/compose.yaml`.
-const JOINING: [(&str, usize); 2] = [("node", 3), ("scheduler", 2)];
+const JOINING: [(&str, usize); 2] = [("node", super::NODES.len()), ("scheduler", 2)];
 /// The name of the cluster's context in minictl's configuration.
 const CONTEXT: &str = "compose";
 

@@ -1,12 +1,14 @@
-//! `cargo xtask compose up|down|test [--store embedded|etcd]`: runs the cluster of `deploy/compose.yaml` in containers.
-//! A second Compose file chooses the store.
+//! `cargo xtask compose up|down|test|chaos`: runs the cluster of `deploy/compose.yaml` in containers. A second
+//! Compose file chooses the store.
 
 mod build;
+pub mod chaos;
 mod logins;
+mod registry;
 
 use crate::docker::Daemon;
 use crate::{images, run, setup};
-use build::{IMAGES, build_images, image_name};
+use build::{IMAGES, build_images, fill_volume, image_name};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +17,7 @@ use std::time::{Duration, Instant};
 /// Compose puts this before the names of volumes and networks. `deploy/compose.yaml` names the containers itself,
 /// because Compose's versions name them differently.
 const PROJECT: &str = "minipod";
-const NODES: &[&str] = &["node-1", "node-2", "node-3"];
+const NODES: &[&str] = &["node-1", "node-2", "node-3", "node-4", "node-5"];
 const SERVERS: [&str; 3] = ["api-1", "api-2", "api-3"];
 /// Prefix of the pods' cgroups, as in `deploy/compose.yaml`. They are in the host's cgroup tree, so they can outlive
 /// the node's container.
@@ -60,15 +62,12 @@ impl Store {
 /// # Errors
 /// When docker is missing or a step fails.
 pub fn run(verb: &str, store: Store) -> Result<(), String> {
-    setup::install(setup::BASE)?;
-    setup::install(setup::DOCKER)?;
-    if !has_plugin() {
-        setup::install(setup::COMPOSE)?;
-    }
+    install()?;
     match verb {
         "up" => {
             let daemon = Daemon::ensure()?;
-            let cluster = Cluster { store, ports: ["7650", "7651", "7652"].map(str::to_owned) };
+            let cluster =
+                Cluster { store, ports: ["7650", "7651", "7652"].map(str::to_owned), registry_port: "7653".to_owned() };
             let started = cluster.up();
             daemon.keep();
             started?;
@@ -95,14 +94,27 @@ pub fn run(verb: &str, store: Store) -> Result<(), String> {
     }
 }
 
+fn install() -> Result<(), String> {
+    setup::install(setup::BASE)?;
+    setup::install(setup::DOCKER)?;
+    if has_plugin() { Ok(()) } else { setup::install(setup::COMPOSE) }
+}
+
 /// A cluster that is running or is about to start.
 struct Cluster {
     store: Store,
     /// The API servers' ports on this machine.
     ports: [String; 3],
+    /// The registry's port on this machine.
+    registry_port: String,
 }
 
 impl Cluster {
+    fn on_free_ports(store: Store) -> Result<Cluster, String> {
+        let [a, b, c, registry_port] = free_ports()?;
+        Ok(Cluster { store, ports: [a, b, c], registry_port })
+    }
+
     fn up(&self) -> Result<(), String> {
         run::step("build the binaries");
         run::cargo(&["build", "--workspace", "--bins"])?;
@@ -110,20 +122,22 @@ impl Cluster {
         build_images()?;
         logins::make_certificates(&SERVERS)?;
         run::step(&format!("start the cluster, store: {:?}", self.store));
-        run::command(self.compose().args(["up", "-d"]).args(SERVERS))?;
+        // Compose creates the volumes with the first container.
+        run::command(self.compose().args(["up", "--no-start", "registry"]))?;
+        fill_volume("certs", &logins::dir())?;
+        registry::fill_volumes()?;
+        run::command(self.compose().args(["up", "-d", "registry"]).args(SERVERS))?;
         wait("the administrator's login", || logins::copy_admin(&container(SERVERS[0])))?;
         wait("join tokens", || logins::make_tokens(|args| self.minictl(args)))?;
         run::command(self.compose().args(["up", "-d"]))?;
-        wait("three ready nodes", || {
+        for image in ["busybox", "toolbox"] {
+            wait("the registry to take an image", || registry::push(&self.registry_port, image))?;
+        }
+        wait("all nodes to be ready", || {
             let nodes = self.minictl(&["get", "nodes"])?;
             let ready = nodes.lines().filter(|line| line.split_whitespace().nth(1) == Some("Ready")).count();
             if ready == NODES.len() { Ok(()) } else { Err(format!("{ready} nodes are ready:\n{nodes}")) }
-        })?;
-        for image in ["busybox", "toolbox"] {
-            let archive = images::dir().join(format!("{image}.oci.tar"));
-            eprint!("{}", self.minictl(&["image", "load", &archive.to_string_lossy()])?);
-        }
-        Ok(())
+        })
     }
 
     fn print_hints(&self) {
@@ -146,6 +160,7 @@ impl Cluster {
 
     fn compose(&self) -> Command {
         let mut command = compose(&[self.store.file()]);
+        command.env("MINIPOD_PORT_REGISTRY", &self.registry_port);
         for (index, port) in self.ports.iter().enumerate() {
             command.env(format!("MINIPOD_PORT_{}", index + 1), port);
         }
@@ -165,7 +180,7 @@ fn down() -> Result<(), String> {
 /// Starts a cluster and checks it with minictl from outside, as [`Cluster::check`] describes. Removes the cluster in
 /// the end.
 fn test(store: Store) -> Result<(), String> {
-    let cluster = Cluster { store, ports: free_ports()? };
+    let cluster = Cluster::on_free_ports(store)?;
     let outcome = cluster.up().and_then(|()| cluster.check());
     // Losing a node takes half a minute, so the test does it only with the embedded store.
     let outcome = outcome.and_then(|()| if store == Store::Embedded { cluster.lose_node() } else { Ok(()) });
@@ -190,6 +205,18 @@ impl Cluster {
             let works = journal.contains("hello from api") && journal.contains("3 * 3 = 9");
             if works { Ok(()) } else { Err(format!("the journal is:\n{journal}")) }
         })?;
+
+        // Only a pulled image has its repository in its id.
+        let image =
+            self.minictl(&["get", "pod", "helloworld", "-o", "jsonpath={.status.containerStatuses[0].imageID}"])?;
+        if !image.starts_with("minipod.local/") {
+            return Err(format!("the node has not pulled its image from the registry: the image's id is {image}"));
+        }
+        run::step("check the invariants");
+        let report = self.minictl(&["check"])?;
+        if report.contains("unchecked") {
+            return Err(format!("minictl check could not check everything:\n{report}"));
+        }
 
         run::step(&format!("look at the processes on {node}"));
         let before = processes(&node)?;
@@ -351,14 +378,14 @@ fn wait<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> Result
     }
 }
 
-/// Three different ports on which nothing listens. All three stay bound until the last one is found, because otherwise
-/// the kernel could return the same port twice.
-fn free_ports() -> Result<[String; 3], String> {
+/// Four different ports on which nothing listens. All stay bound until the last one is found, because otherwise the
+/// kernel could return the same port twice.
+fn free_ports() -> Result<[String; 4], String> {
     let find = || std::net::TcpListener::bind("127.0.0.1:0").map_err(|e| format!("find a free port: {e}"));
-    let held = [find()?, find()?, find()?];
+    let held = [find()?, find()?, find()?, find()?];
     let port = |held: &std::net::TcpListener| held.local_addr().map(|address| address.port().to_string());
-    let [a, b, c] = held.each_ref().map(|held| port(held).map_err(|e| format!("read a port: {e}")));
-    Ok([a?, b?, c?])
+    let [a, b, c, d] = held.each_ref().map(|held| port(held).map_err(|e| format!("read a port: {e}")));
+    Ok([a?, b?, c?, d?])
 }
 
 /// Removes the pods' empty cgroups from every hierarchy. The agents create them in the host's tree, so docker does not

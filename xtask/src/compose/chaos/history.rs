@@ -1,0 +1,133 @@
+//! The checks that need the past, which `minictl check` does not know. There is no I/O here.
+
+use super::plan::Fault;
+use super::processes::App;
+use std::collections::BTreeMap;
+
+/// The names of pods that move when their node is lost begin with this.
+pub const MOVABLE: &str = "move-";
+
+/// What the answers of the API servers have promised about an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Promise {
+    /// Its creation was acknowledged, and nobody has tried to delete it.
+    Exists,
+    /// Its deletion was acknowledged.
+    Deleted,
+    /// A call got no answer. It may still take effect, for example in a paused API server.
+    Nothing,
+}
+
+/// The promises by object, such as `pod/move-3`.
+pub type Promises = BTreeMap<String, Promise>;
+
+/// An object in a list of the API.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    pub is_terminating: bool,
+    /// A pod is ready; other objects always are.
+    pub is_ready: bool,
+}
+
+/// The promises that held during the whole time between two readings.
+pub fn steady(before: &Promises, after: &Promises) -> Promises {
+    let kept = before.iter().filter(|(name, promise)| after.get(*name) == Some(promise));
+    kept.map(|(name, promise)| (name.clone(), *promise)).collect()
+}
+
+/// The acknowledged writes that the list contradicts.
+pub fn lost_writes(promises: &Promises, listed: &BTreeMap<String, Listed>) -> Vec<String> {
+    let problem = |(name, promise): (&String, &Promise)| {
+        let exists = listed.get(name).is_some_and(|object| !object.is_terminating);
+        match (promise, exists) {
+            (Promise::Exists, false) => Some(format!("D: {name} was created and is gone")),
+            (Promise::Deleted, true) => Some(format!("D: {name} was deleted and is there")),
+            _ => None,
+        }
+    };
+    promises.iter().filter_map(problem).collect()
+}
+
+/// The objects that have not reached the state that was asked for.
+pub fn unfinished(promises: &Promises, listed: &BTreeMap<String, Listed>, apps: &[App]) -> Vec<String> {
+    let problem = |(name, promise): (&String, &Promise)| {
+        let runs = name.strip_prefix("pod/").map(|pod| apps.iter().any(|app| app.pod == pod));
+        let is_ready = listed.get(name).is_some_and(|object| object.is_ready);
+        match promise {
+            Promise::Exists if !is_ready || runs == Some(false) => Some(format!("C: {name} does not run")),
+            Promise::Deleted if listed.contains_key(name) || runs == Some(true) => {
+                Some(format!("C: {name} is not gone"))
+            }
+            _ => None,
+        }
+    };
+    promises.iter().filter_map(problem).collect()
+}
+
+/// The apps that ran before the fault and have ended, although neither the fault nor a deletion allowed that.
+pub fn restarted(fault: &Fault, promises: &Promises, before: &[App], after: &[App]) -> Vec<String> {
+    let must_stay = |app: &&App| {
+        promises.get(&format!("pod/{}", app.pod)) == Some(&Promise::Exists)
+            && !fault.may_end(&app.node, app.pod.starts_with(MOVABLE))
+    };
+    let ended = before.iter().filter(must_stay).filter(|app| !after.contains(app));
+    ended.map(|app| format!("A: process {} of pod {} on {} has ended", app.pid, app.pod, app.node)).collect()
+}
+
+/// The pairs of apps that belong to the same movable pod.
+pub fn twins(apps: &[App]) -> Vec<(&App, &App)> {
+    let mut first: BTreeMap<&str, &App> = BTreeMap::new();
+    let movable = apps.iter().filter(|app| app.pod.starts_with(MOVABLE));
+    movable.filter_map(|app| Some((first.insert(&app.pod, app)?, app))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::plan::Action;
+    use super::*;
+
+    fn app(pod: &str, node: &str, pid: u32) -> App {
+        App { pod: pod.to_owned(), node: node.to_owned(), pid, start_ticks: 1 }
+    }
+
+    #[test]
+    fn the_list_must_keep_the_promises() {
+        let listed = |is_terminating, is_ready| Some(Listed { is_terminating, is_ready });
+        for (promise, object, runs, letters) in [
+            (Promise::Exists, listed(false, true), true, ""),
+            (Promise::Exists, listed(false, true), false, "C"),
+            (Promise::Exists, listed(false, false), true, "C"),
+            (Promise::Exists, listed(true, true), true, "D"),
+            (Promise::Exists, None, false, "DC"),
+            (Promise::Deleted, None, false, ""),
+            (Promise::Deleted, None, true, "C"),
+            (Promise::Deleted, listed(true, false), false, "C"),
+            (Promise::Deleted, listed(false, true), true, "DC"),
+            (Promise::Nothing, None, true, ""),
+        ] {
+            let promises = Promises::from([("pod/p".to_owned(), promise)]);
+            let list = object.iter().map(|object| ("pod/p".to_owned(), object.clone())).collect();
+            let apps: Vec<App> = runs.then(|| app("p", "node-1", 1)).into_iter().collect();
+            let found = [lost_writes(&promises, &list), unfinished(&promises, &list, &apps)].concat();
+            assert_eq!(
+                found.iter().map(|line| &line[..1]).collect::<String>(),
+                letters,
+                "{promise:?} {object:?} {runs}"
+            );
+        }
+    }
+
+    #[test]
+    fn restarts_and_twins_are_found() {
+        let fault = Fault { action: Action::Kill, victims: vec!["node-1"], length: std::time::Duration::ZERO };
+        let promise = |pod: &str, promise| (format!("pod/{pod}"), promise);
+        let promises =
+            [promise("hit", Promise::Exists), promise("far", Promise::Exists), promise("old", Promise::Deleted)];
+        let before = [app("hit", "node-1", 1), app("far", "node-2", 2), app("old", "node-2", 3)];
+        let found = restarted(&fault, &promises.into(), &before, &[app("far", "node-2", 4)]);
+        assert_eq!(found, ["A: process 2 of pod far on node-2 has ended"]);
+
+        let apps = [app("move-1", "node-1", 1), app("move-2", "node-1", 2), app("move-1", "node-2", 3)];
+        assert_eq!(twins(&apps), [(&apps[0], &apps[2])]);
+    }
+}

@@ -1,0 +1,92 @@
+//! The load: it applies and deletes pods and ConfigMaps without an end, and notes each answer.
+
+use super::super::Cluster;
+use super::history::{Listed, MOVABLE, Promise, Promises};
+use super::processes::{NAME_VARIABLE, SLEEP_SECONDS};
+use super::random::Random;
+use super::{Shared, lock};
+use crate::run;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The load keeps about this many objects. So each node has some pods of both kinds, and a pod lives for some rounds.
+pub const OBJECTS: usize = 40;
+/// The pause between two calls, when the load has all its objects.
+const PAUSE: Duration = Duration::from_millis(700);
+
+/// Makes calls until the run ends.
+pub fn run(cluster: &Cluster, shared: &Shared, seed: u64) {
+    let mut random = Random(!seed);
+    for number in 0.. {
+        if shared.is_over.load(Ordering::Relaxed) {
+            return;
+        }
+        let existing: Vec<String> = names(&lock(&shared.promises), Promise::Exists);
+        let (name, promise, outcome) = if existing.len() < OBJECTS {
+            let (name, manifest) = object(number, random.below(5));
+            (name.clone(), Promise::Exists, apply(cluster, &manifest))
+        } else {
+            std::thread::sleep(PAUSE);
+            let name = existing[random.below(existing.len())].clone();
+            lock(&shared.promises).insert(name.clone(), Promise::Nothing);
+            (name.clone(), Promise::Deleted, cluster.minictl(&["delete", &name, "--wait=false"]).map(drop))
+        };
+        if outcome.is_err() {
+            shared.note(&format!("no answer for {name}"));
+            std::thread::sleep(PAUSE);
+        }
+        lock(&shared.promises).insert(name, if outcome.is_ok() { promise } else { Promise::Nothing });
+    }
+}
+
+/// The objects with this promise.
+pub fn names(promises: &Promises, wanted: Promise) -> Vec<String> {
+    promises.iter().filter(|(_, promise)| **promise == wanted).map(|(name, _)| name.clone()).collect()
+}
+
+/// The name and manifest of a new object. `choice` is below 5. An app ignores SIGTERM, as each first process of a
+/// container does that has no handler for it.
+fn object(number: u64, choice: usize) -> (String, String) {
+    let (name, annotations) = match choice {
+        0 => {
+            let manifest = format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: map-{number}}}}}");
+            return (format!("configmap/map-{number}"), manifest);
+        }
+        1 | 2 => (format!("{MOVABLE}{number}"), "minipod.dev/on-node-loss: Move"),
+        _ => (format!("stay-{number}"), ""),
+    };
+    let image = "image: minipod.local/busybox, imagePullPolicy: IfNotPresent";
+    // The init container asks the registry each time.
+    let manifest = format!(
+        "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, annotations: {{{annotations}}}}}\nspec:\n  \
+         terminationGracePeriodSeconds: 1\n  volumes: [{{name: memory, emptyDir: {{medium: Memory}}}}]\n  \
+         initContainers: [{{name: init, image: minipod.local/busybox, imagePullPolicy: Always, command: ['true']}}]\n  \
+         containers:\n  - {{name: app, {image}, command: [sleep, '{SLEEP_SECONDS}'],\n     \
+         env: [{{name: {NAME_VARIABLE}, value: {name}}}], resources: {{requests: {{cpu: 20m, memory: 16Mi}}}},\n     \
+         volumeMounts: [{{name: memory, mountPath: /memory}}]}}\n"
+    );
+    (format!("pod/{name}"), manifest)
+}
+
+fn apply(cluster: &Cluster, manifest: &str) -> Result<(), String> {
+    let file = run::target().join("compose/load.yaml");
+    std::fs::write(&file, manifest).map_err(|e| format!("write {}: {e}", file.display()))?;
+    cluster.minictl(&["apply", "-f", &file.to_string_lossy()]).map(drop)
+}
+
+/// Lists the pods and ConfigMaps.
+pub fn list(cluster: &Cluster) -> Result<BTreeMap<String, Listed>, String> {
+    let template = r#"jsonpath={range .items[*]}{.metadata.name},{.metadata.deletionTimestamp},{.status.conditions[?(@.type=="Ready")].status}{"\n"}{end}"#;
+    let mut all = BTreeMap::new();
+    for kind in ["pod", "configmap"] {
+        for line in cluster.minictl(&["get", kind, "-o", template])?.lines() {
+            let [name, deletion, ready] = line.split(',').collect::<Vec<_>>()[..] else {
+                return Err(format!("minictl get {kind} has printed {line:?}"));
+            };
+            let object = Listed { is_terminating: !deletion.is_empty(), is_ready: kind != "pod" || ready == "True" };
+            all.insert(format!("{kind}/{name}"), object);
+        }
+    }
+    Ok(all)
+}

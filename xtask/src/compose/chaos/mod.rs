@@ -1,0 +1,264 @@
+//! `cargo xtask compose chaos`: breaks the cluster in containers again and again, under load.
+//!
+//! A *round* begins a fault, heals it, waits until the cluster has done all its work, and checks the invariants: those
+//! of the present with `minictl check`, and those of the past in [`history`]. The seed decides the faults and their
+//! order, but not the timing.
+
+mod history;
+mod inject;
+mod load;
+mod plan;
+mod processes;
+mod random;
+
+use super::{Cluster, Store, down, install, wait};
+use crate::docker::Daemon;
+use crate::run;
+use history::{Promise, Promises};
+use plan::{Action, Fault};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+/// The time between two searches for a movable pod that runs twice.
+const SEARCH_EVERY: Duration = Duration::from_millis(100);
+/// The processes of a paused node exist but do nothing, so they do not count. After the pause they count again when
+/// their supervisors have had this time to kill them (docs/lost-nodes.md, "Limits").
+const THAW: Duration = Duration::from_secs(2);
+
+/// The flags of the command.
+#[derive(Debug, PartialEq, Eq)]
+struct Options {
+    minutes: u64,
+    seed: u64,
+}
+
+/// The state that the rounds, the load and the search for twins share.
+struct Shared {
+    begun: Instant,
+    is_over: AtomicBool,
+    promises: Mutex<Promises>,
+    /// The nodes that are paused.
+    frozen: Mutex<Vec<&'static str>>,
+    /// The first movable pod that has run twice.
+    twice: Mutex<Option<String>>,
+    timeline: Mutex<Vec<String>>,
+}
+
+/// Starts a cluster, runs rounds for the given time, and removes the cluster.
+///
+/// # Errors
+/// When a flag is wrong, the cluster does not start, or an invariant is broken. The error has the seed and the timeline.
+pub fn run(flags: &[&str]) -> Result<(), String> {
+    let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let options = Options::of(flags, u64::from(clock.subsec_micros()))?;
+    install()?;
+    let cluster = Cluster::on_free_ports(Store::Embedded)?;
+    let daemon = Daemon::ensure()?;
+    let outcome = cluster.up().and_then(|()| under_load(&cluster, &options));
+    if outcome.is_err() {
+        save_logs(&cluster);
+    }
+    let removed = down();
+    daemon.stop();
+    outcome.and(removed)
+}
+
+impl Options {
+    fn of(flags: &[&str], seed: u64) -> Result<Options, String> {
+        let mut options = Options { minutes: 10, seed };
+        let mut words = flags.iter().flat_map(|flag| flag.splitn(2, '='));
+        while let Some(flag) = words.next() {
+            let (field, range) = match flag {
+                "--minutes" => (&mut options.minutes, 1..=100_000),
+                "--seed" => (&mut options.seed, 0..=u64::MAX),
+                _ => {
+                    return Err(format!("compose chaos: unknown flag {flag}: only --minutes N and --seed S are known"));
+                }
+            };
+            let value = words.next().unwrap_or_default();
+            *field = value.parse().ok().filter(|number| range.contains(number)).ok_or_else(|| {
+                format!(
+                    "compose chaos: {flag} {value:?}: want a whole number from {} to {}",
+                    range.start(),
+                    range.end()
+                )
+            })?;
+        }
+        Ok(options)
+    }
+}
+
+impl Shared {
+    /// Adds a line to the timeline, and prints it.
+    fn note(&self, text: &str) {
+        let line = format!("{:7.1} s  {text}", self.begun.elapsed().as_secs_f64());
+        eprintln!("{line}");
+        lock(&self.timeline).push(line);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn under_load(cluster: &Cluster, options: &Options) -> Result<(), String> {
+    let Options { minutes, seed } = *options;
+    run::step(&format!("chaos for {minutes} min, seed {seed}"));
+    let shared = Shared {
+        begun: Instant::now(),
+        is_over: AtomicBool::new(false),
+        promises: Mutex::default(),
+        frozen: Mutex::default(),
+        twice: Mutex::default(),
+        timeline: Mutex::default(),
+    };
+    let outcome = std::thread::scope(|scope| {
+        scope.spawn(|| load::run(cluster, &shared, seed));
+        scope.spawn(|| search_twins(&shared));
+        let outcome = rounds(cluster, &shared, options);
+        shared.is_over.store(true, Ordering::Relaxed);
+        outcome
+    });
+    let count = |promise| load::names(&lock(&shared.promises), promise).len();
+    let rounds = outcome.map_err(|problem| {
+        let again = format!("cargo xtask compose chaos --minutes {minutes} --seed {seed}");
+        format!("seed {seed} failed\n{}\n{problem}\nthe same faults again: {again}", lock(&shared.timeline).join("\n"))
+    })?;
+    let (kept, deleted, unanswered) = (count(Promise::Exists), count(Promise::Deleted), count(Promise::Nothing));
+    println!(
+        "seed {seed}: {rounds} rounds, no violation; objects: {kept} kept, {deleted} deleted, {unanswered} without an answer"
+    );
+    Ok(())
+}
+
+/// Runs rounds until the time is over, and returns their number.
+fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize, String> {
+    wait("the load's first objects", || {
+        let count = load::names(&lock(&shared.promises), Promise::Exists).len();
+        if count * 2 > load::OBJECTS { Ok(()) } else { Err(format!("it has created {count}")) }
+    })?;
+    let containers = run::output(cluster.compose().args(["ps", "--quiet"]))?;
+    settle(cluster, shared)?;
+    let (end, mut count) = (Instant::now() + Duration::from_secs(options.minutes * 60), 0);
+    for fault in plan::faults(options.seed).take_while(|_| Instant::now() < end) {
+        count += 1;
+        let before = processes::apps();
+        shared.note(&format!("round {count}: {fault}; {} apps run", before.len()));
+        suffer(shared, &fault)?;
+        let settled = settle(cluster, shared);
+        // The apps are read first. Otherwise a pod could be deleted after its promise was read.
+        let after = processes::apps();
+        let mut problems = history::restarted(&fault, &lock(&shared.promises), &before, &after);
+        problems.extend(lock(&shared.twice).take());
+        problems.extend(inject::crashed(&containers)?.iter().map(|name| format!("the program of {name} has crashed")));
+        problems.extend(settled.err());
+        if !problems.is_empty() {
+            return Err(problems.join("\n"));
+        }
+        shared.note("all invariants hold");
+    }
+    Ok(count)
+}
+
+/// Begins the fault, waits, and heals it.
+fn suffer(shared: &Shared, fault: &Fault) -> Result<(), String> {
+    let begun = inject::begin(fault);
+    if begun.is_ok() {
+        if fault.action == Action::Pause {
+            lock(&shared.frozen).clone_from(&fault.victims);
+        }
+        std::thread::sleep(fault.length);
+    }
+    begun.and(inject::heal(fault))?;
+    shared.note("healed");
+    if fault.action == Action::Pause {
+        std::thread::sleep(THAW);
+        lock(&shared.frozen).clear();
+    }
+    Ok(())
+}
+
+/// Waits until the cluster has done everything that it had acknowledged when this call began. Then `minictl check` must
+/// find nothing at its first run. The load goes on meanwhile.
+fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
+    let before = lock(&shared.promises).clone();
+    // A lost write is final, so it ends the wait at once.
+    let lost = wait("the cluster to converge", || {
+        let nodes = cluster.minictl(&["get", "nodes"])?;
+        let (listed, apps) = (load::list(cluster)?, processes::apps());
+        let promises = history::steady(&before, &lock(&shared.promises));
+        let (lost, mut unfinished) =
+            (history::lost_writes(&promises, &listed), history::unfinished(&promises, &listed, &apps));
+        let unready = nodes.lines().skip(1).filter(|line| line.split_whitespace().nth(1) != Some("Ready"));
+        unfinished.extend(unready.map(|line| format!("C: {line}")));
+        if unfinished.is_empty() || !lost.is_empty() { Ok(lost) } else { Err(unfinished.join("\n")) }
+    })?;
+    if !lost.is_empty() {
+        return Err(lost.join("\n"));
+    }
+    let report = cluster.minictl(&["check"])?;
+    if report.contains("unchecked") {
+        return Err(format!("minictl check could not check everything:\n{report}"));
+    }
+    // These objects would pile up. Their promise stays `Nothing`, because their creation may still arrive.
+    let listed = load::list(cluster)?;
+    for name in load::names(&before, Promise::Nothing).iter().filter(|name| listed.contains_key(*name)) {
+        cluster.minictl(&["delete", name, "--wait=false", "--ignore-not-found"])?;
+    }
+    Ok(())
+}
+
+/// Searches for a movable pod with two live apps, until the run ends.
+fn search_twins(shared: &Shared) {
+    while !shared.is_over.load(Ordering::Relaxed) {
+        let frozen = lock(&shared.frozen).clone();
+        let mut apps = processes::apps();
+        apps.retain(|app| !frozen.contains(&app.node.as_str()));
+        // The search takes a while. Two apps that are both still alive after it were alive together.
+        let is_proven = |(one, other): &(&_, &_)| processes::is_alive(one) && processes::is_alive(other);
+        if let Some((one, other)) = history::twins(&apps).into_iter().find(is_proven) {
+            lock(&shared.twice).get_or_insert_with(|| {
+                let text = format!(
+                    "S: pod {} runs as process {} on {} and as {} on {}",
+                    one.pod, one.pid, one.node, other.pid, other.node
+                );
+                shared.note(&text);
+                text
+            });
+        }
+        std::thread::sleep(SEARCH_EVERY);
+    }
+}
+
+/// Saves the containers' logs and the cluster's objects, which go with the cluster.
+fn save_logs(cluster: &Cluster) {
+    let file = run::target().join("compose/chaos.log");
+    let parts = [
+        run::output(cluster.compose().args(["logs", "--no-color"])),
+        cluster.minictl(&["get", "pods", "-o", "wide"]),
+        cluster.minictl(&["events"]),
+    ];
+    match std::fs::write(&file, parts.map(|part| part.unwrap_or_else(|problem| problem)).join("\n")) {
+        Ok(()) => eprintln!("the logs of all containers are in {}", file.display()),
+        Err(error) => eprintln!("write {}: {error}", file.display()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_are_read_or_refused_with_their_value() {
+        assert_eq!(Options::of(&[], 7), Ok(Options { minutes: 10, seed: 7 }));
+        assert_eq!(Options::of(&["--seed=3", "--minutes", "2"], 7), Ok(Options { minutes: 2, seed: 3 }));
+        for (flags, part) in [
+            (&["--minutes", "0"][..], "--minutes \"0\": want a whole number from 1"),
+            (&["--seed"], "--seed \"\": want"),
+            (&["--fast"], "unknown flag --fast"),
+        ] {
+            assert!(Options::of(flags, 7).is_err_and(|problem| problem.contains(part)), "{flags:?}");
+        }
+    }
+}

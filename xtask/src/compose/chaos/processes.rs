@@ -1,0 +1,43 @@
+//! Finds the app containers of the load's pods in this machine's /proc. It asks neither docker nor the cluster.
+
+use super::super::CGROUPS;
+use std::fs;
+
+/// The app of each pod runs `sleep` with this argument.
+pub const SLEEP_SECONDS: &str = "7654321";
+/// The variable in which an app has its pod's name.
+pub const NAME_VARIABLE: &str = "CHAOS_POD";
+
+/// The process of an app container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct App {
+    pub pod: String,
+    pub node: String,
+    pub pid: u32,
+    /// The start time in clock ticks since boot. The kernel reuses process ids.
+    pub start_ticks: u64,
+}
+
+/// All apps that are alive.
+pub fn apps() -> Vec<App> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| app(entry.file_name().to_str()?.parse().ok()?)).collect()
+}
+
+/// Whether the app is still alive.
+pub fn is_alive(known: &App) -> bool {
+    app(known.pid).as_ref() == Some(known)
+}
+
+/// A process that has ended has no command line, even if its parent has not collected it yet.
+fn app(pid: u32) -> Option<App> {
+    let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
+    read("cmdline").filter(|words| words.split('\0').nth(1) == Some(SLEEP_SECONDS))?;
+    let environment = read("environ")?;
+    let pod =
+        environment.split('\0').find_map(|entry| entry.strip_prefix(NAME_VARIABLE)?.strip_prefix('='))?.to_owned();
+    let node = format!("node-{}", read("cgroup")?.split_once(CGROUPS)?.1.split('/').next()?);
+    // Field 22 of proc_pid_stat(5). Field 2 is the program's name in parentheses.
+    let start_ticks = read("stat")?.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
+    Some(App { pod, node, pid, start_ticks })
+}
