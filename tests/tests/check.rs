@@ -1,10 +1,11 @@
 //! `minictl check` on real clusters: it is quiet on a busy healthy cluster, and finds faults that the test plants in
-//! the kernel.
+//! the kernel and in the store.
 
-use std::process::Command;
+use std::io::Write;
+use std::process::{Command, Stdio};
 
 use minictl::check;
-use minictl::local::{NodeOptions, Options};
+use minictl::local::{LocalCluster, NodeOptions, Options, Store};
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 use minipod_tests::cluster::{Cluster, bin_dir, example, pod, text};
@@ -117,4 +118,35 @@ async fn faults_in_the_kernel_are_named() {
     .await;
     assert_eq!(report.broken(), ["C: node b is silent"], "{report}");
     assert!(report.unchecked().contains(&"O: node b: it is silent".to_owned()), "{report}");
+}
+
+#[tokio::test]
+async fn a_wrong_ledger_in_an_etcd_is_named() {
+    let options = Options { store: Store::Etcd, ..Options::new(bin_dir(), vec![NodeOptions::with_memory("a", "1Gi")]) };
+    let mut cluster = Cluster { local: LocalCluster::start(options).await.expect("a cluster") };
+    let server = cluster.local.daemon("apiserver").expect("it runs").pid();
+    let words = std::fs::read_to_string(format!("/proc/{server}/cmdline")).expect("its command line");
+    let etcd = words.split('\0').find_map(|word| word.strip_prefix("--store=etcd://")).expect("the etcd's address");
+    let etcdctl = |verb: &str| {
+        let mut command = Command::new("etcdctl");
+        command.args(["--endpoints", etcd, verb, "/minipod/ledger/a"]);
+        command
+    };
+    let mut empty =
+        etcdctl("get").arg("--print-value-only").output().expect("etcdctl (apt-get install etcd-client)").stdout;
+    assert_eq!(empty.pop(), Some(b'\n'));
+
+    // The node lacks the pod's image. The pod counts in the ledger all the same.
+    cluster.create(sleeper("waits", "nodeName: a", "true")).await;
+    let report = check::run(cluster.client()).await.expect("a report");
+    assert!(report.broken().is_empty() && report.unchecked().is_empty(), "{report}");
+
+    let mut put = etcdctl("put").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("etcdctl");
+    put.stdin.take().expect("its input").write_all(&empty).expect("written");
+    assert!(put.wait().expect("its end").success());
+    let wanted = [
+        "R: node a: its ledger has cpu 0 in use, and its pods request 10m",
+        "R: node a: its ledger has pods 0 in use, and its pods request 1",
+    ];
+    assert_eq!(check::run(cluster.client()).await.expect("a report").broken(), wanted);
 }
