@@ -350,12 +350,13 @@ fn main() -> ExitCode {
 
 fn run(args: Args) -> Result<(), MainError> {
     minipod_daemon::panics::end_process();
-    telemetry::init()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    // The connection to a collector of traces needs the runtime.
+    runtime.block_on(async { telemetry::init() })?;
     minipod_daemon::open_file_limit::raise_open_files();
     if args.node_grace < Duration::from_millis(100) {
         return Err(MainError::Grace);
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(serve(args))
 }
 
