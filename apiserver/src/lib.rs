@@ -34,7 +34,7 @@
 //!  entry  keys  space
 //!  error  notes
 //!  storage  ledger  events  pki  plain_door  pod_security
-//!  keyring
+//!  keyring  planted
 //! ```
 #![forbid(unsafe_code)]
 
@@ -56,6 +56,7 @@ pub mod nodes;
 mod notes;
 pub mod pki;
 pub mod plain_door;
+mod planted;
 pub mod pod_security;
 pub mod registry;
 pub mod rules;

@@ -338,7 +338,8 @@ enum MainError {
     PortFile { path: PathBuf, source: std::io::Error },
 }
 
-fn main() -> ExitCode {
+/// Runs the server until a signal ends it.
+pub fn main() -> ExitCode {
     match run(Args::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -38,6 +38,7 @@ use crate::{
     error::ApiError,
     keys,
     ledger::Ledger,
+    planted::Bug,
     registry::decode_ledger,
     rules::registered_rules::{self, ConflictKeys},
     storage::{Guard, Outcome, Part, StoreError, Write},
@@ -341,6 +342,7 @@ impl Binder {
         let guarded: Vec<String> = known
             .keys()
             .filter(|node| plan.ledgers.contains_key(*node) || refusing.contains(node.as_str()))
+            .filter(|_| !Bug::LedgerNotCompared.is_planted())
             .cloned()
             .collect();
         let mut guards: Vec<Guard> =

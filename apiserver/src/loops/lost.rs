@@ -17,12 +17,12 @@ use minipod_proto::{
 };
 
 use crate::{
-    cache::LeaseSeen,
     entry::Entry,
     error::ApiError,
     events::Recorder,
     keys,
     nodes::{ORPHAN_GRACE, Sessions},
+    planted::Bug,
     registry::{Registry, Verdict},
     storage::{Guard, Write},
 };
@@ -92,7 +92,9 @@ impl<'a> Remover<'a> {
     /// `revision` is that of the Node object, or 0 for a deleted node.
     fn guards_if_lost(&self, node: &str, revision: i64, silence: Duration) -> Option<[Guard; 2]> {
         let lease = self.registry.cache.lease_of(node);
-        is_lost(lease.as_ref().map(LeaseSeen::rest), silence, self.grace).then(|| {
+        let rest =
+            lease.as_ref().map(|seen| if Bug::MoveBeforeDeadline.is_planted() { Duration::ZERO } else { seen.rest() });
+        is_lost(rest, silence, self.grace).then(|| {
             let no_new_lease = Guard::new(keys::node_lease(node), lease.map_or(0, |seen| seen.revision));
             [no_new_lease, Guard::new(keys::object(Kind::Node, node), revision)]
         })

@@ -26,6 +26,7 @@ use crate::{
     events::Recorder,
     keys,
     nodes::ORPHAN_GRACE,
+    planted::Bug,
     registry::{Registry, Stored},
     storage::{self, StoreError},
     wire::{self, EncodedEvent, EncodedList, EncodedObject},
@@ -272,8 +273,8 @@ impl ObjectsApi {
             }
         }
         let cache = &self.registry.cache;
-        let subscription =
-            cache.completely(kind, &request.namespace, || cache.subscribe(kind, filter, request.revision))??;
+        let after = request.revision + i64::from(request.revision > 0 && Bug::WatchStartsLate.is_planted());
+        let subscription = cache.completely(kind, &request.namespace, || cache.subscribe(kind, filter, after))??;
         let (sender, receiver) = mpsc::channel(READY_EVENTS);
         tokio::spawn(forward(kind, subscription, sender));
         Ok(ReceiverStream::new(receiver))

@@ -58,6 +58,8 @@ impl Ipam {
         if let Some(ip) = self.get(uid) {
             return Ok(ip);
         }
+        // A deliberate bug that the chaos tests must find. Only a build with the feature `failpoints` has it.
+        fail::fail_point!("bug:address-given-twice", |_| Ok(self.cidr.pod_address(0)));
         let size = self.cidr.pod_addresses();
         let draft = self.dir.join(format!("{DRAFT}{uid}"));
         for step in 0..size {

@@ -20,6 +20,8 @@ use crate::volumes::removal::remove_tree;
 
 /// Starts a worker for every pod that is found. Returns their number.
 pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
+    // A deliberate bug that the chaos tests must find. Only a build with the feature `failpoints` has it.
+    fail::fail_point!("bug:pods-forgotten", |_| 0);
     let found = uids_in(&paths.pods_run());
     let count = found.len();
     for uid in found {
