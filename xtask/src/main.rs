@@ -2,6 +2,7 @@
 //! library, so that it compiles in a second.
 
 mod bench;
+mod chaos;
 mod compose;
 mod docker;
 mod fuzz;
@@ -23,6 +24,8 @@ usage: cargo xtask COMMAND
   test [FILTER]           everything CI runs; with FILTER only the tests whose names contain it
   vm-test [FILTER...]     the node's tests as root in a virtual machine that has cgroup version 2 alone (--quick: CI's selection;
                          --power: one whose power is cut)
+  chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
+  chaos --all             every fault with all its seeds; goes on where it was stopped
   upgrade-test            build version 0.1.0 (or take MINIPOD_FIRST_RELEASE_BIN), and upgrade its clusters while pods run
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
@@ -40,8 +43,9 @@ fn main() -> ExitCode {
         ["demo", flags @ ..] => demo(flags),
         ["test", filter @ ..] => suite::test(filter),
         ["vm-test", filters @ ..] => vm::test(filters),
+        ["chaos", arguments @ ..] => chaos::run(arguments),
         ["upgrade-test"] => upgrade::test(),
-        ["setup"] => setup::install(setup::BASE),
+        ["setup"] => setup::install(setup::BASE).and_then(|()| setup::install(setup::CHAOS)),
         ["images"] => setup::install(setup::BASE).and_then(|()| images::build_all()),
         ["bench", name, rest @ ..] => bench::run(name, rest),
         ["fuzz", name, flags @ ..] => fuzz::run(name, flags),

@@ -22,8 +22,16 @@ pub struct Program {
 /// # Errors
 /// When the tests do not compile.
 pub fn build() -> Result<Vec<Program>, String> {
+    build_some(&[])
+}
+
+/// As [`build`], only for the programs that these arguments of `cargo test` choose.
+///
+/// # Errors
+/// As [`build`].
+pub fn build_some(choice: &[&str]) -> Result<Vec<Program>, String> {
     let mut build = run::cargo_command();
-    build.args(["test", "--workspace", "--no-run", "--message-format", "json-render-diagnostics"]);
+    build.args(["test", "--workspace", "--no-run", "--message-format", "json-render-diagnostics"]).args(choice);
     let built = build.stdin(Stdio::null()).stderr(Stdio::inherit()).output();
     let built = built.map_err(|e| format!("start cargo test --no-run: {e}"))?;
     if !built.status.success() {

@@ -51,6 +51,13 @@ const JAVA: &str = "default-jre-headless";
 /// This package depends on the newest kernel for virtual machines of the installed Debian version.
 const KERNEL: &str = "linux-image-cloud-amd64";
 
+/// Packages that the chaos tests need.
+pub const CHAOS: &[Need] = &[
+    need("strace", "strace", "makes a daemon's syncs slow, or lets them fail"),
+    need("vde-switch", "vde_switch", "leads a machine's packets out of the kernel"),
+    need("vde-wirefilter", "wirefilter", "delays and reorders them"),
+];
+
 /// Packages that the benchmarks against podman need.
 pub const PODMAN: &[Need] = &[
     need("podman", "podman", "the benchmarks compare with it"),

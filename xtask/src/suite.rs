@@ -3,7 +3,7 @@
 
 use crate::lanes::{self, Job};
 use crate::programs::{self, Program};
-use crate::{compose, images, run, setup, vm};
+use crate::{chaos, compose, images, run, setup, vm};
 use std::process::Command;
 use std::time::Instant;
 
@@ -18,7 +18,7 @@ const WITH_ONE_STORE: &[&str] = &["", "minipod-bench", "floors", "logins", "manu
 pub fn test(filter: &[&str]) -> Result<(), String> {
     let all = filter.is_empty();
     let start = Instant::now();
-    stage("set up", || setup::install(setup::BASE))?;
+    stage("set up", || setup::install(setup::BASE).and_then(|()| setup::install(setup::CHAOS)))?;
     if all {
         stage("formatting", || run::cargo(&["fmt", "--all", "--check"]))?;
         stage("lints", || run::cargo(&["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
@@ -47,14 +47,17 @@ fn cargo_test() -> Command {
     cargo
 }
 
-/// Runs all test programs in three groups ("lanes") side by side: whole clusters, the node, and all other crates.
+/// Runs the test programs in three groups ("lanes") side by side: whole clusters, the node, and all other crates. The
+/// chaos tests follow alone, because their clusters need the cores.
 fn all_tests() -> Result<(), String> {
     let mut programs = programs::build()?;
     programs.sort_by(|a, b| (&a.dir, &a.name).cmp(&(&b.dir, &b.name)));
-    let [mut clusters, mut node, mut others] = [Vec::new(), Vec::new(), Vec::new()];
+    let [mut clusters, mut node, mut others, mut chaos] = [Vec::new(), Vec::new(), Vec::new(), Vec::new()];
     for program in &programs {
         let is_in = |dir: &str| program.dir.starts_with(run::root().join(dir));
-        if is_in("tests") {
+        if program.name == chaos::PROGRAM {
+            chaos.push(job(program, None));
+        } else if is_in("tests") {
             clusters.push(job(program, None));
             if !WITH_ONE_STORE.contains(&program.name.as_str()) {
                 clusters.push(job(program, Some("etcd")));
@@ -65,7 +68,8 @@ fn all_tests() -> Result<(), String> {
             others.push(job(program, None));
         }
     }
-    let passed = lanes::run(&[clusters, node, others], |text| print!("{text}"))?;
+    let mut passed = lanes::run(&[clusters, node, others], |text| print!("{text}"))?;
+    stage("chaos", || lanes::run(&[chaos], |text| print!("{text}")).map(|count| passed += count))?;
     println!("{passed} passed, 0 failed");
     Ok(())
 }
@@ -78,6 +82,9 @@ fn job<'a>(program: &'a Program, store: Option<&'a str>) -> Job<'a> {
     let command = move || {
         let mut command = run::outside_of_xtask(&program.executable);
         command.current_dir(&program.dir).envs(store.map(|store| ("MINIPOD_TEST_STORE", store)));
+        if program.name == chaos::PROGRAM {
+            command.env("RUST_TEST_THREADS", chaos::SIDE_BY_SIDE.to_string());
+        }
         command
     };
     Job { title, command: Box::new(command) }

@@ -16,7 +16,7 @@ const BOOT_MODULES: [&str; 2] = ["virtio_pci", "virtio_blk"];
 /// type or packet rule.
 const MODULES: [&str; 6] = ["arch", "crypto", "fs", "lib", "net", "drivers/net"];
 /// Programs that the tests and the agent run.
-const PROGRAMS: [&str; 5] = ["ip", "nft", "iptables", "unshare", "apparmor_parser"];
+const PROGRAMS: [&str; 7] = ["ip", "nft", "iptables", "unshare", "nsenter", "umount", "apparmor_parser"];
 /// The directory of iptables' extensions.
 const XTABLES: &str = "/usr/lib/x86_64-linux-gnu/xtables";
 
@@ -238,7 +238,7 @@ fn copy_test_data(root: &Path) -> Result<(), String> {
     copy_tree(root, Path::new(XTABLES))?;
     // This directory is cargo's `CARGO_TARGET_TMPDIR`.
     let tests = run::bin_dir().with_file_name("tmp");
-    for dir in [tests, run::root().join("nodeagent/podshim")] {
+    for dir in [tests, run::root().join("nodeagent/podshim"), run::root().join("tests")] {
         make_dir(&root.join(dir.strip_prefix("/").unwrap_or(&dir)))?;
     }
     Ok(())

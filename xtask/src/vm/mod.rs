@@ -8,7 +8,7 @@ mod disk;
 mod machine;
 
 use crate::{
-    images,
+    chaos, images,
     programs::{self, Program},
     run, setup,
 };
@@ -21,10 +21,13 @@ use std::time::Duration;
 /// boot.
 const FULL_TIME_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// Time limit of the selection that `cargo xtask test` runs. A slow CI machine still finishes within it.
-const QUICK_TIME_LIMIT: Duration = Duration::from_secs(8 * 60);
+const QUICK_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
 
 /// The programs of a node.
 const BINARIES: [&str; 3] = ["minipod-podshim", "minipod-pause", "minipod-nodeagent"];
+
+/// The further programs of a whole cluster.
+const CLUSTER_BINARIES: [&str; 3] = ["minipod-apiserver", "minipod-scheduler", "minictl"];
 
 const PODSHIM: &str = "nodeagent/podshim";
 const NODEAGENT: &str = "nodeagent";
@@ -80,7 +83,11 @@ const SELECTION: &[Suite] = &[
     suite(PODSHIM, "life", &[]),
     suite(PODSHIM, "spare", &[]),
     suite(PODSHIM, "users", &[]),
+    CLOCK,
 ];
+
+/// The chaos test that sets the clock.
+const CLOCK: Suite = suite("tests", chaos::PROGRAM, &["--ignored", "--show-output", "f20_clock_jumps"]);
 
 /// The test of a node that loses its power several times.
 const POWER: &[Suite] = &[suite(NODEAGENT, "power_cut", &["--ignored", "--nocapture"])];
@@ -93,10 +100,10 @@ const POWER: &[Suite] = &[suite(NODEAGENT, "power_cut", &["--ignored", "--nocapt
 pub fn test(filters: &[&str]) -> Result<(), String> {
     match filters {
         ["--quick"] => return quick(),
-        ["--power"] => return suites(POWER, &[], FULL_TIME_LIMIT, true),
+        ["--power"] => return suites(POWER, &[], Boot { has_power_cuts: true, ..FULL }),
         _ => {}
     }
-    suites(ALL, filters, FULL_TIME_LIMIT, false)
+    suites(ALL, filters, FULL)
 }
 
 /// Runs the selection that is part of every `cargo xtask test`.
@@ -104,16 +111,39 @@ pub fn test(filters: &[&str]) -> Result<(), String> {
 /// # Errors
 /// As [`test()`].
 pub fn quick() -> Result<(), String> {
-    suites(SELECTION, &[], QUICK_TIME_LIMIT, false)
+    suites(SELECTION, &[], Boot { time_limit: QUICK_TIME_LIMIT, ..FULL })
 }
 
-/// Runs suites in a new machine. With `has_power_cuts`, the machine gets a disk that loses unflushed data at each cut.
-fn suites(suites: &[Suite], filters: &[&str], time_limit: Duration, has_power_cuts: bool) -> Result<(), String> {
+/// Runs the chaos test that sets the clock.
+///
+/// # Errors
+/// As [`test()`].
+pub fn clock(chaos_seed: u64) -> Result<(), String> {
+    suites(&[CLOCK], &[], Boot { chaos_seed, ..FULL })
+}
+
+/// The settings of a machine.
+struct Boot {
+    time_limit: Duration,
+    /// The machine gets a disk that loses unflushed data at each power cut.
+    has_power_cuts: bool,
+    chaos_seed: u64,
+}
+
+const FULL: Boot = Boot { time_limit: FULL_TIME_LIMIT, has_power_cuts: false, chaos_seed: 1 };
+
+/// Runs suites in a new machine.
+fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> {
+    let Boot { time_limit, has_power_cuts, chaos_seed } = boot;
     setup::install(setup::BASE)?;
     setup::install(setup::MACHINE)?;
     run::cargo(&["build", "--workspace", "--bins"])?;
     images::build_base()?;
-    let built = programs::build()?;
+    let choice = |suite: &Suite| if suite.program.is_empty() { vec!["--lib"] } else { vec!["--test", suite.program] };
+    let mut choices: Vec<Vec<&str>> = suites.iter().map(choice).collect();
+    choices.sort();
+    choices.dedup();
+    let built = programs::build_some(&choices.concat())?;
     let programs =
         suites.iter().map(|suite| Ok((suite, executable(suite, &built)?))).collect::<Result<Vec<_>, String>>()?;
     // Programs without a matching test are left out. If no test matches at all, the run must fail: a success would be
@@ -128,7 +158,7 @@ fn suites(suites: &[Suite], filters: &[&str], time_limit: Duration, has_power_cu
     if chosen.is_empty() {
         return Err(format!("no test of the node's suites has {} in its name", filters.join(" or ")));
     }
-    let mut script = String::from("status=0\n");
+    let mut script = format!("status=0\nexport MINIPOD_CHAOS_SEED={chaos_seed}\n");
     for (suite, program, arguments) in &chosen {
         let name = format!("{} {}", suite.dir, if suite.program.is_empty() { "(library)" } else { suite.program });
         let _ = writeln!(script, "echo '==> in the machine: {name}'");
@@ -145,6 +175,9 @@ fn suites(suites: &[Suite], filters: &[&str], time_limit: Duration, has_power_cu
     let work = Work::new()?;
     let mut files: Vec<PathBuf> = chosen.iter().map(|(_, program, _)| program.clone()).collect();
     files.extend(BINARIES.iter().map(|name| run::bin_dir().join(name)));
+    if chosen.iter().any(|(suite, ..)| suite.dir == CLOCK.dir) {
+        files.extend(CLUSTER_BINARIES.iter().map(|name| run::bin_dir().join(name)));
+    }
     let kernel = disk::Kernel::fetched()?;
     let initramfs = disk::initramfs(&kernel, &work.0)?;
     let image = disk::root(&kernel, &files, &script, has_power_cuts, &work.0)?;

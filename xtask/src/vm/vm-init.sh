@@ -19,6 +19,8 @@ mount -t cgroup2 none /sys/fs/cgroup || end 90
 # Programs load AppArmor profiles through this file system.
 mount -t securityfs none /sys/kernel/security || end 92
 export MINIPOD_HAS_APPARMOR=1
+# A test may set the clock of this machine.
+export MINIPOD_IN_VM=1
 mount --make-rshared /
 ip link set lo up
 # Load these modules now. The kernel would load them at their first use, but if two tests need one at the same time, it

@@ -1,0 +1,173 @@
+//! Faults of disks: they are full, slow or broken, or they lose what was not synced.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use minipod_client::DeleteOptions;
+use minipod_proto::Resource;
+use minipod_proto::v1::{ConfigMap, Node};
+use minipod_tests::{cluster, wait};
+
+use crate::network::output;
+use crate::pods::Template;
+use crate::run::Run;
+use crate::strikes::Strike;
+
+/// A ConfigMap of 400 kB that does not compress well.
+pub fn ballast(run: &mut Run, name: &str) -> ConfigMap {
+    let mut map = ConfigMap::default();
+    (map.meta_mut().name, map.meta_mut().namespace) = (name.to_owned(), "default".to_owned());
+    map.data.insert("text".to_owned(), std::iter::repeat_with(|| run.rng.alphanumeric()).take(400_000).collect());
+    map
+}
+
+/// Moves the directory of a daemon that does not run to a small file system of its own.
+fn move_to_small_disk(dir: &Path) {
+    let old = dir.with_extension("old");
+    std::fs::rename(dir, &old).expect("renamed");
+    std::fs::create_dir(dir).expect("created");
+    output(Command::new("mount").args(["-t", "tmpfs", "-o", "size=128m,mode=700", "small"]).arg(dir));
+    output(Command::new("cp").arg("-a").arg(old.join(".")).arg(dir));
+    std::fs::remove_dir_all(old).expect("removed");
+}
+
+/// Fills the file system of a directory, and returns the file that takes the room.
+fn fill(run: &Run, dir: &Path) -> PathBuf {
+    let path = dir.join("filler");
+    let mut file = std::fs::File::create(&path).expect("created");
+    let error = std::iter::repeat_with(|| file.write_all(&[0; 1 << 16])).find_map(Result::err).expect("an end");
+    assert_eq!(error.kind(), std::io::ErrorKind::StorageFull, "{error}");
+    run.journal.note(format_args!("STRIKE {} is full", dir.display()));
+    path
+}
+
+/// At its quota the store takes no new objects and says why, and it still serves reads and deletions. A member whose
+/// disk is full ends and says why, while the others go on. Both recover when there is room.
+pub async fn store_is_full(run: &mut Run) {
+    let mut names = Vec::new();
+    let refusal = loop {
+        let map = ballast(run, &format!("ballast-{}", names.len()));
+        match run.client().create(map).await {
+            Ok(map) => names.push(map.name().to_owned()),
+            Err(error) => break error.to_string(),
+        }
+        assert!(names.len() < 100, "B: the store has taken 40 MB with a quota of 16Mi");
+    };
+    run.journal.note(format_args!("the store is full: {refusal}"));
+    assert!(refusal.contains("--store-quota"), "the error must say what to do: {refusal}");
+    for name in &names {
+        run.client().get::<ConfigMap>("default", name).await.expect("D: a full store serves reads");
+        let options = DeleteOptions::default();
+        wait::until("a deletion", || run.client().delete::<ConfigMap>("default", name, &options)).await;
+    }
+    let node = run.any_node();
+    run.until_served(&node).await;
+    run.settle().await;
+
+    let server = run.any_server();
+    let dir = run.slot().data().join(format!("store-{server}"));
+    run.strike(&Strike::Kill(server.clone()));
+    move_to_small_disk(&dir);
+    run.settle().await;
+    let filler = fill(run, &dir);
+    // The store reserves room for its log in advance, so it notices the full disk only after many writes.
+    for round in 0.. {
+        if run.daemon(&server).ended().is_some() {
+            break;
+        }
+        assert!(round < 1_000, "{server} has written 400 MB to a full disk");
+        let map = ballast(run, "ballast");
+        // Requests fail while the server ends, and while the store waits for its next compaction.
+        if run.client().create(map).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        let _ = run.client().delete::<ConfigMap>("default", "ballast", &DeleteOptions::default()).await;
+    }
+    let (_, log) = run.until_ended(&server).await;
+    assert!(log.contains("No space left"), "the log must say why: {log}");
+    run.until_served(&node).await;
+    std::fs::remove_file(filler).expect("removed");
+}
+
+/// The node reports the pressure, removes unused images, and takes no new pods until there is room again.
+pub async fn node_is_full(run: &mut Run) {
+    let node = run.any_node();
+    let dir = run.slot().node_data_dir(run.machine(&node));
+    run.strike(&Strike::PowerOff(node.clone()));
+    move_to_small_disk(&dir);
+    for (flag, value) in [
+        ("eviction-hard", "nodefs.available<10%"),
+        ("eviction-pressure-transition-period", "1s"),
+        ("housekeeping-interval-ms", "500"),
+        ("image-minimum-gc-age", "1s"),
+    ] {
+        run.daemon(&node).launch().set_flag(flag, Some(value));
+    }
+    run.settle().await;
+    let load_image =
+        async |run: &Run, name| run.minictl(&["image", "load", &cluster::image(name).to_string_lossy()]).await;
+    load_image(run, "toolbox").await;
+
+    run.baseline.disturbed.insert(node.clone());
+    let filler = fill(run, &dir);
+    let until_pressure = async |run: &Run, want: &str| {
+        wait::until(&format!("DiskPressure to be {want}"), || async {
+            let found = run.client().get::<Node>("", &node).await.map_err(|error| error.to_string())?;
+            let condition = found.condition("DiskPressure").cloned().unwrap_or_default();
+            if condition.status == want { Ok(()) } else { Err(format!("{condition:?}")) }
+        })
+        .await;
+    };
+    until_pressure(run, "True").await;
+    wait::until("the unused image to be removed", || async {
+        let images =
+            format!("{:?}", run.client().list_images(vec![node.clone()]).await.map_err(|error| error.to_string())?);
+        if images.contains("toolbox") { Err(images) } else { Ok(()) }
+    })
+    .await;
+    run.create(&Template::new("refused").bound_to(&node)).await;
+    let refused = run.cluster.until_phase("refused", "Failed").await;
+    assert!(refused.status().message.contains("DiskPressure"), "{:?}", refused.status());
+
+    std::fs::remove_file(filler).expect("removed");
+    until_pressure(run, "False").await;
+    // The node has removed this image too if it had evicted all pods.
+    load_image(run, "busybox").await;
+    run.until_served(&node).await;
+}
+
+/// The leader's disk is slow, or with some seeds every disk. Writes are slow, but no node counts as silent.
+pub async fn slow_syncs(run: &mut Run) {
+    let servers = if run.rng.bool() { vec![run.leader().await] } else { run.servers.clone() };
+    servers.iter().for_each(|server| run.strike(&Strike::SlowSyncs(server.clone())));
+    let node = run.any_node();
+    super::network::endure(run, &node).await;
+    let log = std::fs::read_to_string(run.syncs_log(&servers[0])).expect("strace's log");
+    assert!(log.contains("DELAYED"), "no sync was slow: {log}");
+}
+
+/// After a failed sync nobody knows what the disk has. So the server ends, and acknowledges nothing more.
+pub async fn failing_syncs(run: &mut Run) {
+    let server = if run.rng.bool() { run.leader().await } else { run.any_server() };
+    run.strike(&Strike::FailSyncs(server.clone()));
+    let (how, log) = run.until_ended(&server).await;
+    assert!(how != "exit status: 0" && log.contains("Input/output error"), "{how}: the log must say why: {log}");
+    let node = run.any_node();
+    run.until_served(&node).await;
+}
+
+/// The servers of this test keep unsynced writes in their own memory, so SIGKILL is a power cut for their disks. All of
+/// them lose their power at once, also during the election that follows.
+pub async fn power_cut(run: &mut Run) {
+    run.allow_lost_leases();
+    for cut in 0..6 {
+        if cut % 2 == 0 {
+            run.until_writes().await;
+        }
+        tokio::time::sleep(Duration::from_millis(run.rng.u64(0..1_500))).await;
+        run.servers.clone().into_iter().for_each(|server| run.strike(&Strike::Kill(server)));
+        run.heal();
+    }
+}

@@ -1,0 +1,80 @@
+//! The faults. Each is a function that breaks a cluster under load, and checks what must follow. Afterwards its test
+//! heals the cluster and checks all invariants.
+
+mod clock;
+pub mod daemons;
+mod disks;
+mod images;
+mod input;
+mod logins;
+pub mod network;
+mod processes;
+mod store;
+
+use std::time::Duration;
+
+use crate::case::{self, number_in};
+use crate::run::{Run, Setup};
+use crate::strikes::Strike;
+
+const USUAL: Setup = Setup::USUAL;
+
+macro_rules! faults {
+    ($($(#[$attribute:meta])* $name:ident: $fault:path, $setup:expr;)*) => {$(
+        #[test]
+        $(#[$attribute])*
+        fn $name() {
+            case::passes(stringify!($name), &$setup, $fault);
+        }
+    )*};
+}
+
+faults! {
+    f01_kill_api_server: daemons::kill_api_server, USUAL;
+    f02_kill_scheduler: daemons::kill_scheduler, USUAL;
+    f03_kill_agent: daemons::kill_agent, USUAL;
+    f04_kill_agent_between_steps: daemons::kill_agent_between_steps, Setup { has_failpoints: true, ..USUAL };
+    f05_kill_supervisor: processes::kill_supervisor, USUAL;
+    f06_kill_pause: processes::kill_pause, USUAL;
+    f07_kill_sidecar: processes::kill_sidecar, USUAL;
+    f08_kill_during_init: processes::kill_during_init, USUAL;
+    f09_stop_api_server: daemons::stop_api_server, USUAL;
+    f10_stop_agent: daemons::stop_agent, USUAL;
+    f11_stop_scheduler: daemons::stop_scheduler, USUAL;
+    f12_kill_leader: store::kill_leader, USUAL;
+    f13_cut_minority: store::cut_minority, USUAL;
+    f14_lose_majority: store::lose_majority, USUAL;
+    f15_cut_node: network::cut_node, USUAL;
+    f16_cut_one_way: network::cut_one_way, USUAL;
+    f17_lose_packets: network::lose_packets, USUAL;
+    f18_delay_packets: network::delay_packets, USUAL;
+    f19_half_open_connections: network::half_open_connections, USUAL;
+    #[ignore = "sets the clock, so it runs only in a virtual machine: cargo xtask chaos f20"]
+    f20_clock_jumps: clock::jumps, Setup { nodes: 2, servers: 1, schedulers: 1, slowness: 20, ..USUAL };
+    f21_store_disk_full: disks::store_is_full, Setup { server_flags: &["--store-quota=16Mi", "--keep-history=1s"], ..USUAL };
+    f22_node_disk_full: disks::node_is_full, USUAL;
+    f23_slow_syncs: disks::slow_syncs, USUAL;
+    f24_failing_syncs: disks::failing_syncs, USUAL;
+    f25_power_cut: disks::power_cut,
+        Setup { has_failpoints: true, variable: Some(("MINIPOD_STORE_DISK", "volatile")), ..USUAL };
+    f26_out_of_memory: processes::out_of_memory, USUAL;
+    f27_reboot_node: processes::reboot_node, USUAL;
+    f28_restart_everything: daemons::restart_everything, USUAL;
+    f29_many_schedulers: daemons::many_schedulers, Setup { schedulers: 10, ..USUAL };
+    f30_compaction: store::compaction, Setup { server_flags: &["--keep-history=1s"], ..USUAL };
+    f31_bad_manifests: input::bad_manifests, USUAL;
+    f32_many_connections: input::many_connections, USUAL;
+    f33_delete_in_the_middle: images::delete_in_the_middle, USUAL;
+    f34_bad_registry: images::bad_registry, USUAL;
+    f35_expired_certificate: logins::expired_certificate, USUAL;
+    f36_old_supervisor: processes::old_supervisor, USUAL;
+    #[ignore = "takes ten minutes: cargo xtask chaos outage"]
+    outage: long_outage, USUAL;
+}
+
+/// All API servers are away for a long time. Only the movers end.
+async fn long_outage(run: &mut Run) {
+    run.allow_lost_leases();
+    run.servers.clone().into_iter().for_each(|server| run.strike(&Strike::Kill(server)));
+    tokio::time::sleep(Duration::from_secs(60 * number_in("MINIPOD_CHAOS_MINUTES", 10))).await;
+}

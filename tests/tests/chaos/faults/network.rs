@@ -1,0 +1,77 @@
+//! Faults of the network between a machine and all others.
+
+use std::time::Duration;
+
+use minipod_proto::Resource;
+use minipod_tests::{kernel, wait};
+
+use crate::journal::lock;
+use crate::network::Way;
+use crate::pods::keeper_of;
+use crate::run::Run;
+use crate::strikes::Strike;
+
+/// Longer than a node's grace period and its lease, so that a cluster that takes a node for lost shows it.
+const LONGER_THAN_TIMERS: Duration = Duration::from_secs(30);
+
+fn any_way(run: &mut Run) -> Way {
+    if run.rng.bool() { Way::Sent } else { Way::Received }
+}
+
+/// Makes a node silent with `strike`. Its mover must be replaced, and its keeper must wait.
+pub async fn lose_node(run: &mut Run, node: &str, strike: &Strike) {
+    let mover = run.baseline.mover_on(node);
+    run.baseline.out_of_contact.insert(node.to_owned());
+    // The phase of the node's heartbeats differs with the seed.
+    tokio::time::sleep(Duration::from_millis(run.rng.u64(0..5_000))).await;
+    run.strike(strike);
+    wait::until("the mover to run on another node", || async {
+        let pod = run.cluster.pod(mover.name()).await?;
+        let has_moved = pod.node_name() != Some(node) && pod.condition_true("Ready");
+        if has_moved { Ok(()) } else { Err(format!("{:?}", pod.status())) }
+    })
+    .await;
+    assert_eq!(kernel::processes_in_cgroup(mover.uid()), [], "S: the replaced {} still runs", mover.name());
+    let keeper = run.pod(&keeper_of(node)).await;
+    assert!(!keeper.condition_true("Ready") && !keeper.is_terminating(), "{:?}", keeper.status());
+    assert_eq!(*lock(&run.load.silences), [node], "C: only this node is not ready");
+}
+
+pub async fn cut_node(run: &mut Run) {
+    let node = run.any_node();
+    lose_node(run, &node, &Strike::Cut(node.clone())).await;
+}
+
+pub async fn cut_one_way(run: &mut Run) {
+    let (node, way) = (run.any_node(), any_way(run));
+    lose_node(run, &node, &Strike::CutOneWay(node.clone(), way)).await;
+}
+
+/// Lets the cluster work with a bad link of `node`. No node may count as silent, and no mover may end.
+pub async fn endure(run: &mut Run, node: &str) {
+    let end = tokio::time::sleep(LONGER_THAN_TIMERS);
+    run.until_served(node).await;
+    end.await;
+    assert_eq!(*lock(&run.load.silences), [""; 0], "C: nodes that work were not ready");
+}
+
+pub async fn lose_packets(run: &mut Run) {
+    let (node, way) = (run.any_node(), any_way(run));
+    run.strike(&Strike::Lose(node.clone(), way));
+    endure(run, &node).await;
+}
+
+pub async fn delay_packets(run: &mut Run) {
+    let (node, server) = (run.any_node(), run.any_server());
+    run.strike(&Strike::Delay(node.clone()));
+    // A node reaches a slow server only with both delays, and may use it all the same.
+    run.strike(&Strike::Delay(server));
+    endure(run, &node).await;
+}
+
+/// The pings of HTTP/2 find the dead connections, and new ones are made before the node's grace period ends.
+pub async fn half_open_connections(run: &mut Run) {
+    let node = run.any_node();
+    run.strike(&Strike::HalfOpen(node.clone()));
+    endure(run, &node).await;
+}

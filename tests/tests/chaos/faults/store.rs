@@ -1,0 +1,91 @@
+//! Faults of the replicated store in the API servers.
+
+use std::time::Duration;
+
+use minipod_client::{Client, ClientError, Query};
+use minipod_proto::Resource;
+use minipod_proto::v1::{ConfigMap, Namespace};
+use minipod_tests::{kernel, wait};
+
+use crate::journal::lock;
+use crate::run::Run;
+use crate::strikes::Strike;
+
+pub async fn kill_leader(run: &mut Run) {
+    for _ in 0..2 {
+        let leader = run.leader().await;
+        tokio::time::sleep(Duration::from_millis(run.rng.u64(0..1_000))).await;
+        run.strike(&Strike::Kill(leader));
+        let node = run.any_node();
+        run.until_served(&node).await;
+        run.settle().await;
+    }
+}
+
+/// Asserts that a server acknowledges no write and answers no read, and that its errors say so.
+async fn assert_refuses(server: &Client) {
+    let write = server.patch::<Namespace>("", "default", r#"{"metadata":{"labels":{"written":"alone"}}}"#);
+    let (write, read) = tokio::join!(write, server.get::<Namespace>("", "default"));
+    for answer in [write, read] {
+        let is_honest =
+            matches!(&answer, Err(error @ ClientError::Unavailable { .. }) if error.to_string().contains("store"));
+        assert!(is_honest, "D: a server without a majority has answered {answer:?}");
+    }
+}
+
+/// One server, often the leader, reaches no other one. Its nodes go to the majority before their leases end.
+pub async fn cut_minority(run: &mut Run) {
+    let server = if run.rng.bool() { run.leader().await } else { run.any_server() };
+    run.strike(&Strike::CutFromStore(server.clone()));
+    assert_refuses(&run.client_of(&server)).await;
+    for node in run.nodes.clone() {
+        run.until_served(&node).await;
+    }
+}
+
+/// Two of three servers are gone. The movers end, and all other pods run on.
+pub async fn lose_majority(run: &mut Run) {
+    let survivor = run.any_server();
+    run.allow_lost_leases();
+    for server in run.servers.clone().into_iter().filter(|server| *server != survivor) {
+        let strike = if run.rng.bool() { Strike::Kill(server) } else { Strike::Cut(server) };
+        run.strike(&strike);
+    }
+    assert_refuses(&run.client_of(&survivor)).await;
+    for mover in run.nodes.iter().map(|node| run.baseline.mover_on(node)) {
+        wait::until_true("the mover to end", || kernel::containers(mover.uid()).is_empty()).await;
+    }
+}
+
+/// The store forgets its history under running watches, and under a server that stands still. A watcher that is too far
+/// behind must be told to list again.
+pub async fn compaction(run: &mut Run) {
+    let server = run.any_server();
+    run.strike(&Strike::Stop(server));
+    run.until_writes().await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    run.settle().await;
+
+    let load = std::sync::Arc::clone(&run.load);
+    let (stalled, lists) = (load.watchers.write().await, lock(&load.counter).lists);
+    // An API server keeps changes in its memory, also after the store has compacted them. A new process has none.
+    run.servers.clone().iter().for_each(|server| run.restart(server));
+    run.until_writes().await;
+    let old = lock(&load.counter).acknowledged;
+    run.until_writes().await;
+    for server in run.servers.clone() {
+        let (client, deadline) = (run.client_of(&server), tokio::time::Instant::now() + wait::PATIENCE);
+        loop {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            run.restart(&server);
+            wait::until("the server to be back", || client.get::<Namespace>("", "default")).await;
+            let first = async { client.watch::<ConfigMap>(&Query::all(), old).await?.next().await }.await;
+            if first.as_ref().is_err_and(ClientError::is_expired) {
+                break;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "the history after {old} is never compacted: {first:?}");
+        }
+    }
+    drop(stalled);
+    wait::until_true("the watchers to list again", || lock(&load.counter).lists > lists).await;
+}

@@ -1,0 +1,140 @@
+//! Follows every change of the pods and the nodes. It checks the invariant R at each binding, and S at each move.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use fastrand::Rng;
+use minipod_client::Query;
+use minipod_proto::v1::{Node, Pod};
+use minipod_proto::{Resource, node_loss, resources};
+use minipod_tests::kernel;
+
+use super::{Load, Seen};
+use crate::journal::lock;
+use crate::pods::gang_of;
+use crate::run::NODE_MILLICORES;
+
+/// What a watcher has seen of the pods.
+#[derive(Debug, Default)]
+pub struct PodHistory {
+    /// The node of each pod that was ever bound, by uid.
+    pub nodes: BTreeMap<String, String>,
+    /// The CPU request of each pod that has a place on its node now, by uid. No resize of these tests changes it.
+    millicores: BTreeMap<String, i64>,
+    /// The revision of each gang's binding; `None` if a list has hidden it.
+    gangs: BTreeMap<String, Option<i64>>,
+    /// The uid of each mover, by name.
+    movers: BTreeMap<String, String>,
+}
+
+impl PodHistory {
+    fn listed(&mut self, pods: &[Pod]) -> Result<(), String> {
+        self.millicores.clear();
+        let bound = pods.iter().filter(|pod| pod.node_name().is_some());
+        self.gangs.extend(bound.filter_map(gang_of).map(|gang| (gang.to_owned(), None)));
+        pods.iter().try_for_each(|pod| self.written(pod))
+    }
+
+    fn written(&mut self, pod: &Pod) -> Result<(), String> {
+        let (name, uid, revision) = (pod.name(), pod.uid(), pod.revision());
+        let before = self.nodes.get(uid).cloned();
+        if let Some(before) = before.as_ref().filter(|before| pod.node_name() != Some(before)) {
+            return Err(format!("R: the pod {name} was bound to {before}, and to {:?} at {revision}", pod.node_name()));
+        }
+        let Some(node) = pod.node_name() else { return Ok(()) };
+        self.nodes.insert(uid.to_owned(), node.to_owned());
+        if let Some(gang) = gang_of(pod).filter(|_| before.is_none())
+            && let Some(first) =
+                self.gangs.entry(gang.to_owned()).or_insert(Some(revision)).filter(|at| *at != revision)
+        {
+            return Err(format!("R: the gang {gang} was bound in parts, at revisions {first} and {revision}"));
+        }
+        if pod.is_terminal() {
+            self.millicores.remove(uid);
+            return Ok(());
+        }
+        self.millicores.insert(uid.to_owned(), resources::pod_requests(pod.spec()).expect("valid").get("cpu"));
+        let used: i64 = self.millicores.iter().filter(|(uid, _)| self.nodes[*uid] == node).map(|(_, cpu)| cpu).sum();
+        if used > NODE_MILLICORES {
+            return Err(format!(
+                "R: the pods of {node} request {used}m of {NODE_MILLICORES}m CPU at revision {revision}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// If this pod replaces a mover, returns the uid of that mover.
+    fn replaced_by(&mut self, pod: &Pod) -> Option<String> {
+        node_loss::wish(pod)?;
+        self.movers.insert(pod.name().to_owned(), pod.uid().to_owned()).filter(|old| old != pod.uid())
+    }
+}
+
+pub(super) async fn watch_pods(load: Arc<Load>, rng: Rng) {
+    let take = |seen: Seen<Pod>| {
+        let mut history = lock(&load.pods);
+        match seen {
+            Seen::List(pods, _) => {
+                pods.iter().for_each(|pod| drop(history.replaced_by(pod)));
+                load.report(history.listed(&pods));
+            }
+            Seen::Deleted(pod) => drop(history.millicores.remove(pod.uid())),
+            Seen::Written(pod) => {
+                // The replacement has the old pod's key in the store, so the watch may show no deletion.
+                if let Some(old) = history.replaced_by(&pod) {
+                    history.millicores.remove(&old);
+                    load.journal.note(format_args!("the pod {} is replaced", pod.name()));
+                    if let Some(process) = kernel::processes_in_cgroup(&old).first() {
+                        let (name, command) = (pod.name(), &process.command);
+                        load.journal.violated(format!("S: the pod {name} is replaced while it runs {command:?}"));
+                    }
+                }
+                load.report(history.written(&pod));
+            }
+        }
+    };
+    load.follow(Query::all(), 20, rng, take).await;
+}
+
+pub(super) async fn watch_nodes(load: Arc<Load>, rng: Rng) {
+    let mut not_ready = BTreeSet::new();
+    let mut see = |node: &Node| {
+        let name = node.name().to_owned();
+        if node.is_ready() && not_ready.remove(&name) {
+            load.journal.note(format_args!("{name} is ready"));
+        } else if !node.is_ready() && not_ready.insert(name.clone()) {
+            load.journal.note(format_args!("{name} is not ready"));
+            lock(&load.silences).push(name);
+        }
+    };
+    let take = |seen: Seen<Node>| match seen {
+        Seen::List(nodes, _) => nodes.iter().for_each(&mut see),
+        Seen::Written(node) => see(&node),
+        Seen::Deleted(_) => {}
+    };
+    load.follow(Query::all(), 20, rng, take).await;
+}
+
+#[test]
+fn wrong_bindings_are_found() {
+    use crate::pods::{GANG, Template};
+    let bound = |name: &str, node: &str, cpu: u32, revision: i64| {
+        let annotations = if name.starts_with('g') { format!("{GANG}: g") } else { String::new() };
+        let resources = format!("requests: {{cpu: {cpu}}}");
+        let mut pod = Template { annotations, resources, ..Template::new(name) }.bound_to(node).pod();
+        (pod.meta_mut().uid, pod.meta_mut().resource_version) = (name.to_owned(), revision.to_string());
+        pod
+    };
+    let after_two = |pod: Pod| {
+        let mut history = PodHistory::default();
+        [bound("p", "a", 3, 5), bound("g1", "b", 1, 6), pod].iter().try_for_each(|pod| history.written(pod))
+    };
+    assert_eq!(after_two(bound("g2", "a", 1, 6)), Ok(()));
+    for (pod, part) in [
+        (bound("p", "b", 3, 7), "was bound to a"),
+        (bound("q", "a", 2, 7), "request 5000m"),
+        (bound("g2", "b", 1, 7), "in parts"),
+    ] {
+        assert!(after_two(pod).is_err_and(|text| text.contains(part)), "{part}");
+    }
+}

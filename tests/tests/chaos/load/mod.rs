@@ -1,0 +1,146 @@
+//! The load: clients that work during the whole test, and judge what the cluster tells them.
+//!
+//! | file | clients | what they find |
+//! |---|---|---|
+//! | `counter.rs` | a writer, a reader and watchers of one ConfigMap | lost or doubled writes, stale reads, gaps |
+//! | `churn.rs` | creates, resizes and deletes pods and gangs | nothing itself: it records what was acknowledged |
+//! | `history.rs` | watchers of pods and nodes | wrong bindings, pods that are replaced while they run |
+
+pub mod churn;
+pub mod counter;
+pub mod history;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use fastrand::Rng;
+use minipod_client::{Change, ChangeKind, Client, Query};
+use minipod_proto::Resource;
+use tokio::sync::RwLock;
+
+use crate::journal::Journal;
+
+/// Number of watchers of the counter.
+const WATCHERS: usize = 2;
+/// Pause of a client after an error.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The state that the clients share.
+pub struct Load {
+    pub journal: Arc<Journal>,
+    /// A client that knows all API servers.
+    pub client: Client,
+    /// One client for each API server.
+    pub servers: Vec<Client>,
+    /// Clients hold a read lock while they change something. So the holder of the write lock pauses them.
+    pub writers: Arc<RwLock<()>>,
+    /// The same for the watchers, while they open a watch.
+    pub watchers: RwLock<()>,
+    pub counter: Mutex<counter::Counter>,
+    pub promises: Mutex<churn::Promises>,
+    pub pods: Mutex<history::PodHistory>,
+    /// The names of the nodes that stopped being ready, once for each time.
+    pub silences: Mutex<Vec<String>>,
+    /// The factor for all pauses of the clients.
+    slowness: u64,
+}
+
+impl Load {
+    /// Starts the clients. They end with the runtime.
+    pub async fn start(client: &Client, journal: Arc<Journal>, slowness: u64, rng: &mut Rng) -> Arc<Load> {
+        let load = Arc::new(Load {
+            journal,
+            client: client.clone(),
+            servers: client.each().collect(),
+            writers: Arc::default(),
+            watchers: RwLock::default(),
+            counter: Mutex::default(),
+            promises: Mutex::default(),
+            pods: Mutex::default(),
+            silences: Mutex::default(),
+            slowness,
+        });
+        counter::create(client).await;
+        load.spawn(counter::write(Arc::clone(&load), rng.fork()));
+        load.spawn(counter::read(Arc::clone(&load), rng.fork()));
+        for index in 0..WATCHERS {
+            load.spawn(counter::watch(Arc::clone(&load), index, rng.fork()));
+        }
+        load.spawn(churn::run(Arc::clone(&load), rng.fork()));
+        load.spawn(history::watch_pods(Arc::clone(&load), rng.fork()));
+        load.spawn(history::watch_nodes(Arc::clone(&load), rng.fork()));
+        load
+    }
+
+    /// Runs a client. Its panic fails the test, which would otherwise go on without that client's checks.
+    fn spawn(&self, client: impl Future<Output = ()> + Send + 'static) {
+        let journal = Arc::clone(&self.journal);
+        tokio::spawn(async move {
+            if let Err(error) = tokio::spawn(client).await {
+                journal.violated(format!("a client of the load has ended: {error}"));
+            }
+        });
+    }
+
+    fn report(&self, violation: Result<(), String>) {
+        violation.unwrap_or_else(|what| self.journal.violated(what));
+    }
+
+    /// Sleeps for a random time with this mean.
+    async fn pause(&self, mean_ms: u64, rng: &mut Rng) {
+        tokio::time::sleep(Duration::from_millis(rng.u64(mean_ms / 2..=mean_ms * 3 / 2) * self.slowness)).await;
+    }
+
+    fn any_server(&self, rng: &mut Rng) -> &Client {
+        rng.choice(&self.servers).expect("a server")
+    }
+
+    /// Lists and watches objects for ever. After about `events` events, the watcher goes to a random server and resumes
+    /// there by revision.
+    async fn follow<K: Resource>(&self, query: Query, events: u32, mut rng: Rng, mut take: impl FnMut(Seen<K>)) {
+        let mut position = None;
+        loop {
+            drop(self.watchers.read().await);
+            let server = self.any_server(&mut rng);
+            let mut visit = async || {
+                let Some(revision) = &mut position else {
+                    let list = server.list::<K>(&query).await?;
+                    position = Some(list.revision);
+                    take(Seen::List(list.items, list.revision));
+                    return Ok(());
+                };
+                let mut watch = server.watch::<K>(&query, *revision).await?;
+                for _ in 0..rng.u32(1..=events * 2) {
+                    // A server that is cut off from the store has no news, so the watcher does not stay with a silent one.
+                    let Ok(next) = tokio::time::timeout(Duration::from_secs(2), watch.next()).await else { break };
+                    let Some(Change { kind, revision: next }) = next? else { break };
+                    if next < *revision {
+                        self.journal.violated(format!("D: a watch went back from revision {revision} to {next}"));
+                    }
+                    *revision = next;
+                    match kind {
+                        ChangeKind::Added(object) | ChangeKind::Modified(object) => take(Seen::Written(object)),
+                        ChangeKind::Deleted(object) => take(Seen::Deleted(object)),
+                        ChangeKind::Bookmark => {}
+                    }
+                }
+                Ok::<(), minipod_client::ClientError>(())
+            };
+            if let Err(error) = visit().await {
+                if error.is_expired() {
+                    self.journal.note(format_args!("a watcher lists again: {error}"));
+                    position = None;
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// What a watcher learns.
+enum Seen<K> {
+    /// All objects at a revision. Changes before it are unknown.
+    List(Vec<K>, i64),
+    Written(K),
+    Deleted(K),
+}

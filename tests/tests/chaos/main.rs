@@ -1,0 +1,28 @@
+//! The chaos tests. Each one starts a whole cluster of the real programs, puts it under load, breaks it, heals it, and
+//! checks the invariants. `docs/chaos.md` lists the faults and the invariants; `cargo xtask chaos` runs the tests.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `case.rs` | runs one test with its seed, and reports a failure |
+//! | `run.rs` | the cluster of a test, and its rounds |
+//! | `strikes.rs` | the ways to break a cluster, with `network.rs` and `syncs.rs` |
+//! | `faults/` | the 36 faults: strikes, and what must follow |
+//! | `mix.rs` | random strikes that overlap |
+//! | `planted.rs` | deliberate bugs that these tests must find |
+//! | `load/` | clients that work all the time, and judge the answers that they get |
+//! | `invariants.rs` | the checks after each round |
+
+mod case;
+mod faults;
+mod invariants;
+mod journal;
+mod load;
+mod mix;
+mod network;
+mod planted;
+mod pods;
+mod programs;
+mod registry;
+mod run;
+mod strikes;
+mod syncs;

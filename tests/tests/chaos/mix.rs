@@ -1,0 +1,87 @@
+//! The random mix: rounds of strikes that overlap. The seed alone decides the rounds, so a second run repeats them.
+
+use std::time::{Duration, Instant};
+
+use fastrand::Rng;
+
+use crate::case::{self, number_in};
+use crate::network::Way;
+use crate::run::{Run, Setup};
+use crate::strikes::{Part, Strike};
+
+/// No node loses its lease if the strikes of a round last less than this. A lease lasts 22 s from a heartbeat, which
+/// may be 5 s old, and connections need some seconds to come back.
+const SHORT: Duration = Duration::from_secs(4);
+/// If the strikes last this long, the movers of a silent node are replaced meanwhile.
+const LONG_MS: u64 = 30_000;
+
+/// The strikes of a round, each with the pause after it.
+fn plan(rng: &mut Rng, nodes: &[String], servers: &[String], schedulers: &[String]) -> Vec<(Strike, Duration)> {
+    let mut daemons: Vec<&String> = nodes.iter().chain(servers).chain(schedulers.first()).collect();
+    rng.shuffle(&mut daemons);
+    // Each daemon gets one strike at most.
+    let count = rng.usize(1..=3);
+    let mut strikes: Vec<Strike> = daemons.iter().take(count).map(|&name| strike_at(rng, name)).collect();
+    if rng.u32(0..15) == 0 {
+        strikes = daemons.into_iter().map(|name| Strike::Kill(name.clone())).collect();
+    }
+    let last = strikes.len() - 1;
+    let mut pause_ms = |index| match (index == last, rng.u32(0..4)) {
+        (false, _) => rng.u64(0..1_000),
+        (true, 0) => rng.u64(LONG_MS / 2..LONG_MS + 5_000),
+        (true, _) => rng.u64(0..6_000),
+    };
+    strikes.into_iter().enumerate().map(|(index, strike)| (strike, Duration::from_millis(pause_ms(index)))).collect()
+}
+
+fn strike_at(rng: &mut Rng, daemon: &str) -> Strike {
+    let (name, way) = (|| daemon.to_owned(), if rng.bool() { Way::Sent } else { Way::Received });
+    let mut choices = vec![Strike::Kill(name()), Strike::Stop(name())];
+    if !daemon.starts_with("scheduler") {
+        choices.extend([Strike::Kill(name()), Strike::Cut(name()), Strike::CutOneWay(name(), way)]);
+        choices.extend([Strike::Lose(name(), way), Strike::Delay(name()), Strike::HalfOpen(name())]);
+    }
+    if daemon.starts_with("apiserver") {
+        choices.extend([Strike::CutFromStore(name()), Strike::SlowSyncs(name()), Strike::FailSyncs(name())]);
+    } else if daemon.starts_with("node") {
+        choices.push(Strike::PowerOff(name()));
+        choices.extend([Part::Supervisor, Part::Pause, Part::Sidecar].map(|part| Strike::KillInKeeper(name(), part)));
+    }
+    rng.choice(choices).expect("a strike")
+}
+
+#[test]
+fn mix() {
+    let length = Duration::from_secs(60 * number_in("MINIPOD_CHAOS_MINUTES", 1));
+    case::passes("mix", &Setup::USUAL, async |run: &mut Run| {
+        let (began, mut rng) = (Instant::now(), run.rng.fork());
+        for round in (1..).take_while(|_| began.elapsed() < length) {
+            run.journal.note(format_args!("round {round}"));
+            let struck = Instant::now();
+            for (strike, pause) in plan(&mut rng, &run.nodes, &run.servers, &run.schedulers) {
+                run.strike(&strike);
+                tokio::time::sleep(pause).await;
+            }
+            if struck.elapsed() > SHORT {
+                run.allow_lost_leases();
+            }
+            run.settle().await;
+        }
+    });
+}
+
+#[test]
+fn a_seed_decides_the_rounds_of_the_mix() {
+    let names = |prefix: &str| (0..3).map(|index| format!("{prefix}-{index}")).collect::<Vec<_>>();
+    let rounds = |seed| {
+        let mut rng = Rng::with_seed(seed);
+        (0..300)
+            .flat_map(|_| plan(&mut rng, &names("node"), &names("apiserver"), &names("scheduler")))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(rounds(1), rounds(1));
+    assert_ne!(rounds(1), rounds(2));
+    let kinds: std::collections::HashSet<_> =
+        rounds(1).iter().map(|(strike, _)| std::mem::discriminant(strike)).collect();
+    assert_eq!(kinds.len(), 12, "every kind of strike comes");
+}

@@ -1,0 +1,100 @@
+//! A registry that misbehaves: a proxy in front of Debian's docker-registry. The repository's name says what the proxy
+//! does to the blobs of an image.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use minipod_tests::cluster;
+use minipod_tests::registry::Registry;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+use crate::run::Run;
+
+/// The proxy sends the beginning of a blob, and then nothing.
+pub const HANGS: &str = "hangs";
+/// The proxy sends the beginning of a blob, and closes the connection.
+pub const TRUNCATES: &str = "truncates";
+/// The proxy changes a byte of a blob, so that the blob has another digest.
+pub const LIES: &str = "lies";
+/// Smaller blobs are no layers, and pass unchanged.
+const MIN_LAYER_BYTES: usize = 10_000;
+
+pub struct BadRegistry {
+    address: SocketAddr,
+    is_mended: watch::Sender<bool>,
+    spoiled: Arc<AtomicUsize>,
+    _real: Registry,
+}
+
+impl BadRegistry {
+    /// Starts the registry. Each of the `repositories` has the image toolbox, which the nodes do not have.
+    pub async fn start(run: &Run, repositories: &[&str]) -> BadRegistry {
+        let real = Registry::start();
+        repositories.iter().for_each(|name| real.push(&cluster::image("toolbox"), name));
+        let port = run.cluster.local.options().registry_port.expect("a port");
+        let address = SocketAddr::from((run.slot().gateway(), port));
+        let listener = TcpListener::bind(address).await.expect("the port is free");
+        let (is_mended, spoiled) = (watch::Sender::new(false), Arc::new(AtomicUsize::new(0)));
+        let proxy = Proxy { real: real.host.clone(), is_mended: is_mended.subscribe(), spoiled: Arc::clone(&spoiled) };
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(proxy.clone().answer(client));
+            }
+        });
+        BadRegistry { address, is_mended, spoiled, _real: real }
+    }
+
+    pub fn image(&self, repository: &str) -> String {
+        format!("{}/{repository}:latest", self.address)
+    }
+
+    /// The number of answers that the proxy has spoiled.
+    pub fn spoiled(&self) -> usize {
+        self.spoiled.load(Ordering::Relaxed)
+    }
+
+    /// From now on the proxy passes all answers on unchanged.
+    pub fn mend(&self) {
+        self.is_mended.send_replace(true);
+    }
+}
+
+#[derive(Clone)]
+struct Proxy {
+    real: String,
+    is_mended: watch::Receiver<bool>,
+    spoiled: Arc<AtomicUsize>,
+}
+
+impl Proxy {
+    /// Answers one request, which has no body.
+    async fn answer(mut self, client: TcpStream) -> std::io::Result<()> {
+        let (mut client, mut request) = (BufReader::new(client), String::new());
+        while client.read_line(&mut request).await? > "\r\n".len() {}
+        let mut real = TcpStream::connect(&self.real).await?;
+        real.write_all(format!("{}\r\nConnection: close\r\n\r\n", request.trim_end()).as_bytes()).await?;
+        let mut answer = Vec::new();
+        real.read_to_end(&mut answer).await?;
+        let asks = |repository: &&str| request.starts_with(&format!("GET /v2/{repository}/blobs/"));
+        let is_spoiled = answer.len() > MIN_LAYER_BYTES && !*self.is_mended.borrow();
+        let Some(fault) = [HANGS, TRUNCATES, LIES].into_iter().find(asks).filter(|_| is_spoiled) else {
+            return client.write_all(&answer).await;
+        };
+        self.spoiled.fetch_add(1, Ordering::Relaxed);
+        if fault == LIES {
+            let middle = answer.len() / 2;
+            answer[middle] ^= 1;
+        } else {
+            // An agent continues a broken download. With so few bytes each time, it never gets the whole blob.
+            answer.truncate(MIN_LAYER_BYTES / 10);
+        }
+        client.write_all(&answer).await?;
+        if fault == HANGS {
+            let _ = self.is_mended.wait_for(|is_mended| *is_mended).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,288 @@
+//! The cluster of a chaos test under its load. A test consists of *rounds*: it breaks something, and then
+//! [`Run::settle`] heals everything and checks the invariants.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
+
+use fastrand::Rng;
+use minictl::local::{Daemon, LocalCluster, NodeOptions, Options, Slot};
+use minipod_client::{Client, DeleteOptions, Query};
+use minipod_proto::v1::Pod;
+use minipod_proto::{Resource, node_loss};
+use minipod_tests::cluster::{self, Cluster, bin_dir, text};
+use minipod_tests::port::free_port;
+use minipod_tests::wait;
+
+use crate::invariants::{self, Baseline};
+use crate::journal::{Journal, lock};
+use crate::load::Load;
+use crate::pods::{self, Template};
+use crate::programs;
+use crate::strikes::Damage;
+
+/// The CPU that each node has for pods.
+pub const NODE_MILLICORES: i64 = 4_000;
+
+/// The shape of a test's cluster. All timers have their default values.
+#[derive(Clone)]
+pub struct Setup {
+    pub nodes: usize,
+    pub servers: usize,
+    pub schedulers: usize,
+    pub server_flags: &'static [&'static str],
+    /// Whether agents and API servers are the builds with failpoints.
+    pub has_failpoints: bool,
+    /// A variable that all agents and API servers get.
+    pub variable: Option<(&'static str, &'static str)>,
+    /// The factor for the pauses of the load.
+    pub slowness: u64,
+}
+
+impl Setup {
+    pub const USUAL: Setup = Setup {
+        nodes: 3,
+        servers: 3,
+        schedulers: 2,
+        server_flags: &[],
+        has_failpoints: false,
+        variable: None,
+        slowness: 1,
+    };
+}
+
+pub struct Run {
+    /// The test's random choices.
+    pub rng: Rng,
+    pub journal: Arc<Journal>,
+    pub load: Arc<Load>,
+    /// What is broken now. It comes before the cluster, so that its processes end first.
+    pub damage: Damage,
+    pub cluster: Cluster,
+    pub nodes: Vec<String>,
+    pub servers: Vec<String>,
+    pub schedulers: Vec<String>,
+    /// The pods at the beginning of the round, and those that the round may disturb.
+    pub baseline: Baseline,
+    probes: usize,
+}
+
+impl Run {
+    pub async fn start(setup: &Setup, seed: u64, journal: Arc<Journal>) -> Run {
+        let nodes: Vec<String> =
+            (b'a'..).take(setup.nodes).map(|letter| format!("node-{}", char::from(letter))).collect();
+        let node = |name: &String| NodeOptions {
+            name: name.clone(),
+            allocatable: format!("cpu={NODE_MILLICORES}m,memory=2Gi"),
+            // A container that is killed in many rounds would otherwise wait for up to five minutes.
+            flags: vec!["--max-restart-backoff-ms=2000".to_owned()],
+            ..NodeOptions::default()
+        };
+        let options = Options {
+            apiservers: setup.servers,
+            has_servers_apart: true,
+            schedulers: setup.schedulers,
+            apiserver_flags: setup.server_flags.iter().map(|&flag| flag.to_owned()).collect(),
+            environment: setup.variable.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            registry_port: Some(free_port()),
+            ..Options::new(
+                if setup.has_failpoints { programs::with_failpoints() } else { bin_dir() },
+                nodes.iter().map(node).collect(),
+            )
+        };
+        let local = LocalCluster::start(options).await.unwrap_or_else(|error| panic!("start the cluster: {error}"));
+        let mut cluster = Cluster { local };
+        let mut named = |prefix| {
+            cluster.local.daemons().map(|(name, _)| name.clone()).filter(|name| name.starts_with(prefix)).collect()
+        };
+        let (servers, schedulers) = (named("apiserver"), named("scheduler"));
+        let loaded = cluster.minictl(&["image", "load", &cluster::image("busybox").to_string_lossy()]);
+        assert!(loaded.status.success(), "{}", text(&loaded.stderr));
+        let mut rng = Rng::with_seed(seed);
+        let load = Load::start(cluster.client(), Arc::clone(&journal), setup.slowness, &mut rng).await;
+        let (damage, baseline) = (Damage::default(), Baseline::default());
+        let run = Run { rng, journal, load, damage, cluster, nodes, servers, schedulers, baseline, probes: 0 };
+        std::fs::create_dir(run.beats_dir()).expect("created");
+        run.journal.note(format_args!("the cluster {} is up", run.slot().number()));
+        run
+    }
+
+    /// Ends the round: heals everything, waits until the cluster has converged, and checks all invariants. The load
+    /// pauses during the checks.
+    pub async fn settle(&mut self) {
+        self.heal();
+        let paused = Arc::clone(&self.load.writers).write_owned().await;
+        let mut pods = invariants::check(self).await;
+        if self.add_residents(&pods).await {
+            pods = invariants::converged(self).await;
+        }
+        self.baseline = Baseline::of(self, &pods);
+        drop(paused);
+    }
+
+    /// Ends the load and deletes all pods. Nothing of them may stay.
+    pub async fn empty(&mut self) {
+        let _paused = Arc::clone(&self.load.writers).write_owned().await;
+        *lock(&self.load.promises) = Default::default();
+        self.baseline = Baseline::default();
+        for pod in self.pods().await {
+            self.delete(pod.name(), None).await;
+        }
+        invariants::check(self).await;
+    }
+
+    /// Gives each node its keeper, and a mover if it has none: at the start, and after evictions and moves. Returns
+    /// whether a pod was missing.
+    async fn add_residents(&mut self, pods: &[Pod]) -> bool {
+        let mut missing = Vec::new();
+        let (movers, others): (Vec<&Pod>, Vec<&Pod>) = pods.iter().partition(|pod| node_loss::wish(pod).is_some());
+        let mut surplus: Vec<&Pod> = movers.clone();
+        for node in &self.nodes {
+            let keeper = others.iter().find(|pod| pod.name() == pods::keeper_of(node));
+            if keeper.is_none_or(|keeper| keeper.is_terminal()) {
+                surplus.extend(keeper);
+                missing.push(pods::keeper(node));
+            }
+            if let Some(own) = movers.iter().find(|pod| pod.node_name() == Some(node) && !pod.is_terminal()) {
+                surplus.retain(|pod| pod.uid() != own.uid());
+            } else {
+                self.probes += 1;
+                missing.push(pods::mover(&format!("mover-{}", self.probes), node, &self.beats_dir()));
+            }
+        }
+        for pod in surplus {
+            self.delete(pod.name(), None).await;
+            self.until_gone(pod.name()).await;
+        }
+        if !missing.is_empty() {
+            let file = self.slot().data().join("residents.yaml");
+            std::fs::write(&file, missing.iter().map(Template::manifest).collect::<Vec<_>>().join("---\n"))
+                .expect("written");
+            self.minictl(&["apply", "-f", &file.to_string_lossy()]).await;
+        }
+        !missing.is_empty()
+    }
+
+    pub fn slot(&self) -> &Slot {
+        self.cluster.local.names().expect("the cluster is up")
+    }
+
+    pub fn client(&self) -> &Client {
+        self.cluster.client()
+    }
+
+    pub fn daemon(&mut self, name: &str) -> &mut Daemon {
+        self.cluster.local.daemon(name).unwrap_or_else(|| panic!("no daemon {name}"))
+    }
+
+    /// The number of the network namespace of a node or an API server.
+    pub fn machine(&self, name: &str) -> usize {
+        self.nodes.iter().chain(&self.servers).position(|known| known == name).unwrap_or_else(|| panic!("no {name}"))
+    }
+
+    /// The client that uses only this API server.
+    pub fn client_of(&self, server: &str) -> Client {
+        self.load.servers[self.machine(server) - self.nodes.len()].clone()
+    }
+
+    pub fn any_node(&mut self) -> String {
+        self.rng.choice(&self.nodes).expect("a node").clone()
+    }
+
+    pub fn any_server(&mut self) -> String {
+        self.rng.choice(&self.servers).expect("a server").clone()
+    }
+
+    /// The API server whose member leads the store.
+    pub async fn leader(&self) -> String {
+        self.cluster.store_leader().await
+    }
+
+    pub fn beats_dir(&self) -> PathBuf {
+        self.slot().data().join("beats")
+    }
+
+    /// The directory that a pod has as `/marks`.
+    pub fn marks_dir(&self, pod: &Pod) -> PathBuf {
+        let node = self.slot().node_data_dir(self.machine(pod.node_name().expect("the pod is bound")));
+        node.join("pods").join(pod.uid()).join("volumes/marks")
+    }
+
+    pub fn marks(&self, pod: &Pod) -> Vec<String> {
+        let text = std::fs::read_to_string(self.marks_dir(pod).join("log")).unwrap_or_default();
+        text.lines().map(str::to_owned).collect()
+    }
+
+    /// Runs minictl until it succeeds, and returns its output.
+    pub async fn minictl(&self, arguments: &[&str]) -> String {
+        wait::until(&format!("minictl {arguments:?}"), || async {
+            let done = self.cluster.minictl(arguments);
+            if done.status.success() { Ok(text(&done.stdout)) } else { Err(text(&done.stderr)) }
+        })
+        .await
+    }
+
+    pub async fn pods(&self) -> Vec<Pod> {
+        wait::until("a list of the pods", || async { self.client().list(&Query::all()).await }).await.items
+    }
+
+    pub async fn pod(&self, name: &str) -> Pod {
+        wait::until(&format!("the pod {name}"), || self.cluster.pod(name)).await
+    }
+
+    /// Creates a pod, and repeats the request as long as the cluster cannot answer it.
+    pub async fn create(&self, template: &Template) -> Pod {
+        wait::until(&format!("the creation of {}", template.name), || async {
+            match self.client().create(template.pod()).await {
+                Err(error) if error.is_already_exists() => self.client().get("default", &template.name).await,
+                created => created,
+            }
+        })
+        .await
+    }
+
+    /// Creates a pod and waits until it is ready.
+    pub async fn launch(&self, template: &Template) -> Pod {
+        self.create(template).await;
+        self.cluster.until_phase(&template.name, "Running").await
+    }
+
+    pub async fn delete(&self, name: &str, grace_seconds: Option<i64>) {
+        let options = DeleteOptions { grace_seconds, ..DeleteOptions::default() };
+        wait::until(&format!("the deletion of {name}"), || async {
+            let deleted = self.client().delete::<Pod>("default", name, &options).await;
+            deleted.map(drop).or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
+        })
+        .await;
+    }
+
+    pub async fn until_gone(&self, name: &str) {
+        wait::until(&format!("the pod {name} to be gone"), || async {
+            let found = self.client().get::<Pod>("default", name).await;
+            if found.as_ref().is_err_and(minipod_client::ClientError::is_not_found) {
+                Ok(())
+            } else {
+                Err(format!("{found:?}"))
+            }
+        })
+        .await;
+    }
+
+    /// Waits until the load's writer has got two more acknowledgements.
+    pub async fn until_writes(&self) {
+        let (began, before) = (Instant::now(), lock(&self.load.counter).writes);
+        wait::until_true("writes to be acknowledged", || lock(&self.load.counter).writes >= before + 2).await;
+        self.journal.note(format_args!("two writes took {} ms", began.elapsed().as_millis()));
+    }
+
+    /// Waits until the cluster has done a user's work: writes, a new pod on `node`, and a program in that pod.
+    pub async fn until_served(&mut self, node: &str) {
+        self.until_writes().await;
+        self.probes += 1;
+        let name = format!("probe-{}", self.probes);
+        self.launch(&Template::new(&name).on(node)).await;
+        wait::until(&format!("a program in {name}"), || self.cluster.exec(&name, "app", &["true"])).await;
+        self.delete(&name, None).await;
+        self.journal.note(format_args!("a new pod has run on {node}"));
+    }
+}

@@ -1,0 +1,174 @@
+//! The ways to break a cluster, and their repair. A *strike* also says which pods it may disturb. The invariant A holds
+//! for all others.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::Command;
+
+use minipod_proto::Resource;
+use minipod_tests::kernel;
+
+use crate::network::{self, Helper, SlowLink, Way};
+use crate::run::Run;
+use crate::{pods, syncs};
+
+/// A way to break a cluster. The text is the name of a daemon. A node and an API server are also machines.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Strike {
+    /// SIGKILL.
+    Kill(String),
+    /// SIGSTOP.
+    Stop(String),
+    /// The machine sends and receives nothing.
+    Cut(String),
+    CutOneWay(String, Way),
+    /// The API server reaches no other one. Nodes and clients still reach it.
+    CutFromStore(String),
+    /// 30 % of the machine's packets in one direction are lost.
+    Lose(String, Way),
+    /// The machine's packets are late and out of order.
+    Delay(String),
+    /// The machine's present connections carry nothing, and nobody closes them.
+    HalfOpen(String),
+    SlowSyncs(String),
+    FailSyncs(String),
+    /// The node loses its power.
+    PowerOff(String),
+    /// SIGKILL for a process of the node's keeper.
+    KillInKeeper(String, Part),
+}
+
+/// A process of a pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Supervisor,
+    Pause,
+    Sidecar,
+}
+
+/// What the strikes of a round have broken.
+#[derive(Default)]
+pub struct Damage {
+    /// Daemons that have ended or will end, because the test wants it.
+    pub down: BTreeSet<String>,
+    stopped: BTreeSet<String>,
+    drops_packets: bool,
+    slow_links: Vec<SlowLink>,
+    tracers: Vec<Helper>,
+}
+
+impl Run {
+    pub fn strike(&mut self, strike: &Strike) {
+        self.journal.note(format_args!("STRIKE {strike:?}"));
+        match strike {
+            Strike::Kill(name) => {
+                self.daemon(name).kill();
+                self.damage.down.insert(name.clone());
+            }
+            Strike::Stop(name) => {
+                self.daemon(name).pause(true);
+                self.damage.stopped.insert(name.clone());
+            }
+            Strike::Cut(name) => self.drop_packets(name, &[Way::Sent, Way::Received], ""),
+            Strike::CutOneWay(name, way) => self.drop_packets(name, &[*way], ""),
+            Strike::CutFromStore(name) => {
+                let addresses = self.servers.iter().map(|server| self.slot().node_ip(self.machine(server)).to_string());
+                let servers = addresses.collect::<Vec<_>>().join(",");
+                let between_servers = format!("ip saddr {{ {servers} }} ip daddr {{ {servers} }}");
+                self.drop_packets(name, &[Way::Sent, Way::Received], &between_servers);
+            }
+            Strike::Lose(name, way) => self.drop_packets(name, &[*way], "numgen random mod 100 < 30"),
+            Strike::Delay(name) => self.damage.slow_links.push(SlowLink::insert(self.slot(), self.machine(name))),
+            Strike::HalfOpen(name) => {
+                network::forget_connections(self.slot(), self.machine(name));
+                self.damage.drops_packets = true;
+            }
+            Strike::SlowSyncs(name) => self.disturb_syncs(name, syncs::SLOW),
+            Strike::FailSyncs(name) => {
+                self.disturb_syncs(name, syncs::FAILING);
+                self.damage.down.insert(name.clone());
+            }
+            Strike::PowerOff(node) => {
+                self.cluster.local.power_off(node).unwrap_or_else(|error| panic!("switch {node} off: {error}"));
+                self.damage.down.insert(node.clone());
+                self.baseline.disturbed.insert(node.clone());
+            }
+            Strike::KillInKeeper(node, part) => {
+                let keeper = self.baseline.pod(&pods::keeper_of(node));
+                kill(pid_of(keeper.uid(), *part).unwrap_or_else(|| panic!("{} has no {part:?}", keeper.name())));
+                self.baseline.disturbed.insert(keeper.name().to_owned());
+            }
+        }
+    }
+
+    /// Allows the movers of all nodes to restart or move in this round, because no lease may be renewed for long.
+    pub fn allow_lost_leases(&mut self) {
+        self.baseline.out_of_contact.extend(self.nodes.iter().cloned());
+    }
+
+    fn drop_packets(&mut self, name: &str, ways: &[Way], condition: &str) {
+        ways.iter().for_each(|way| network::drop_packets(self.slot(), self.machine(name), *way, condition));
+        self.damage.drops_packets = true;
+    }
+
+    fn disturb_syncs(&mut self, name: &str, how: &str) {
+        let tracer = syncs::disturb(self.daemon(name).pid(), how, &self.syncs_log(name));
+        self.damage.tracers.push(tracer);
+    }
+
+    /// The file with a line for each sync of an API server, since its syncs were last disturbed.
+    pub fn syncs_log(&self, server: &str) -> PathBuf {
+        self.slot().data().join(format!("{server}.syncs"))
+    }
+
+    /// Ends the effect of all strikes, and starts the daemons that are down.
+    pub fn heal(&mut self) {
+        let Damage { down, stopped, drops_packets, slow_links, tracers } = std::mem::take(&mut self.damage);
+        self.journal.note("healing");
+        drop(tracers);
+        if drops_packets {
+            network::drop_nothing(self.slot());
+        }
+        slow_links.into_iter().for_each(|link| link.remove(self.slot()));
+        stopped.iter().for_each(|name| self.daemon(name).pause(false));
+        down.iter().for_each(|name| self.restart(name));
+    }
+
+    /// Starts a daemon again. Kills it first if it runs.
+    pub fn restart(&mut self, name: &str) {
+        self.damage.down.remove(name);
+        self.cluster.local.restart(name).unwrap_or_else(|error| panic!("start {name}: {error}"));
+    }
+
+    pub fn assert_daemons_run(&mut self) {
+        for (name, daemon) in self.cluster.local.daemons() {
+            if let Some(how) = daemon.ended() {
+                panic!("C: {name} has ended by itself ({how}):\n{}", daemon.tail());
+            }
+        }
+    }
+
+    /// Waits until a daemon has ended by itself. Returns its exit status and the end of its log.
+    pub async fn until_ended(&mut self, name: &str) -> (String, String) {
+        self.damage.down.insert(name.to_owned());
+        minipod_tests::wait::until_true(&format!("{name} to end"), || self.daemon(name).ended().is_some()).await;
+        self.journal.note(format_args!("{name} has ended"));
+        (self.daemon(name).ended().unwrap_or_default(), self.daemon(name).tail())
+    }
+}
+
+/// The process id of a part of the pod with this uid.
+pub fn pid_of(uid: &str, part: Part) -> Option<u32> {
+    let process = match part {
+        Part::Supervisor => {
+            kernel::processes_with_argument(uid).into_iter().find(|one| one.command.contains("podshim"))
+        }
+        Part::Pause => kernel::containers(uid).remove("pause"),
+        Part::Sidecar => kernel::containers(uid).remove("side"),
+    };
+    process.map(|process| process.pid)
+}
+
+pub fn kill(pid: u32) {
+    network::output(Command::new("kill").args(["-KILL", &pid.to_string()]));
+}
