@@ -208,9 +208,13 @@ impl Sessions {
 
     /// For how long no API server has heard from a node. A node that is seen for the first time counts as just heard.
     pub(crate) fn silence(&self, node: &str, now: Instant) -> Duration {
-        let ours = *self.contacts.lock().unwrap_or_else(PoisonError::into_inner).entry(node.to_owned()).or_insert(now);
-        let theirs = self.cache.contact_elsewhere(node, &self.identity.id);
-        now.saturating_duration_since(theirs.map_or(ours, |theirs| theirs.max(ours)))
+        let elsewhere = self.cache.contact_elsewhere(node, &self.identity.id);
+        let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = contacts.entry(node.to_owned()).or_insert(now);
+        // The contact is kept, because the other server's next summary leaves out a node whose session has ended. The
+        // node would then seem silent at once, for example while its agent restarts.
+        *last = elsewhere.map_or(*last, |at| at.max(*last));
+        now.saturating_duration_since(*last)
     }
 
     /// Ends all sessions, so that their agents connect to other API servers.

@@ -7,6 +7,7 @@ use minipod_proto::v1::{BindBatchRequest, Pod, bind_batch_request::Item, bind_re
 use minipod_tests::{kernel, wait};
 use tokio::task::JoinSet;
 
+use crate::journal::lock;
 use crate::pods::{ONE_START, Template};
 use crate::run::Run;
 use crate::strikes::Strike;
@@ -87,6 +88,7 @@ pub async fn kill_agent_between_steps(run: &mut Run) {
         let pod = run.cluster.until_phase(step, "Running").await;
         assert!(run.marks(&pod).starts_with(&ONE_START.map(str::to_owned)), "I: {step}: {:?}", run.marks(&pod));
     }
+    assert_eq!(*lock(&run.load.silences), [""; 0], "C: an agent was away for a moment, and its node was not ready");
 }
 
 /// The supervisor ends the mover without its agent, before the replacement exists. All other pods run on.
