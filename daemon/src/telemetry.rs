@@ -25,6 +25,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry};
 
+/// The target of the spans that go to the collector. Spans of libraries have other targets, and stay in the process.
+pub(crate) const TARGET: &str = "minipod_daemon::trace";
 /// The collector's address if `OTEL_TRACES_EXPORTER` asks for OTLP and no variable names an address.
 const DEFAULT_ENDPOINT: &str = "http://localhost:4317";
 /// The service of the spans that the agent sends for the supervisors of its pods.
@@ -199,7 +201,7 @@ fn span_layer(tracer: SdkTracer) -> Box<dyn Layer<Registry> + Send + Sync> {
     let layer = tracing_opentelemetry::layer().with_tracer(tracer);
     // One function makes all spans, so their place in the code says nothing.
     let layer = layer.with_location(false).with_target(false).with_threads(false).with_tracked_inactivity(false);
-    layer.with_filter(Targets::new().with_target(crate::trace::TARGET, LevelFilter::INFO)).boxed()
+    layer.with_filter(Targets::new().with_target(TARGET, LevelFilter::INFO)).boxed()
 }
 
 fn log_lines(format: &str) -> Result<Box<dyn Layer<Registry> + Send + Sync>, TelemetryError> {
@@ -332,7 +334,7 @@ mod tests {
         let layer = span_layer(provider.tracer("test"));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
             drop(tracing::info_span!("of a library"));
-            drop(tracing::info_span!(target: crate::trace::TARGET, "bind", pod = "default/web"));
+            drop(tracing::info_span!(target: TARGET, "bind", pod = "default/web"));
         });
         let flushed = tokio::task::spawn_blocking(move || provider.shutdown()).await.expect("no panic");
         flushed.expect("the collector answers");

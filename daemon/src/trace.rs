@@ -13,13 +13,10 @@ use opentelemetry::{Context, KeyValue};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-use crate::telemetry;
+use crate::telemetry::{self, TARGET};
 
 /// The name of the header with the traceparent of a request.
 pub const HEADER: &str = "traceparent";
-
-/// The target of the spans that go to the collector. Spans of libraries have other targets, and stay in the process.
-pub(crate) const TARGET: &str = module_path!();
 
 /// Whether this process sends traces.
 #[must_use]

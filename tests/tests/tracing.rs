@@ -178,7 +178,8 @@ fn stage<'a>(timeline: &'a Value, name: &str) -> &'a Value {
 fn small_pod(name: &str, image: &str, more: &str) -> minipod_proto::v1::Pod {
     pod(&format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1, {more} \
-         containers: [{{name: main, image: minipod.local/{image}, imagePullPolicy: Never, command: [sleep, '999']}}]}}}}"
+         containers: [{{name: main, image: minipod.local/{image}, imagePullPolicy: Never, \
+         command: [sleep, '999']}}]}}}}"
     ))
 }
 
@@ -210,7 +211,8 @@ async fn a_pod_has_one_trace_and_a_timeline() {
     the_trace_is_no_part_of_the_manifest(&cluster).await;
     a_pod_that_never_starts_has_a_trace_of_its_own(&cluster, &collector).await;
     let commands = PAGE.split("```\n").skip(1).step_by(2).flat_map(str::lines).filter(|line| line.contains("minictl "));
-    assert!(commands.map(|command| shell(&cluster, command)).count() >= 3, "the page's commands are not found");
+    let outputs: Vec<String> = commands.map(|command| shell(&cluster, command)).collect();
+    assert!(outputs.iter().any(|output| output.contains("STAGE")), "the page's commands are not found");
     the_status_replaces_a_silent_node(&mut cluster).await;
     cluster.local.stop().expect("taken down");
 }

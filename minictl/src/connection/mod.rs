@@ -125,8 +125,8 @@ fn options(args: &ConnectionArgs, servers: &str, credentials: Option<Credentials
     })
 }
 
-/// The trace of the program that runs minictl, from the variable `TRACEPARENT`. A wrong value is only a warning, because
-/// W3C Trace Context says to ignore it.
+/// The trace of the program that runs minictl, from the variable `TRACEPARENT`. A wrong value is only a warning,
+/// because W3C Trace Context says to ignore it.
 fn traceparent() -> Option<String> {
     let value = std::env::var("TRACEPARENT").ok().filter(|value| !value.trim().is_empty())?;
     let parsed = trace::parse(&value);

@@ -332,7 +332,8 @@ mod tests {
         let status = r#"{
             "phase": "Running", "startTime": "1970-01-01T00:16:40.008Z",
             "conditions": [
-                {"type": "PodReadyToStartContainers", "status": "True", "lastTransitionTime": "1970-01-01T00:16:40.020Z"},
+                {"type": "PodReadyToStartContainers", "status": "True",
+                 "lastTransitionTime": "1970-01-01T00:16:40.020Z"},
                 {"type": "Ready", "status": "True", "lastTransitionTime": "1970-01-01T00:16:40.090Z"}],
             "initContainerStatuses": [{"name": "prepare", "imageID": "i", "containerID": "c", "state": {"terminated":
                 {"exitCode": 0, "startedAt": "1970-01-01T00:16:40.022Z", "finishedAt": "1970-01-01T00:16:40.050Z"}}}],
