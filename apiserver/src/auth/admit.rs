@@ -11,7 +11,8 @@ use super::{
     Access, Caller, Login, Peer,
     body::{first_message, is_grpc},
     identify::impersonation,
-    table::{Needs, Right, needs},
+    recheck::{Grounds, Recheck},
+    table::{Needs, Right, is_long, needs},
 };
 
 /// The checks of one request, and what they have found out. The audit log reads this, after a refusal too.
@@ -28,6 +29,8 @@ pub(super) struct Admission {
     pub rights: Vec<Right>,
     /// The first message of the request, if a check has read it.
     pub message: Bytes,
+    /// The facts that must stay true during a long call.
+    pub grounds: Grounds,
 }
 
 impl Admission {
@@ -66,14 +69,28 @@ impl Admission {
         Ok(caller)
     }
 
+    /// The checks that go on during an admitted call. `None` for a short call, and for a call that needs no role. The
+    /// service ends the session of a deleted node itself.
+    pub fn recheck(&mut self, access: &Arc<Access>, head: &Parts, caller: &Caller) -> Option<Recheck> {
+        if !is_long(head.uri.path()) {
+            return None;
+        }
+        let mut grounds = std::mem::take(&mut self.grounds);
+        if !caller.is_master() && !self.rights.is_empty() {
+            grounds.rights.push((Arc::clone(&caller.user), self.rights.clone()));
+        }
+        (!grounds.rights.is_empty()).then(|| Recheck(Arc::clone(access), Arc::new(grounds)))
+    }
+
     /// The user to authorize: the impersonated user if there is one, and otherwise the user who has logged in.
     async fn find_user(&mut self, access: &Access, login: &Login, head: &Parts) -> Result<Arc<User>, Status> {
-        let user = access.identify(login, &head.headers).await?;
+        let user = access.identify(login, &head.headers, &mut self.grounds).await?;
         self.user = Some(Arc::clone(&user));
         let Some((other, rights)) = impersonation(&head.headers)? else { return Ok(user) };
         let other = Arc::clone(self.impersonated.insert(Arc::new(other)));
         access.roles.known().await?;
         access.check(&user, &rights)?;
+        self.grounds.rights.push((user, rights));
         Ok(other)
     }
 

@@ -93,6 +93,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
         }
         let mut admission = Admission { is_audited: shared.audit.is_some(), ..Admission::default() };
         let admitted = admission.check(&shared.access, &head, &mut body).await;
+        let recheck = admitted.as_ref().ok().and_then(|caller| admission.recheck(&shared.access, &head, caller));
         let mut record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
         let answer = match admitted {
             Err(status) if is_grpc => status.into_http(),
@@ -100,7 +101,13 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
             Ok(caller) if is_grpc => {
                 let open_port = shared.open_port.as_ref().filter(|_| head.uri.path() == "/minipod.v1.Objects/List");
                 head.extensions.insert(caller);
+                if let Some(recheck) = &recheck {
+                    body = recheck.request(body);
+                }
                 let (Ok(mut answer), notes) = notes::collect(inner.call(Request::from_parts(head, body))).await;
+                if let Some(recheck) = &recheck {
+                    answer = answer.map(|body| recheck.answer(body));
+                }
                 if let Some(address) = open_port {
                     answer.headers_mut().insert(OPEN_PORT, address.clone());
                 }

@@ -12,14 +12,20 @@ use tonic::{
     metadata::MetadataValue,
 };
 
-use super::{Access, Caller, Login, table::Right, tokens};
+use super::{Access, Caller, Login, recheck::Grounds, table::Right, tokens};
 
 const NO_LOGIN: &str =
     "a login is needed: a client certificate or a token; `minictl --kubeconfig FILE` uses those of a file";
 
 impl Access {
-    /// Finds the user by the connection's certificate, or else by the request's bearer token.
-    pub(super) async fn identify(&self, login: &Login, headers: &HeaderMap) -> Result<Arc<User>, Status> {
+    /// Finds the user by the connection's certificate, or else by the request's bearer token. Notes in `grounds` what
+    /// can end the login.
+    pub(super) async fn identify(
+        &self,
+        login: &Login,
+        headers: &HeaderMap,
+        grounds: &mut Grounds,
+    ) -> Result<Arc<User>, Status> {
         match login {
             Login::Root => Ok(Caller::root(None).user),
             Login::Refused(why) => Err(Status::unauthenticated(why.as_ref())),
@@ -34,6 +40,7 @@ impl Access {
                 if !certificate.user.is_in(MASTERS) {
                     self.roles.known().await?;
                     self.check_revoked(certificate)?;
+                    grounds.certificate = Some(Arc::clone(certificate));
                 }
                 Ok(Arc::new(certificate.user.clone()))
             }
@@ -49,7 +56,9 @@ impl Access {
                     return user.map(Arc::new);
                 }
                 let claims = self.check_token(token.trim(), &[]).await.map_err(Status::unauthenticated)?;
-                Ok(Arc::new(tokens::user(&claims)))
+                let user = tokens::user(&claims);
+                grounds.token = Some(claims.kubernetes);
+                Ok(Arc::new(user))
             }
         }
     }

@@ -4,6 +4,7 @@
 //! [`guard`], which finds the user and asks the roles ([`minipod_identity::rbac`]) for the rights that [`table`] lists.
 //! `admit.rs` has these checks in their order. Services find the [`Caller`] in the request. `grants.rs` has the rule
 //! that nobody grants more rights than they have. The [`audit`] log gets each request with its outcome.
+//! `recheck.rs` ends a long call whose caller has lost its rights.
 
 mod admit;
 pub mod audit;
@@ -17,6 +18,7 @@ mod identify;
 pub mod join_tokens;
 pub mod oidc;
 mod plain_http;
+mod recheck;
 pub mod reviews;
 pub mod roles;
 pub mod table;

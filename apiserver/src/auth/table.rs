@@ -72,6 +72,13 @@ pub enum Needs {
 /// minipod's own API group, for resources that Kubernetes does not have.
 const OWN: &str = "minipod.dev";
 
+/// Whether the call at this path can last as long as its caller likes.
+#[must_use]
+pub fn is_long(path: &str) -> bool {
+    const CALLS: [&str; 8] = ["Watch", "Logs", "Exec", "Attach", "PortForward", "Copy", "Session", "Answer"];
+    path.rsplit('/').next().is_some_and(|name| CALLS.contains(&name))
+}
+
 /// The needs of the call at this path; `None` if there is no such call.
 #[must_use]
 pub fn needs(path: &str) -> Option<Needs> {

@@ -79,10 +79,12 @@ impl Access {
             }
         };
         let _ = tokio::time::timeout(CATCH_UP, found).await;
-        match self.missing(&claims.kubernetes) {
-            None => Ok(claims),
-            Some(what) => Err(format!("the token has ended, because its {what} was deleted")),
-        }
+        self.check_objects(&claims.kubernetes).map(|()| claims)
+    }
+
+    /// Checks that the objects of a token still exist.
+    pub(super) fn check_objects(&self, objects: &Bound) -> Result<(), String> {
+        self.missing(objects).map_or(Ok(()), |what| Err(format!("the token has ended, because its {what} was deleted")))
     }
 
     /// The first object of a token that does not exist any more.

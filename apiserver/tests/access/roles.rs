@@ -1,6 +1,10 @@
 //! Stored roles, the rule that nobody grants more than they have, and impersonation.
 
-use std::{convert::Infallible, sync::Arc, time::SystemTime};
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use minipod_apiserver::{
     auth::{Access, Login, Peer, guard::GuardLayer},
@@ -10,17 +14,22 @@ use minipod_apiserver::{
 use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
 use minipod_identity::{
     Certificate, User,
+    credentials::Credentials,
     user::{MASTERS, SCHEDULER},
 };
 use minipod_proto::{
     Kind, manifest,
-    v1::{CreateJoinTokenRequest, Document, Time},
+    v1::{CreateJoinTokenRequest, Document, Time, objects_client::ObjectsClient},
 };
+use tokio_stream::StreamExt;
 use tonic::{Code, Status, body::Body, codegen::http};
 use tower::{Layer, ServiceExt};
 
 use super::{binding, object, refused};
-use crate::{Secure, support::eventually};
+use crate::{
+    Secure,
+    support::{eventually, watch},
+};
 
 const EVERYTHING: &str = r#""rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]"#;
 
@@ -38,6 +47,43 @@ async fn a_binding_counts_from_its_creation_to_its_deletion() {
     // Deleting a binding that the server has created by default must take its rights away too.
     admin.delete_object(Kind::ClusterRoleBinding, "", SCHEDULER, &DeleteOptions::default()).await.expect("deleted");
     refused(secure.client(SCHEDULER, "").list_objects(Kind::Pod, &query).await, "cannot list pods");
+}
+
+#[tokio::test]
+async fn a_watch_ends_with_its_binding_or_its_token() {
+    let secure = Secure::start().await;
+    let token = secure.account("robot").await;
+    let open = async |channel, token: Option<&str>, user: &str| {
+        secure.add(binding("", user, "view")).await;
+        let mut request = tonic::Request::new(watch("ConfigMap", 0));
+        if let Some(token) = token {
+            request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().expect("a header"));
+        }
+        ObjectsClient::new(channel).watch(request).await.expect("a watch").into_inner()
+    };
+    let mut kept = open(secure.user("bob", ""), None, "bob").await;
+    let of_eve = open(secure.user("eve", ""), None, "eve").await;
+    let of_robot =
+        open(secure.channel(&Credentials::none(secure.trust())), Some(&token), "system:serviceaccount:default:robot")
+            .await;
+
+    let (admin, options) = (secure.admin(), DeleteOptions::default());
+    admin.delete_object(Kind::ClusterRoleBinding, "", "eve", &options).await.expect("deleted");
+    admin.delete_object(Kind::ServiceAccount, "default", "robot", &options).await.expect("deleted");
+    for (events, why) in [(of_eve, "cannot watch configmaps"), (of_robot, "its ServiceAccount robot was deleted")] {
+        let end = tokio::time::timeout(Duration::from_secs(60), events.filter_map(Result::err).next()).await;
+        let refusal = end.expect("the watch ends").expect("with an error");
+        assert!(refusal.message().contains(why), "{refusal}");
+    }
+    secure.add(object("ConfigMap", "name: later", "")).await;
+    while kept
+        .message()
+        .await
+        .expect("bob has his rights")
+        .expect("an event")
+        .object
+        .is_none_or(|it| it.meta().name != "later")
+    {}
 }
 
 #[tokio::test]

@@ -36,8 +36,6 @@ const MAX_TARGETS: usize = 8_192;
 const MAX_REFUSED_TARGETS: usize = 8;
 /// Texts that come from the caller, such as names, are truncated to this many characters.
 const MAX_CHARS: usize = 1_024;
-/// The calls that can last long. They have an event when their answer begins.
-const LONG_RUNNING_CALLS: [&str; 8] = ["Watch", "Logs", "Exec", "Attach", "PortForward", "Copy", "Session", "Answer"];
 
 /// A request that has not ended. Dropping it writes the last events, so a caller who leaves early is in the log too.
 pub(in crate::auth) struct Record {
@@ -45,6 +43,7 @@ pub(in crate::auth) struct Record {
     /// The fields that all events of the request have.
     common: Json,
     entries: Vec<Entry>,
+    /// A long call also has an event when its answer begins.
     is_long: bool,
     /// The present value of `responseStatus`.
     status: Json,
@@ -99,7 +98,7 @@ impl AuditLog {
             log: Arc::clone(self),
             common: common_fields(head, &user, admission.impersonated.as_deref(), refusal),
             entries,
-            is_long: path.rsplit('/').next().is_some_and(|name| LONG_RUNNING_CALLS.contains(&name)),
+            is_long: crate::auth::table::is_long(path),
             status: status_of(Code::Cancelled, ""),
             answer_type: AnswerType::of(call),
             answer: Vec::new(),

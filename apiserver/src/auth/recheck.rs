@@ -1,0 +1,93 @@
+//! Ends a long call, such as a watch or an `exec`, when its caller has lost the right to make it.
+//!
+//! A login that only expires ends no call, as in Kubernetes. So a short-lived token is enough for a long `exec`.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http_body::Frame;
+use minipod_identity::{Certificate, User, token::Bound};
+use tokio::time::{Instant, Sleep, sleep};
+use tonic::{Status, body::Body, codegen::http::HeaderMap};
+
+use super::{Access, table::Right};
+
+/// Pause between two checks of a call.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The facts because of which the guard has admitted a call, and which can change during the call.
+#[derive(Default)]
+pub(super) struct Grounds {
+    /// The caller's certificate. That of a node ends with the Node object.
+    pub certificate: Option<Arc<Certificate>>,
+    /// The objects with which the caller's token ends.
+    pub token: Option<Bound>,
+    /// The checked rights, each with its user. An impersonation has two users.
+    pub rights: Vec<(Arc<User>, Vec<Right>)>,
+}
+
+impl Grounds {
+    fn check(&self, access: &Access) -> Result<(), Status> {
+        self.certificate.iter().try_for_each(|certificate| access.check_revoked(certificate))?;
+        self.token.iter().try_for_each(|objects| access.check_objects(objects)).map_err(Status::unauthenticated)?;
+        self.rights.iter().try_for_each(|(user, rights)| access.check(user, rights))
+    }
+}
+
+/// Checks the grounds of one call.
+#[derive(Clone)]
+pub(super) struct Recheck(pub Arc<Access>, pub Arc<Grounds>);
+
+impl Recheck {
+    /// Makes the caller's messages fail with the refusal. The end of the answer would not be enough, because it waits
+    /// for a caller who does not read.
+    pub fn request(&self, body: Body) -> Body {
+        self.follow(body, Err)
+    }
+
+    /// Makes the answer end with the refusal.
+    pub fn answer(&self, body: Body) -> Body {
+        self.follow(body, |refusal| {
+            let mut trailers = HeaderMap::new();
+            refusal.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
+        })
+    }
+
+    fn follow(&self, body: Body, last_frame: fn(Status) -> Result<Frame<Bytes>, Status>) -> Body {
+        Body::new(CheckedBody { body, recheck: self.clone(), next_check: Box::pin(sleep(INTERVAL)), last_frame })
+    }
+}
+
+struct CheckedBody {
+    body: Body,
+    recheck: Recheck,
+    next_check: Pin<Box<Sleep>>,
+    /// Turns a refusal into the end of the body.
+    last_frame: fn(Status) -> Result<Frame<Bytes>, Status>,
+}
+
+impl http_body::Body for CheckedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        while self.next_check.as_mut().poll(context).is_ready() {
+            self.next_check.as_mut().reset(Instant::now() + INTERVAL);
+            let Recheck(access, grounds) = &self.recheck;
+            if let Err(refusal) = grounds.check(access) {
+                self.body = Body::empty();
+                return Poll::Ready(Some((self.last_frame)(refusal)));
+            }
+        }
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}
