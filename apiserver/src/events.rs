@@ -52,17 +52,27 @@ impl Recorder {
 
     /// Records an event about a node. `what` has its type (`Normal` or `Warning`), reason and message.
     pub fn of_node(&self, meta: &ObjectMeta, what: (&str, &str, String)) {
+        self.without_namespace((Kind::Node, &meta.name, &meta.uid), what);
+    }
+
+    /// As [`Recorder::of_node`], about a part of the cluster that has no object. An event must name an object, so it
+    /// names its own namespace.
+    pub fn of_cluster(&self, what: (&str, &str, String)) {
+        self.without_namespace((Kind::Namespace, NODES_NAMESPACE, ""), what);
+    }
+
+    fn without_namespace(&self, (object, name, uid): (Kind, &str, &str), what: (&str, &str, String)) {
         let (kind, reason, message) = what;
         let report = EventReport {
             namespace: NODES_NAMESPACE.into(),
-            pod: meta.name.clone(),
-            uid: meta.uid.clone(),
+            pod: name.to_owned(),
+            uid: uid.to_owned(),
             r#type: kind.into(),
             reason: reason.into(),
             message,
             ..EventReport::default()
         };
-        self.record(PendingEvent { kind: Kind::Node, report, component: "apiserver".into(), host: String::new() });
+        self.record(PendingEvent { kind: object, report, component: "apiserver".into(), host: String::new() });
     }
 
     /// As [`Recorder::of_node`], about a pod.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser};
@@ -65,7 +66,8 @@ pub struct Config {
     /// Address for /metrics and /healthz. Port 0: any free port.
     #[arg(long, default_value = "127.0.0.1:0")]
     pub metrics_listen: SocketAddr,
-    /// A label of the node, KEY=VALUE. May be given several times.
+    /// A label of the node, KEY=VALUE. May be given several times. Only an administrator can set labels that begin with
+    /// node-restriction.kubernetes.io/.
     #[arg(long = "label", value_parser = parse_label)]
     pub labels: Vec<(String, String)>,
     /// A taint that the node has when it first registers, KEY[=VALUE]:EFFECT. May be given several times.
@@ -143,6 +145,13 @@ pub struct Config {
     /// such as 5m.
     #[arg(long = "eviction-pressure-transition-period", default_value = "5m", value_parser = parse_duration_ms)]
     pub eviction_pressure_transition_period_ms: u64,
+    /// Time that all pods together have to end when the machine shuts down, such as 45s. The signal PWR tells the agent
+    /// about the shutdown. TERM ends only the agent.
+    #[arg(long = "shutdown-grace-period", value_name = "TIME", default_value = "45s", value_parser = parse_duration_ms)]
+    pub shutdown_grace_period_ms: u64,
+    /// The part of --shutdown-grace-period that is reserved for critical pods, which end last [default: a third].
+    #[arg(long = "shutdown-grace-period-critical-pods", value_name = "TIME", value_parser = parse_duration_ms)]
+    pub shutdown_grace_period_critical_pods_ms: Option<u64>,
     /// The agent begins to remove unused images when this share of the disk is used, in percent. 100: never.
     #[arg(long, default_value_t = 85, value_parser = clap::value_parser!(u64).range(0..=100))]
     pub image_gc_high_threshold: u64,
@@ -171,6 +180,15 @@ pub struct Config {
     /// The pause binary [default: in the same directory as the agent].
     #[arg(long)]
     pub pause: Option<PathBuf>,
+}
+
+/// The times that pods have to end when the machine shuts down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShutdownPeriods {
+    /// For all pods that are not critical.
+    pub ordinary_ms: u64,
+    /// For the critical pods, after the others have ended.
+    pub critical_ms: u64,
 }
 
 impl Config {
@@ -265,6 +283,20 @@ impl Config {
             min_age_ms: self.image_minimum_gc_age_ms,
             max_age_ms: self.image_maximum_gc_age_ms,
         })
+    }
+
+    /// The times that pods have to end when the machine shuts down.
+    ///
+    /// # Errors
+    /// When the part of the critical pods is longer than the whole time.
+    pub fn shutdown_periods(&self) -> Result<ShutdownPeriods, String> {
+        let all_ms = self.shutdown_grace_period_ms;
+        let critical_ms = self.shutdown_grace_period_critical_pods_ms.unwrap_or(all_ms / 3);
+        let ordinary_ms = all_ms.checked_sub(critical_ms).ok_or_else(|| {
+            let [critical, all] = [critical_ms, all_ms].map(Duration::from_millis);
+            format!("--shutdown-grace-period-critical-pods: {critical:?}, want at most the --shutdown-grace-period of {all:?}")
+        })?;
+        Ok(ShutdownPeriods { ordinary_ms, critical_ms })
     }
 
     /// The resources of `--allocatable` by name.
@@ -364,6 +396,16 @@ mod tests {
         ] {
             assert!(parse(bad).is_err(), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn critical_pods_get_a_part_of_the_shutdown() {
+        let periods = |args: &[&str]| parse(args)?.shutdown_periods().map(|got| (got.ordinary_ms, got.critical_ms));
+        assert_eq!(periods(&[]), Ok((30_000, 15_000)));
+        assert_eq!(periods(&["--shutdown-grace-period=6s"]), Ok((4_000, 2_000)));
+        assert_eq!(periods(&["--shutdown-grace-period-critical-pods=0s"]), Ok((45_000, 0)));
+        let refused = periods(&["--shutdown-grace-period-critical-pods=1m"]).expect_err("too long");
+        assert!(refused.ends_with("60s, want at most the --shutdown-grace-period of 45s"), "{refused}");
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! The agent's process. It locks its directories, takes over the pods that are running, and connects to the API server.
-//! When it ends, the containers run on.
+//! When it ends, the containers run on. Only the signal PWR, which announces the machine's shutdown, ends them too.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
@@ -16,6 +16,7 @@ use minipod_nodeagent::config::Config;
 use minipod_nodeagent::pod::failpoints;
 use minipod_nodeagent::report;
 use minipod_podshim::cgroup::Cgroups;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// How long an exiting agent waits for running operations on pods, such as the start of a container. The next agent
 /// repeats the unfinished ones.
@@ -59,6 +60,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         tracing::warn!(error = report::chain(&error), "pods may not start with this container's cgroups");
     }
     let shutdown = Shutdown::on_signals().map_err(|error| format!("take signals: {error}"))?;
+    let mut power_off = signal(SignalKind::from_raw(libc::SIGPWR)).map_err(|error| format!("take signals: {error}"))?;
+    let periods = config.shutdown_periods()?;
     let login = tokio::select! {
         login = log_in(&config) => login?,
         () = shutdown.asked() => return Ok(()),
@@ -78,6 +81,18 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
     tracing::info!(node = agent.node.name, adopted, "the agent is up");
+    let mut is_shut_down = false;
+    let until_end = async {
+        tokio::select! {
+            biased;
+            // A first TERM does not interrupt the shutdown of the pods. A second one ends the process.
+            _ = power_off.recv() => {
+                agent.shut_down(periods).await;
+                is_shut_down = true;
+            }
+            () = shutdown.asked() => {}
+        }
+    };
     tokio::select! {
         // Never returns.
         () = agent.keep_session() => {}
@@ -89,11 +104,14 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.network.keep_repaired() => {}
         // Never returns.
         () = agent.network.keep_probing() => {}
-        // Cancel safe: the request to end stays set.
-        () = shutdown.asked() => {}
+        () = until_end => {}
     }
     let pods = agent.drain(DRAIN_TIMEOUT).await;
-    tracing::info!(pods, "the agent ends; its pods run on");
+    if is_shut_down {
+        tracing::info!(pods, "the agent ends; its pods wait for its next start");
+    } else {
+        tracing::info!(pods, "the agent ends; its pods run on");
+    }
     telemetry::flush();
     Ok(())
 }

@@ -115,7 +115,12 @@ impl Watcher<'_> {
                 sessions.reset_contacts();
             }
             sessions.end_revoked();
-            sessions.tell_servers();
+            for gone in sessions.tell_servers() {
+                let own = &sessions.identity().secure;
+                let message = format!("the API server at {gone} has stopped or is silent, as seen from {own}");
+                tracing::warn!(server = gone, "another API server has stopped or is silent");
+                self.recorder.of_cluster(("Warning", "APIServerGone", message));
+            }
             if let Err(error) = self.mark_silent().await {
                 tracing::warn!(%error, "a silent node cannot be marked yet");
             }

@@ -32,7 +32,7 @@ use crate::{
 /// The lease requests of one session. Only the newest request needs an answer.
 pub(super) struct Renewals {
     /// The kernel's boot id of the agent's machine. It distinguishes two machines that use the same node name.
-    boot_id: String,
+    pub(super) boot_id: String,
     newest_request: watch::Sender<Option<LeaseRequest>>,
 }
 

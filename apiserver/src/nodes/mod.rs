@@ -10,12 +10,15 @@
 //! | [`servers`] | the addresses at which agents and pods reach the API |
 //! | [`lease`] | grants leases: promises not to move the pods of a node for some time |
 //! | [`outage`] | records events about silent nodes |
+//! | [`shutdown`] | records the shutdown of a machine, and moves its pods |
+//! | [`labels`] | refuses the labels that a node may not give itself |
 //! | [`copies`] | refuses a second machine with the name of a node |
 //! | [`other_cluster`] | detects a node whose pods belong to another cluster |
 //! | [`pressure`] | taints nodes that run short of memory, disk space or process ids |
 
 pub mod cidr;
 pub mod copies;
+pub mod labels;
 mod lease;
 pub mod other_cluster;
 pub mod outage;
@@ -24,6 +27,7 @@ mod ranges;
 pub mod register;
 pub mod servers;
 pub mod session;
+mod shutdown;
 pub mod sources;
 
 use std::{
@@ -234,12 +238,16 @@ impl Sessions {
         }
     }
 
-    /// Tells all agents with a session here if API servers have come or gone.
-    pub(crate) fn tell_servers(&self) {
+    /// Tells all agents with a session here if API servers have come or gone. Returns the addresses of those that have
+    /// gone.
+    pub(crate) fn tell_servers(&self) -> Vec<String> {
         let running = servers::running(&self.identity, &self.cache);
-        if *self.servers.borrow() != running {
-            self.servers.send_replace(running);
+        if *self.servers.borrow() == running {
+            return Vec::new();
         }
+        let mut gone = self.servers.send_replace(running.clone());
+        gone.retain(|address| !running.contains(address));
+        gone
     }
 
     /// Sets the last contact with every node to now. After a time in which this server could notice no contacts, the

@@ -19,6 +19,7 @@ use super::{
     outage,
     pressure::follow_pressure,
     ranges::{Given, Ranges},
+    shutdown,
 };
 use crate::{
     error::ApiError,
@@ -137,10 +138,11 @@ impl Registrar {
 
     async fn refresh(&self, name: &str, given: &Node, range: &str) -> Result<Object, ApiError> {
         let now = self.registry.now();
-        let mut silent_seconds = None;
+        let (mut silent_seconds, mut was_shut_down) = (None, false);
         let written = self.registry.modify(Kind::Node, name, |old| {
             let Some(old_node) = old.as_node() else { return Ok(Verdict::Keep) };
             silent_seconds = outage::end(old_node, now);
+            was_shut_down = minipod_proto::node_loss::is_shut_down(old_node);
             let mut node = old_node.clone();
             // Labels and annotations that users have added stay.
             let meta = node.metadata.get_or_insert_default();
@@ -160,6 +162,7 @@ impl Registrar {
         });
         let object = written.await?.object;
         outage::tell_end(&self.recorder, object.meta(), silent_seconds);
+        shutdown::tell_change(&self.recorder, was_shut_down, &object);
         Ok(object)
     }
 

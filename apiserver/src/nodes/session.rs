@@ -18,6 +18,7 @@ use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use minipod_daemon::backoff::Backoff;
 use minipod_proto::{
     Kind, Resource as _,
+    node_loss::is_stopped_by_shutdown,
     v1::{
         AgentMessage, ApiServers, Heartbeat, NodeStatus, Object, PodGone, PodStatusAck, PodStatusReport, Routes,
         ServerMessage, agent_message, server_message, watch_event::Type,
@@ -33,6 +34,7 @@ use super::{
     outage::{self, CONNECTED, is_marked_silent},
     pressure::follow_pressure,
     register::connected_status,
+    shutdown,
     sources::Sources,
 };
 use crate::{
@@ -375,10 +377,11 @@ impl Session<'_> {
 
     async fn store_node(&self, reported: Option<&NodeStatus>) -> Result<(), ApiError> {
         let now = self.shared.registry.now();
-        let mut silent_seconds = None;
+        let (mut silent_seconds, mut was_shut_down) = (None, false);
         let written = self.shared.registry.modify_while(Kind::Node, self.node, Some(self.guard), |object| {
             let Some(old) = object.as_node() else { return Ok(Verdict::Keep) };
             silent_seconds = outage::end(old, now);
+            was_shut_down = minipod_proto::node_loss::is_shut_down(old);
             let mut node = old.clone();
             let status = match reported {
                 Some(reported) => connected_status(reported.clone(), Some(old.status()), now),
@@ -399,7 +402,9 @@ impl Session<'_> {
             follow_pressure(&mut node, now);
             Ok(Verdict::put(node))
         });
-        outage::tell_end(&self.shared.recorder, written.await?.object.meta(), silent_seconds);
+        let node = written.await?.object;
+        outage::tell_end(&self.shared.recorder, node.meta(), silent_seconds);
+        shutdown::tell_change(&self.shared.recorder, was_shut_down, &node);
         Ok(())
     }
 
@@ -429,7 +434,14 @@ impl Session<'_> {
             written.await?;
         }
         if !report.finished {
-            return Ok(());
+            let session = (self.node, self.guard, self.renewals.boot_id.as_str());
+            // The future is boxed, because otherwise its size would add to every report.
+            return match report.status.as_ref().filter(|status| is_stopped_by_shutdown(status)) {
+                Some(_) => {
+                    Box::pin(shutdown::move_pod((registry, &self.shared.recorder), session, key, &report.uid)).await
+                }
+                None => Ok(()),
+            };
         }
         // The agent reports the end of a pod only once, so this decision must not rest on a cache that lacks the pod's
         // deletion mark. `modify_while` ensures that: before it accepts `Keep`, it checks the pod in the store.

@@ -21,11 +21,7 @@ impl Registry {
         let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating()) else {
             return self.attempt(entry, delete::decide(&entry.object, Some(0), self.now())?, guards).await;
         };
-        // The successor is a new pod, so it gets a new trace.
-        let span = Span::first("move pod", "");
-        span.link(&pod.meta().traceparent);
-        let new = successor(pod, span.traceparent(), self.now())?;
-        span.set_pod(PodName { namespace: pod.namespace(), name: pod.name(), uid: &new.meta().uid });
+        let (new, span) = successor(pod, self.now())?;
         let written = self.attempt(entry, Verdict::put(new), guards).await;
         match &written {
             Ok(Verdict::Keep) => span.fail(&"the pod or its node has changed meanwhile"),
@@ -56,16 +52,19 @@ impl Registry {
     }
 }
 
-/// A new pod with the name and the spec of `pod`.
-fn successor(pod: &Pod, traceparent: String, now: Time) -> Result<Object, ApiError> {
-    let mut pod = pod.clone();
-    pod.meta_mut().traceparent = traceparent;
+/// A new pod with the name and the spec of `old`, and the first span of its new trace.
+pub(crate) fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
+    let span = Span::first("move pod", "");
+    span.link(&old.meta().traceparent);
+    let mut pod = old.clone();
+    pod.meta_mut().traceparent = span.traceparent();
     pod.meta_mut().resource_version.clear();
     pod.spec_mut().node_name.clear();
     pod.spec_mut().ephemeral_containers.clear();
     let mut object = Object::from(pod);
     admission::prepare(&mut object, now)?;
-    Ok(object)
+    span.set_pod(PodName { namespace: old.namespace(), name: old.name(), uid: &object.meta().uid });
+    Ok((object, span))
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ mod update;
 mod write_batcher;
 
 pub(crate) use commit::{decode_ledger, encode};
+pub(crate) use lost::successor;
 
 use std::sync::Arc;
 

@@ -19,6 +19,7 @@ use crate::{
     error::ApiError,
     keys,
     nodes::{
+        labels,
         register::Registrar,
         session::{self, Shared},
     },
@@ -90,6 +91,12 @@ impl nodes_server::Nodes for NodesApi {
     type TunnelStream = ReceiverStream<Result<TunnelFrame, Status>>;
 
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
+        if let (Some(name), Some(given)) = (Caller::of(&request).user.node_name(), &request.get_ref().node) {
+            let known = self.shared.registry.cache.get(Kind::Node, name);
+            if let Some(refusal) = labels::refusal(known.as_ref().and_then(|entry| entry.object.as_node()), given) {
+                return Err(ApiError::Forbidden(refusal).into());
+            }
+        }
         let registered = self.registrar.register(request.into_inner()).await?;
         Ok(Response::new(RegisterResponse { api_servers: Some(self.shared.api_servers()), ..registered }))
     }

@@ -77,6 +77,27 @@ async fn a_node_reads_only_its_own_objects() {
 }
 
 #[tokio::test]
+async fn only_an_administrator_gives_a_node_a_restricted_label() {
+    let secure = two_nodes().await;
+    let register = async |key: &str, value: &str| {
+        let mut node = node("a", "4", "8Gi", "10");
+        node.metadata.get_or_insert_default().labels.insert(key.into(), value.into());
+        agent(&secure, "a").register(RegisterRequest { node: Some(node), ..RegisterRequest::default() }).await
+    };
+    let zone = "node-restriction.kubernetes.io/zone";
+    for key in [zone, "shop.node-restriction.kubernetes.io/zone"] {
+        let refusal = register(key, "safe").await.expect_err("a reserved label");
+        assert!(refusal.code() == Code::PermissionDenied && refusal.message().contains(key), "{refusal}");
+    }
+    register("no-node-restriction.kubernetes.io/zone", "safe").await.expect("another domain");
+    let patch = format!(r#"{{"metadata": {{"labels": {{"{zone}": "open"}}}}}}"#);
+    secure.admin().patch_object(Kind::Node, "", "a", &patch).await.expect("an administrator sets it");
+    eventually("the node may repeat its label", || async { register(zone, "open").await.map_err(|s| s.to_string()) })
+        .await;
+    register(zone, "safe").await.expect_err("another value");
+}
+
+#[tokio::test]
 async fn a_node_cannot_write_the_pods_of_another() {
     let secure = two_nodes().await;
     let before: Pod = secure.admin().get("default", "b").await.expect("the pod");

@@ -1,5 +1,5 @@
 //! Predicts for `minictl why` whether and when a pod will be evicted or moved to another node. That can happen if its
-//! node has a NoExecute taint, or no longer answers the API servers.
+//! node has a NoExecute taint, shuts down, or no longer answers the API servers.
 
 use minipod_proto::Resource;
 use minipod_proto::node_loss::{self, MOVE_AFTER_GRACE, Stays};
@@ -12,15 +12,27 @@ pub fn outlook(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
     let eviction = node_loss::eviction(pod, node)
         .map(|(taint, due)| format!("the taint {}:NoExecute of its node ends the pod {}", taint.key, when(due, now)));
     let loss = node_loss::unreachable(node).map(|taint| after_loss(pod, (node, taint), all, now));
+    let loss = loss.or_else(|| node_loss::is_shut_down(node).then(|| at_shutdown(pod, node, now)));
     eviction.into_iter().chain(loss).map(|line| line + "\n").collect()
+}
+
+fn at_shutdown(pod: &Pod, node: &Node, now: Time) -> String {
+    match node_loss::leaves_at_shutdown(pod, node, now) {
+        _ if pod.is_terminating() => "the pod is removed when its node reports its end".to_owned(),
+        Ok(true) => "the pod is made anew for another node when its containers have surely ended".to_owned(),
+        Ok(false) => "the pod waits for its node as long as it tolerates node.kubernetes.io/unreachable".to_owned(),
+        Err(why) => waits(node, why),
+    }
+}
+
+fn waits(node: &Node, why: Stays) -> String {
+    format!("the pod waits for its node, or for minictl delete node {}: {}", node.name(), text(why))
 }
 
 fn after_loss(pod: &Pod, (node, taint): (&Node, &Taint), all: &[Node], now: Time) -> String {
     let toleration_end = match node_loss::leaves_at(pod, node, taint) {
         Ok(due) => due,
-        Err(why) => {
-            return format!("the pod waits for its node, or for minictl delete node {}: {}", node.name(), text(why));
-        }
+        Err(why) => return waits(node, why),
     };
     let what = if pod.is_terminating() { "removed" } else { "made anew for another node" };
     let reachable = all.iter().filter(|node| node_loss::unreachable(node).is_none()).count();

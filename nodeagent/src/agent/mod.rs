@@ -4,6 +4,7 @@
 //! such as starting a container, and a *supervisor*, the parent process of its containers.
 
 mod session;
+mod shutdown;
 mod tokens;
 
 use std::net::Ipv4Addr;

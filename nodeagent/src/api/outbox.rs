@@ -183,6 +183,13 @@ impl Outbox {
         self.lock().statuses.contains_key(uid)
     }
 
+    /// Whether all messages are sent, and all statuses of pods are acknowledged.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        let inner = self.lock();
+        inner.statuses.is_empty() && inner.events.is_empty() && inner.node.is_none()
+    }
+
     /// Number of pod statuses that wait for an acknowledgement.
     #[must_use]
     pub fn waiting(&self) -> usize {

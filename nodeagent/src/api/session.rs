@@ -174,6 +174,13 @@ impl Sessions {
         }
     }
 
+    /// Waits for a session, and registers the node once more at its API server. Returns whether that server has stored
+    /// the node's present status. A status on the session would get no acknowledgement.
+    pub async fn register_again(&self, handler: &impl SessionHandler) -> bool {
+        let Some(channel) = self.tokens.connection().await else { return false };
+        NodesClient::new(channel).register(handler.registration()).await.is_ok()
+    }
+
     /// Runs one session, from connecting to its end. `is_last`: all other servers have failed, so the agent stays with
     /// this one even if it belongs to another cluster.
     async fn session(

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use minipod_client::Servers;
@@ -87,6 +88,8 @@ pub struct LocalNode {
     last_status: Mutex<Option<(u64, NodeStatus)>>,
     /// The conditions for memory, disk and process ids.
     conditions: Mutex<Conditions>,
+    /// Whether the machine shuts down.
+    is_shutting_down: AtomicBool,
 }
 
 impl LocalNode {
@@ -94,8 +97,8 @@ impl LocalNode {
     #[must_use]
     pub fn new(name: String, machine: Machine, settings: NodeSettings, inputs: StatusInputs) -> Self {
         let ip = settings.find_ip().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let (last_status, conditions) = Default::default();
-        Self { name, machine, settings, inputs, ip: Mutex::new(ip), last_status, conditions }
+        let (last_status, conditions, is_shutting_down) = Default::default();
+        Self { name, machine, settings, inputs, ip: Mutex::new(ip), last_status, conditions, is_shutting_down }
     }
 
     /// This node's IP address.
@@ -168,14 +171,21 @@ impl LocalNode {
         }
     }
 
+    /// Reports that the node is not ready any more, because its machine shuts down.
+    pub fn announce_shutdown(&self) {
+        self.is_shutting_down.store(true, Ordering::Relaxed);
+        self.report_status();
+    }
+
     fn measure(&self) -> NodeStatus {
         let StatusInputs { network, cluster, images, .. } = &self.inputs;
         let reach = network.reach();
         let is_other_cluster = cluster.is_connected_to_other_cluster();
         let other_cluster = if is_other_cluster { of_other_cluster(&self.name) } else { String::new() };
         let measured = Measured::now(&self.settings.data_dir, (network.now().is_some(), &reach), self.conditions());
-        let measured = Measured { other_cluster: &other_cluster, ..measured };
         let mut last = lock(&self.last_status);
+        let is_shutting_down = self.is_shutting_down.load(Ordering::Relaxed);
+        let measured = Measured { other_cluster: &other_cluster, is_shutting_down, ..measured };
         let previous = last.as_ref().map(|(_, status)| status);
         let status = status::node_status(&self.machine, self.ip(), measured, &images.list(), (previous, wall_ms()));
         let status = NodeStatus { declared_features: self.settings.features.clone(), ..status };

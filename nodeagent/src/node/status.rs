@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use minipod_proto::conditions::OTHER_CLUSTER;
+use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{ContainerImage, Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, ObjectMeta, Taint};
 
@@ -35,6 +36,8 @@ pub struct Measured<'a> {
     /// If the node's pods belong to another cluster than the API server, the message that explains why the node is not
     /// ready. Otherwise empty.
     pub other_cluster: &'a str,
+    /// Whether the machine shuts down.
+    pub is_shutting_down: bool,
 }
 
 impl<'a> Measured<'a> {
@@ -51,6 +54,7 @@ impl<'a> Measured<'a> {
             reach,
             short,
             other_cluster: "",
+            is_shutting_down: false,
         }
     }
 }
@@ -88,8 +92,10 @@ fn conditions(measured: Measured<'_>, previous: Option<&NodeStatus>, now_wall_ms
     let Conditions { memory: low_memory, disk: low_disk, pids: low_pids } = measured.short;
     let memory = format!("{} MiB of memory available", measured.memory_available_bytes >> 20);
     let disk = format!("{} % of the disk free", measured.disk_free_percent);
-    let is_ready = measured.network_ready && measured.other_cluster.is_empty();
+    let is_ready = measured.network_ready && measured.other_cluster.is_empty() && !measured.is_shutting_down;
     let ready = match (measured.network_ready, measured.reach) {
+        // The message stays in the API server while the machine is off.
+        _ if measured.is_shutting_down => (SHUTDOWN, "the machine is shutting down or has shut down".to_owned()),
         _ if !measured.other_cluster.is_empty() => (OTHER_CLUSTER, measured.other_cluster.to_owned()),
         (true, _) => ("AgentReady", "the agent is posting ready status".to_owned()),
         (false, Reachability::Broken(why)) => ("NetworkNotReady", why.clone()),

@@ -24,9 +24,17 @@ pub struct Desired {
     pub is_deleted: bool,
     /// Set when the node evicts the pod.
     pub evicted: Option<Evicted>,
+    /// Set when the machine shuts down: the time on the boot clock by which the pod's containers must have ended.
+    pub shutdown_ms: Option<u64>,
 }
 
 impl Desired {
+    /// A pod as the API server has sent it.
+    #[must_use]
+    pub fn from_server(pod: Arc<Pod>) -> Self {
+        Self { pod, is_from_server: true, is_deleted: false, evicted: None, shutdown_ms: None }
+    }
+
     /// Whether the API server has the pod and is not deleting it.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
@@ -55,6 +63,8 @@ struct Inner {
     /// Ended pods that the API server has not deleted yet. Until it has, it may send an old version of such a pod
     /// again, which must not start a new worker.
     ended: HashSet<Uid>,
+    /// Whether the machine shuts down, so that new pods must not start.
+    is_shutting_down: bool,
 }
 
 struct WorkerHandle {
@@ -148,11 +158,7 @@ impl Pods {
         if let Some(next) = next
             && let Some(pod) = inner.waiting.remove(&next)
         {
-            self.start_worker(
-                &mut inner,
-                next,
-                Desired { pod, is_from_server: true, is_deleted: false, evicted: None },
-            );
+            self.start_worker(&mut inner, next, Desired::from_server(pod));
         }
     }
 
@@ -171,6 +177,19 @@ impl Pods {
                 is_new
             });
         }
+    }
+
+    /// Stops the selected pods until `deadline_ms` on the boot clock, because the machine shuts down. Returns their uids.
+    /// A pod keeps the deadline of an earlier call. Pods that arrive from now on do not start.
+    pub fn shut_down(&self, deadline_ms: u64, selects: impl Fn(&Pod) -> bool) -> Vec<Uid> {
+        let mut inner = self.lock();
+        inner.is_shutting_down = true;
+        let selected = inner.live.iter().filter(|(_, live)| selects(&live.desired.borrow().pod));
+        let stop = |(uid, live): (&Uid, &WorkerHandle)| {
+            live.desired.send_modify(|desired| desired.shutdown_ms = desired.shutdown_ms.or(Some(deadline_ms)));
+            uid.clone()
+        };
+        selected.map(stop).collect()
     }
 
     /// Pods that can be evicted to free resources. This includes pods that are being deleted but have not ended yet.
@@ -217,7 +236,7 @@ impl Pods {
         let pod = Arc::new(pod);
         if let Some(live) = inner.live.get(&uid) {
             live.desired.send_if_modified(|desired| {
-                let newer = Desired { pod, is_from_server: true, is_deleted: false, evicted: desired.evicted.clone() };
+                let newer = Desired { pod, is_from_server: true, is_deleted: false, ..desired.clone() };
                 let changed = *desired != newer;
                 *desired = newer;
                 changed
@@ -232,10 +251,13 @@ impl Pods {
             inner.waiting.insert(uid, pod);
             return;
         }
-        self.start_worker(inner, uid, Desired { pod, is_from_server: true, is_deleted: false, evicted: None });
+        self.start_worker(inner, uid, Desired::from_server(pod));
     }
 
-    fn start_worker(&self, inner: &mut Inner, uid: Uid, desired: Desired) {
+    fn start_worker(&self, inner: &mut Inner, uid: Uid, mut desired: Desired) {
+        if inner.is_shutting_down {
+            desired.shutdown_ms.get_or_insert(0);
+        }
         let key = key_of(&desired.pod);
         let (sender, receiver) = watch::channel(desired);
         inner.live.insert(uid.clone(), WorkerHandle { key, desired: sender });
@@ -310,7 +332,13 @@ mod tests {
     #[test]
     fn a_pod_whose_remains_were_removed_begins_anew_when_it_is_wanted() {
         let (pods, spawned) = pods();
-        let found = Desired { pod: Arc::new(pod("1", "1")), is_from_server: false, is_deleted: true, evicted: None };
+        let found = Desired {
+            pod: Arc::new(pod("1", "1")),
+            is_from_server: false,
+            is_deleted: true,
+            evicted: None,
+            shutdown_ms: None,
+        };
         pods.adopt(Uid("1".into()), found);
         pods.snapshot(vec![pod("a", "1")]);
         pods.ended(&Uid("1".into()), false);
@@ -379,7 +407,13 @@ mod tests {
     #[test]
     fn a_pod_that_was_found_is_told_of_by_the_first_snapshot() {
         let (pods, spawned) = pods();
-        let found = Desired { pod: Arc::new(pod("a", "1")), is_from_server: false, is_deleted: false, evicted: None };
+        let found = Desired {
+            pod: Arc::new(pod("a", "1")),
+            is_from_server: false,
+            is_deleted: false,
+            evicted: None,
+            shutdown_ms: None,
+        };
         pods.adopt(Uid("1".into()), found);
         let desired = spawned.lock().expect("lock")[0].1.clone();
         assert!(!desired.borrow().is_from_server);

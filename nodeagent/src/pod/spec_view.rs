@@ -10,8 +10,8 @@ use crate::manifest::resources::Resources;
 use crate::manifest::{DEFAULT_GRACE_S, find_container, grace_ms, key_of};
 use crate::pod::plan::model::{ContainerSpecView, Gates, Kind, PodSpecView, ResizePolicy, RestartPolicy, RestartRule};
 
-/// The planner's view of the wanted pod. The worker adds the deletion, the deadline, the eviction and the refusal,
-/// because they depend on this node.
+/// The planner's view of the wanted pod. The worker adds the deletion, the deadline, the eviction, the shutdown and
+/// the refusal, because they depend on this node.
 #[must_use]
 pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
     let empty = PodSpec::default();
@@ -47,6 +47,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
         deletion: None,
         deadline_ms: None,
         evicted: None,
+        shutdown_ms: None,
         refusal: None,
         host_network: spec.host_network,
         resources: Resources::of_pod(spec),

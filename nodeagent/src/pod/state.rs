@@ -31,6 +31,8 @@ pub struct PodState {
     pub runs: BTreeMap<String, LatestRun>,
     /// Whether the agent has found out the pod's state on this node. Before that, the other fields are incomplete.
     pub is_known: bool,
+    /// Whether the machine shuts down, the pod has no process any more, and its report is in the outbox.
+    pub is_stopped: bool,
     /// Ids of the images that the pod uses.
     pub images: BTreeSet<String>,
     /// The stages of the pod's first start.
@@ -145,6 +147,7 @@ mod tests {
             shim: None,
             runs: BTreeMap::new(),
             is_known,
+            is_stopped: false,
             images: [image(number).as_str().to_owned()].into(),
             stages: Stages::default(),
         };

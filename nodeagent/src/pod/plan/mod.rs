@@ -19,6 +19,7 @@ mod random_tests;
 pub mod resize;
 pub mod restart_reason;
 pub mod sandbox_restart;
+pub mod shutdown;
 #[cfg(test)]
 mod table_tests;
 mod teardown;
@@ -81,6 +82,8 @@ pub fn plan(spec: &PodSpecView, observed: &ObservedPod, now_ms: u64) -> Plan {
         planner.end_pod(evicted.map_or(deadline_ms, |eviction_ms| eviction_ms.min(deadline_ms)), true);
     } else if let Some(terminal) = &terminal {
         planner.end_pod(terminal.since_ms.saturating_add(terminal.grace_ms.unwrap_or(spec.grace_ms)), false);
+    } else if let Some(deadline_ms) = spec.shutdown_ms {
+        planner.end_processes(deadline_ms);
     } else {
         planner.keep_running();
     }
@@ -187,14 +190,17 @@ impl Planner<'_> {
         let of_kind = |kind| self.spec.containers.iter().filter(move |container| container.kind == kind);
         let failed_init =
             of_kind(Kind::Init).any(|init| ended(init).is_some_and(|run| run.exit_code != 0 && !init.restarts(run)));
+        // A pod that the shutdown has ended has not done its work, whatever its exit codes are.
+        let is_cut_short = shutdown::has_cut_short(self.spec, self.observed);
+        let terminated = || terminal(false, shutdown::TERMINATED.0, shutdown::TERMINATED.1);
         if failed_init {
-            return terminal(false, "", "");
+            return if is_cut_short { terminated() } else { terminal(false, "", "") };
         }
         let mut apps = of_kind(Kind::App).peekable();
         let all_done = apps.peek().is_some() && apps.all(|app| ended(app).is_some_and(|run| !app.restarts(run)));
         if all_done {
             let succeeded = of_kind(Kind::App).all(|app| ended(app).is_some_and(|run| run.exit_code == 0));
-            return terminal(succeeded, "", "");
+            return if is_cut_short { terminated() } else { terminal(succeeded, "", "") };
         }
         // With restartPolicy Never, the containers that died with their sandbox do not start again, so the pod has
         // failed. But an app container can have its own restart policy, which lets it start again.
@@ -206,6 +212,9 @@ impl Planner<'_> {
         let restarts = self.observed.lease_until_ms.is_some()
             || of_kind(Kind::App).any(|app| ended(app).is_some_and(|run| app.restarts(run)));
         if is_sandbox_lost && self.spec.restart == RestartPolicy::Never && !restarts && !self.anything_live() {
+            if is_cut_short || self.spec.shutdown_ms.is_some() {
+                return terminated();
+            }
             return terminal(false, "", "the pod's sandbox ended and restartPolicy is Never");
         }
         None

@@ -206,6 +206,8 @@ pub struct PodSpecView {
     pub deadline_ms: Option<u64>,
     /// Set when the node evicts the pod.
     pub evicted: Option<Evicted>,
+    /// Set when the machine shuts down: the end of the containers' grace period.
+    pub shutdown_ms: Option<u64>,
     /// Set when the node refuses the pod. The pod then never starts, but a pod that has already started goes on.
     pub refusal: Option<Refusal>,
     /// The pod uses the node's network instead of its own.
@@ -238,7 +240,8 @@ pub struct Ended {
     /// When the run ended.
     pub finished_wall_ms: u64,
     /// The container starts again, whatever its policy says about the exit code. Set if the run ended because its image
-    /// or resources changed, a probe failed, the whole pod restarts, or [`ObservedPod::lease_until_ms`] passed.
+    /// or resources changed, a probe failed, the whole pod restarts, [`ObservedPod::lease_until_ms`] passed, or the
+    /// machine shut down.
     #[serde(default)]
     pub restart: bool,
 }

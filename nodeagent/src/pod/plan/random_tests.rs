@@ -102,6 +102,7 @@ fn random_pod(random: &mut Random) -> PodSpecView {
         deletion: None,
         deadline_ms: random.one_in(10).then_some(200_000),
         evicted: None,
+        shutdown_ms: None,
         refusal: None,
         host_network: random.one_in(8),
         resources: Resources::default(),

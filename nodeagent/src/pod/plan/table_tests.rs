@@ -7,6 +7,8 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use minipod_proto::node_loss::SHUTDOWN;
+
 use super::model::*;
 use super::view::{ContainerView, StateView};
 use super::{Plan, plan};
@@ -27,6 +29,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
         deletion: None,
         deadline_ms: None,
         evicted: None,
+        shutdown_ms: None,
         refusal: None,
         host_network: false,
         resources: Resources::default(),
@@ -63,6 +66,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
                 spec.deletion = Some(Deletion { since_ms: millis(since), grace_ms: millis(grace) });
             }
             ("deadline", at) => spec.deadline_ms = Some(millis(at)),
+            ("shutdown", at) => spec.shutdown_ms = Some(millis(at)),
             ("evicted", grace) => {
                 spec.evicted = Some(Evicted { message: "the node is full".into(), grace_ms: millis(grace) });
             }
@@ -205,8 +209,8 @@ fn terminal(succeeded: bool, at: &str) -> Terminal {
     Terminal { succeeded, reason, message, since_ms: millis(at), grace_ms: None }
 }
 
-/// Parses a `run` line: `run NAME running|exit:CODE|starterror [attempt=N] [sandbox=N] [retry=S] [kill=S]
-/// [previous=CODE]`.
+/// Parses a `run` line: `run NAME running|exit:CODE|shutdown:CODE|starterror [attempt=N] [sandbox=N] [retry=S]
+/// [kill=S] [previous=CODE]`.
 fn parse_run(observed: &mut ObservedPod, words: &[&str]) {
     let sandbox = observed.sandbox_attempt;
     let container = observed.containers.entry(words[0].to_owned()).or_default();
@@ -225,6 +229,10 @@ fn parse_run(observed: &mut ObservedPod, words: &[&str]) {
             ("starterror", _) => {
                 let (reason, message) = ("StartError".into(), "exec: no such file".into());
                 run.state = RunState::Ended(Ended { reason, message, ..ended(128) });
+            }
+            ("shutdown", code) => {
+                let reason = SHUTDOWN.into();
+                run.state = RunState::Ended(Ended { reason, ..ended(code.parse().expect("exit code")) });
             }
             ("attempt", attempt) => run.attempt = attempt.parse().expect("attempt"),
             // The run is from before a restart of all containers (see `sandbox_restart`).
@@ -312,6 +320,10 @@ fn render(plan: &Plan) -> String {
         .map(|condition| format!("{}{}", if condition.status { '+' } else { '-' }, condition.kind))
         .collect();
     let _ = writeln!(out, "phase {} {}", plan.view.phase.as_str(), flags.join(" "));
+    let of_shutdown = plan.view.conditions.iter().filter(|condition| condition.reason == SHUTDOWN);
+    for condition in of_shutdown {
+        let _ = writeln!(out, "not {}: {}", condition.kind, condition.message);
+    }
     for container in &plan.view.containers {
         let _ = writeln!(out, "{}", container_text(container));
     }

@@ -9,22 +9,7 @@ impl Planner<'_> {
     /// Plans the next steps to end the pod. `deadline_ms` is the end of its grace period. With `remove`, the pod's logs
     /// and its record are removed too, so that nothing of the pod is left.
     pub(super) fn end_pod(&mut self, deadline_ms: u64, remove: bool) {
-        self.cancel_fetches(|_| true);
-        // Running steps that create something end within milliseconds. The sandbox ends only after them, so that
-        // everything they create is removed too.
-        let is_creating = self.observed.in_flight.iter().any(Step::makes_something);
-        if self.observed.shim == Shim::Dead {
-            self.clean_up("the pod ends and its supervisor died");
-            return;
-        }
-        if self.observed.shim == Shim::Up && self.observed.sandbox == SandboxState::Up {
-            self.end_containers(deadline_ms);
-        }
-        if is_creating || self.anything_live() {
-            return;
-        }
-        if self.observed.shim == Shim::Up {
-            self.emit(Step::StopSandbox, "no container is left in it");
+        if !self.end_processes(deadline_ms) {
             return;
         }
         if self.observed.network_held {
@@ -37,6 +22,31 @@ impl Planner<'_> {
             (false, _, true) => self.emit(Step::RemovePodData, "the pod is done"),
             (false, _, false) => {}
         }
+    }
+
+    /// Plans the next steps to end the pod's containers, its sandbox and its supervisor. Returns whether they are gone.
+    pub(super) fn end_processes(&mut self, deadline_ms: u64) -> bool {
+        // The machine does not wait for a longer grace period of a pod that was already ending.
+        let deadline_ms = self.spec.shutdown_ms.map_or(deadline_ms, |shutdown_ms| shutdown_ms.min(deadline_ms));
+        self.cancel_fetches(|_| true);
+        // Running steps that create something end within milliseconds. The sandbox ends only after them, so that
+        // everything they create is removed too.
+        let is_creating = self.observed.in_flight.iter().any(Step::makes_something);
+        if self.observed.shim == Shim::Dead {
+            self.clean_up("the pod ends and its supervisor died");
+            return false;
+        }
+        if self.observed.shim == Shim::Up && self.observed.sandbox == SandboxState::Up {
+            self.end_containers(deadline_ms);
+        }
+        if is_creating || self.anything_live() {
+            return false;
+        }
+        if self.observed.shim == Shim::Up {
+            self.emit(Step::StopSandbox, "no container is left in it");
+            return false;
+        }
+        true
     }
 
     /// Ends all containers at once, except for the sidecars. These end after the apps, one by one in reverse order.

@@ -3,6 +3,8 @@
 //! The "init list" is `initContainers`, with init containers and sidecars, and the "apps" are `containers`. A "run" is
 //! one start of a container. The "sandbox" is the set of namespaces that the containers share.
 
+use minipod_proto::node_loss::SHUTDOWN;
+
 use super::model::{
     ContainerSpecView, Ended, Image, Kind, ObservedContainer, ObservedPod, PodSpecView, Resources, Run, RunState,
     SandboxState, Shim, Step, Terminal,
@@ -145,7 +147,29 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
         let message = evicted.message.clone();
         conditions.push(ConditionView { message, ..true_condition("DisruptionTarget", "TerminationByKubelet") });
     }
+    if spec.shutdown_ms.is_some() && !ending {
+        note_shutdown(&mut conditions, spec, observed);
+    }
     PodView { phase, reason, message, conditions, containers }
+}
+
+/// Makes the pod not ready, and says whether it is stopped. The API server moves a movable pod that is stopped, so the
+/// pod must have given up its lease by then.
+fn note_shutdown(conditions: &mut [ConditionView], spec: &PodSpecView, observed: &ObservedPod) {
+    let is_stopped = super::shutdown::is_stopped(spec, observed) && observed.lease_until_ms.unwrap_or(0) == 0;
+    for condition in conditions {
+        let message = match condition.kind {
+            "Ready" => "the node shuts down",
+            "PodReadyToStartContainers" if is_stopped => "the pod has no process",
+            _ => continue,
+        };
+        *condition = false_condition(condition.kind, SHUTDOWN, message.to_owned());
+    }
+}
+
+/// The state of a container that would start if the machine did not shut down.
+fn waiting_for_boot() -> StateView {
+    waiting(SHUTDOWN, "the node starts no container until it has booted")
 }
 
 fn container_view(
@@ -189,6 +213,7 @@ fn container_view(
                 }
             }
         }
+        None if spec.shutdown_ms.is_some() && !ending => view.state = waiting_for_boot(),
         None => view.state = state_before_first_run(spec, container, state, observed),
     }
     view
@@ -232,6 +257,9 @@ fn state_between_runs(
     (run, ended, observed): (&Run, &Ended, &ObservedPod),
     now_ms: u64,
 ) -> Option<StateView> {
+    if spec.shutdown_ms.is_some() {
+        return Some(waiting_for_boot());
+    }
     if let Image::Failed { reason, message, .. } = &state.image {
         return Some(waiting(reason, message));
     }

@@ -1,6 +1,7 @@
 //! Adapts the state of the worker, the task that runs one pod, when the desired pod changes: after a new version from
-//! the API server, a deletion or an eviction.
+//! the API server, a deletion, an eviction or the begin of the machine's shutdown.
 
+use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::v1::Pod;
 
 use super::Worker;
@@ -43,6 +44,7 @@ impl Worker {
             self.pod_event(Severity::Warning, EVICTED, message);
         }
         self.spec.evicted = desired.evicted;
+        self.spec.shutdown_ms = old.shutdown_ms.or_else(|| Some(self.begin_shutdown(desired.shutdown_ms?, now_ms)));
         self.spec.refusal = self.refusal();
         // The deadline is computed once, on the boot clock, so that a later change of the wall clock does not move it.
         let deadline_ms = || {
@@ -57,6 +59,22 @@ impl Worker {
                 self.warn("keep the pod's spec", &error);
             }
         }
+    }
+
+    /// Records the event about the machine's shutdown. Returns the end of the containers' grace period: the pod's own
+    /// period counts, unless the node's `deadline_ms` comes first.
+    fn begin_shutdown(&self, deadline_ms: u64, now_ms: u64) -> u64 {
+        if self.is_ending() {
+            return deadline_ms;
+        }
+        let grace_ms = deadline_ms.saturating_sub(now_ms).min(self.spec.grace_ms);
+        let message = if self.spec.containers.iter().any(|container| self.observed.is_live(&container.name)) {
+            format!("the node shuts down: the pod's containers have {} s to end", grace_ms.div_ceil(1000))
+        } else {
+            "the node shuts down and starts no container".to_owned()
+        };
+        self.pod_event(Severity::Normal, SHUTDOWN, message);
+        now_ms + grace_ms
     }
 
     /// Why this node refuses the pod. `None` if it accepts the pod.

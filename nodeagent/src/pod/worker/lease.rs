@@ -2,11 +2,14 @@
 //! The worker (the pod's task) writes each new deadline into a file for the supervisor, the process that ends the
 //! containers at that time. It also sets `observed.lease_until_ms`, so that it plans no start after the deadline.
 
+use std::path::Path;
+
 use minipod_podshim::deadline::Deadline;
 use tokio::sync::watch;
 
 use super::Worker;
 use crate::pod::plan::model::{Shim, Step};
+use crate::pod::plan::shutdown;
 
 /// The newest deadline from the API server, while the pod needs one.
 #[derive(Default)]
@@ -30,6 +33,9 @@ impl Worker {
             return;
         }
         let dir = self.host.paths.pod(&self.uid).run;
+        if shutdown::is_stopped(&self.spec, &self.observed) {
+            return self.give_up_lease(&dir);
+        }
         let deadlines = self.lease.0.get_or_insert_with(|| {
             let saved = Deadline::load(&dir);
             self.observed.lease_until_ms = Some(saved.term_at_ms);
@@ -41,6 +47,22 @@ impl Worker {
             match newest.save(&dir) {
                 Ok(()) => self.observed.lease_until_ms = Some(newest.term_at_ms),
                 Err(error) => self.warn("keep the pod's deadline", &error),
+            }
+        }
+    }
+
+    /// Erases the saved deadline, because the API server will move the pod before that time. Otherwise the next agent
+    /// could start the pod here without asking.
+    fn give_up_lease(&mut self, dir: &Path) {
+        self.lease.0 = None;
+        if self.observed.lease_until_ms == Some(0) {
+            return;
+        }
+        match if self.observed.dir { Deadline::default().save(dir) } else { Ok(()) } {
+            Ok(()) => self.observed.lease_until_ms = Some(0),
+            Err(error) => {
+                self.observed.lease_until_ms = Some(Deadline::load(dir).term_at_ms);
+                self.warn("erase the pod's deadline", &error);
             }
         }
     }

@@ -36,7 +36,7 @@ use crate::pod::execute::{StepError, StepOutput};
 use crate::pod::host::PodHost;
 use crate::pod::plan::model::{Image, ObservedContainer, ObservedPod, PodSpecView, Refusal, Step};
 use crate::pod::plan::view::{PodView, StateView};
-use crate::pod::plan::{DEADLINE_EXCEEDED, Plan, plan, sandbox_restart};
+use crate::pod::plan::{DEADLINE_EXCEEDED, Plan, plan, sandbox_restart, shutdown};
 use crate::pod::pods::Desired;
 use crate::pod::record::{self, Record};
 use crate::pod::shim::{Shim, ShimEvent};
@@ -127,6 +127,7 @@ impl Worker {
             shim: None,
             runs: BTreeMap::new(),
             is_known: false,
+            is_stopped: false,
             images: BTreeSet::new(),
             stages: Stages::default(),
         });
@@ -181,15 +182,17 @@ impl Worker {
             self.observed.containers.iter().filter_map(|(name, observed)| run_of(name, observed)).collect();
         let images = self.images_in_use();
         let shim = &self.supervisor.shim;
+        let is_stopped = shutdown::is_stopped(&self.spec, &self.observed);
         self.state.send_if_modified(|state| {
             let same = state.is_known
+                && state.is_stopped == is_stopped
                 && state.runs == runs
                 && state.images == images
                 && Arc::ptr_eq(&state.pod, &self.pod)
                 && state.shim.as_ref().map(Shim::id) == shim.as_ref().map(Shim::id);
             if !same {
-                let stages = self.record.stages.clone();
-                *state = PodState { pod: self.pod.clone(), shim: shim.clone(), runs, is_known: true, images, stages };
+                let (pod, stages) = (self.pod.clone(), self.record.stages.clone());
+                *state = PodState { pod, shim: shim.clone(), runs, is_known: true, is_stopped, images, stages };
             }
             !same
         });
@@ -225,6 +228,7 @@ impl Worker {
             self.find_supervisor().await;
         } else {
             record::adopt_from_api(&self.pod, &mut self.observed, (boot_ms(), wall_ms()));
+            self.restore_restarts();
             self.reports.was_terminal_on_arrival = self.observed.terminal.is_some();
             // Puts the restart counts from the API server into the record, which the first step saves. Otherwise, if
             // the agent died right after that step, the next agent would count the restarts from 0.
@@ -356,6 +360,11 @@ impl Worker {
     /// Whether the pod is ending or has ended, so that none of its containers starts again.
     fn is_ending(&self) -> bool {
         self.spec.deletion.is_some() || self.observed.terminal.is_some()
+    }
+
+    /// Whether the pod's processes have to end, for good or until the machine has booted again.
+    fn is_stopping(&self) -> bool {
+        self.is_ending() || self.spec.shutdown_ms.is_some()
     }
 
     fn image_of(&self, name: &str) -> String {

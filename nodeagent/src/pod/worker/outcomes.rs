@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use minipod_proto::node_loss::{SHUTDOWN, is_movable};
+
 use super::Worker;
 use super::supervisor::Supervisor;
 use crate::api::events::Severity;
@@ -12,11 +14,13 @@ use crate::clock::{boot_ms, wall_ms};
 use crate::image::ImageRecord;
 use crate::net::PodNetwork;
 use crate::pod::execute::{ImageOrigin, StepError, StepOutput};
-use crate::pod::plan::LEASE_EXPIRED;
 use crate::pod::plan::backoff::{forget, image_delay_ms, note_ended, note_started, step_delay_ms, waiting_for_image};
-use crate::pod::plan::model::{Ended, Image, Resources, RestartPolicy, Run, SandboxState, Shim as ShimState, Step};
+use crate::pod::plan::model::{
+    Ended, Image, Resources, RestartPolicy, Run, RunState, SandboxState, Shim as ShimState, Step,
+};
 use crate::pod::plan::resize::is_in_progress;
 use crate::pod::plan::restart_reason::restart_reason;
+use crate::pod::plan::{LEASE_EXPIRED, shutdown};
 use crate::pod::shim::ShimError;
 
 /// Numbers of consecutive failures, from which the delays before the next attempts follow.
@@ -39,7 +43,7 @@ impl Worker {
         let died = step == Step::StopSandbox && outcome.is_err() && self.supervisor.events.is_none();
         // A supervisor that does not answer would block the pod's end forever. So the worker connects again, and treats
         // the supervisor as dead if it still does not answer.
-        let hangs = self.is_ending()
+        let hangs = self.is_stopping()
             && self.observed.shim == ShimState::Up
             && matches!(outcome, Err(StepError::Shim(ShimError::Silent { .. })));
         self.apply_outcome(step, outcome);
@@ -181,7 +185,13 @@ impl Worker {
         // The supervisor ends a pod whose lease (the API server's permission to run) has expired. This is not the
         // container's fault, so it starts again whatever its restart policy is, as it would on another node.
         let is_expired = !is_ending && ended.reason == LEASE_EXPIRED;
-        ended.restart = changed || is_cut_short || is_expired;
+        let is_by_shutdown = self.spec.shutdown_ms.is_some() && matches!(ended.reason.as_str(), "Completed" | "Error");
+        let stopped = spec.filter(|_| is_by_shutdown);
+        if stopped.is_some() {
+            SHUTDOWN.clone_into(&mut ended.reason);
+        }
+        let resumes = stopped.is_some_and(|container| shutdown::restarts(container, is_movable(&self.pod)));
+        ended.restart = changed || is_cut_short || is_expired || resumes;
         let times = (boot_ms(), self.host.settings.max_restart_backoff_ms);
         if !note_ended(observed, (attempt, sandbox), ended, times) {
             return;
@@ -191,7 +201,7 @@ impl Worker {
             let message = format!("container {name} was ended, because no API server confirmed the node's heartbeats");
             return self.container_event(name, Severity::Warning, LEASE_EXPIRED, message);
         }
-        if changed {
+        if changed || is_by_shutdown {
             forget(observed);
         }
         if observed.backoff_ms > 0 && !is_ending {
@@ -200,6 +210,18 @@ impl Worker {
             let will_restart = self.spec.container(name).zip(ended).is_some_and(|(spec, ended)| spec.restarts(ended));
             if will_restart {
                 self.container_event(name, Severity::Warning, "BackOff", message);
+            }
+        }
+    }
+
+    /// Marks the runs after which a container starts again, whatever the exit code was. Call this when the runs come
+    /// from the pod's status in the API server, which has only the reason of each end.
+    pub(super) fn restore_restarts(&mut self) {
+        for container in &self.spec.containers {
+            let run = self.observed.containers.get_mut(&container.name).and_then(|observed| observed.run.as_mut());
+            if let Some(Run { state: RunState::Ended(ended), .. }) = run {
+                let resumes = ended.reason == SHUTDOWN && shutdown::restarts(container, is_movable(&self.pod));
+                ended.restart = resumes || ended.reason == LEASE_EXPIRED;
             }
         }
     }

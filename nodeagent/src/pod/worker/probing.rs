@@ -35,7 +35,7 @@ impl Worker {
     /// Starts the probes that are due. Returns when the next one is due.
     pub(super) fn begin_probes(&mut self) -> Option<u64> {
         let now_ms = boot_ms();
-        let is_ending = self.is_ending();
+        let is_stopping = self.is_stopping();
         let mut wake_at_ms = None;
         for spec in self.spec.containers.clone() {
             let observed = self.observed.container(&spec.name);
@@ -54,7 +54,7 @@ impl Worker {
             let Some(probes) = self.probes.containers.get_mut(&spec.name) else { continue };
             let gate = Gate {
                 post_started: observed.health.post_started || !spec.gates.post_start,
-                ending: is_ending || observed.pending_kill.is_some(),
+                ending: is_stopping || observed.pending_kill.is_some(),
             };
             for kind in probes.due(gate, now_ms) {
                 let Some(probe) = kind.of(container).cloned() else { continue };
@@ -118,7 +118,7 @@ impl Worker {
     /// Lets the planner end the container's newest run. If `grace_ms` is `None`, the run has the pod's grace period.
     fn end_run(&mut self, name: &str, why: String, grace_ms: Option<u64>) {
         // If the pod is already ending, the run ends with it.
-        let Some(spec) = self.spec.container(name).filter(|_| !self.is_ending()) else { return };
+        let Some(spec) = self.spec.container(name).filter(|_| !self.is_stopping()) else { return };
         let restarts =
             spec.restart != RestartPolicy::Never || restart_reason(spec, self.observed.container(name)).is_some();
         let deadline_ms = boot_ms().saturating_add(grace_ms.unwrap_or(self.spec.grace_ms));
@@ -130,7 +130,7 @@ impl Worker {
 
     /// Ends the runs that need a restart to get their new image or new resources.
     pub(super) fn end_outdated_runs(&mut self) {
-        if self.is_ending() {
+        if self.is_stopping() {
             return;
         }
         let due = self.spec.containers.iter().filter_map(|container| {

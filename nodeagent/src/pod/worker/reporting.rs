@@ -155,6 +155,8 @@ impl Worker {
         let was_pending = reported.is_none_or(|reported| reported.phase == "Pending");
         let starting = || self.observed.in_flight.iter().any(|step| matches!(step, Step::StartContainer { .. }));
         match reported {
+            // The agent ends soon, and waits only for reports in the outbox.
+            _ if self.spec.shutdown_ms.is_some() => false,
             None if status.phase == "Pending" => self.reports.arrived_at.is_some(),
             Some(reported) if !is_urgent_change(reported, status) => true,
             _ => was_pending && status.phase == "Running" && starting(),

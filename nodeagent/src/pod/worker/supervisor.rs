@@ -68,7 +68,7 @@ impl Worker {
             return;
         }
         (self.observed.sandbox, self.observed.sandbox_attempt) = (SandboxState::Ended, sandbox);
-        if self.is_ending() {
+        if self.is_stopping() {
             return;
         }
         tracing::warn!(pod = %self.spec.display_name, sandbox, error = message, "a sandbox ended");

@@ -34,7 +34,7 @@ impl Fixture {
         let spec = PodSpec { containers, ..PodSpec::default() };
         let mut pod = Pod { metadata: Some(metadata), spec: Some(spec), ..Pod::default() };
         change(&mut pod);
-        let first = Desired { pod: Arc::new(pod), is_from_server: true, is_deleted: false, evicted: None };
+        let first = Desired::from_server(Arc::new(pod));
         let (desired, wanted) = watch::channel(first);
         let worker = Worker::new(host.clone(), uid, wanted);
         Self { host, worker, desired, _dir: dir }

@@ -1,0 +1,54 @@
+//! Ends the node's pods in order when its machine shuts down. `docs/design/node.md` has the reasons.
+
+use std::time::Duration;
+
+use minipod_proto::v1::Pod;
+use tokio::time::{sleep, timeout};
+
+use super::Agent;
+use crate::clock::boot_ms;
+use crate::config::ShutdownPeriods;
+use crate::manifest::CRITICAL_PRIORITY;
+use crate::pod::plan::MINIMUM_GRACE_MS;
+
+/// Time for the agent's own work after the last container of a group got SIGKILL.
+const CLEAN_UP_MS: u64 = 3_000;
+/// How long the agent waits for an API server to store its last reports.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(50);
+
+impl Agent {
+    /// Marks the node as not ready, ends the ordinary pods and then the critical ones, and reports that. This agent
+    /// starts no pod afterwards. [`Agent::keep_session`] must go on during this call.
+    pub async fn shut_down(&self, periods: ShutdownPeriods) {
+        tracing::info!(pods = self.pods.count(), ?periods, "the machine shuts down: the agent ends its pods");
+        self.node.announce_shutdown();
+        self.stop_pods(periods.ordinary_ms, |pod| pod.spec().priority.unwrap_or(0) < CRITICAL_PRIORITY).await;
+        self.stop_pods(periods.critical_ms, |_| true).await;
+        let reported = async {
+            while !(self.host.outbox.is_empty() && self.sessions.register_again(self).await) {
+                sleep(PAUSE).await;
+            }
+        };
+        if timeout(REPORT_TIMEOUT, reported).await.is_err() {
+            tracing::warn!("no API server has confirmed the shutdown: the node may count as lost");
+        }
+    }
+
+    /// Ends the selected pods within `period_ms`, and waits until they have no process any more.
+    async fn stop_pods(&self, period_ms: u64, selects: impl Fn(&Pod) -> bool) {
+        let deadline_ms = boot_ms().saturating_add(period_ms);
+        let mut left = self.pods.shut_down(deadline_ms, selects);
+        loop {
+            // A pod without a state was removed.
+            left.retain(|uid| self.host.states.get(uid).is_some_and(|state| !state.is_stopped));
+            if left.is_empty() {
+                return;
+            }
+            if boot_ms() > deadline_ms.saturating_add(MINIMUM_GRACE_MS + CLEAN_UP_MS) {
+                return tracing::warn!(pods = ?left, "these pods have not ended in time: the shutdown goes on");
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Decides what the shutdown of its node's machine means for a pod. The pod's containers end as at a deletion, but its
+//! files and its address stay, and it starts again after the boot if its restart policy allows that.
+
+use minipod_proto::node_loss::SHUTDOWN;
+
+use super::model::{ContainerSpecView, Kind, ObservedPod, PodSpecView, RestartPolicy, Shim, Step};
+
+/// Reason and message in the status of a pod that has failed because of the shutdown. The reason is the kubelet's.
+pub const TERMINATED: (&str, &str) = ("Terminated", "the node has shut down before the pod was done");
+
+/// Whether a container that the shutdown has ended starts again. Its exit code does not matter, because its work was
+/// not done. A movable pod starts again with any policy, as it would on another node.
+#[must_use]
+pub fn restarts(container: &ContainerSpecView, is_movable: bool) -> bool {
+    is_movable || container.restart != RestartPolicy::Never
+}
+
+/// Whether the shutdown has ended the newest run of an init container or an app.
+pub(super) fn has_cut_short(spec: &PodSpecView, observed: &ObservedPod) -> bool {
+    let workers = spec.containers.iter().filter(|container| matches!(container.kind, Kind::Init | Kind::App));
+    let mut ends = workers.filter_map(|container| observed.container(&container.name).run.as_ref()?.ended());
+    ends.any(|ended| ended.reason == SHUTDOWN)
+}
+
+/// Whether the machine shuts down, the pod has no process, and this agent starts none any more.
+#[must_use]
+pub fn is_stopped(spec: &PodSpecView, observed: &ObservedPod) -> bool {
+    spec.shutdown_ms.is_some()
+        && observed.shim == Shim::Absent
+        && !observed.in_flight.iter().any(Step::makes_something)
+        && !spec.containers.iter().any(|container| observed.is_live(&container.name))
+}
