@@ -9,8 +9,13 @@ use minipod_tests::port::free_port;
 
 const MANUAL: &str = include_str!("../../docs/using.md");
 
-/// Commands that need more than the cluster: a build, Docker, a registry. access.rs tests `image pull` with a registry.
-const NOT_RUN: [&str; 3] = ["cargo xtask", "docker save", "minictl image pull"];
+/// Commands that run elsewhere. `cargo xtask test` builds the images before this test. install/main.rs pulls `nginx`,
+/// because its nodes have a mirror of Docker Hub.
+const NOT_RUN: [&str; 2] = ["cargo xtask images", "minictl image pull nginx"];
+
+/// Stands in for `docker save IMAGE`, which needs Docker's daemon. skopeo writes the same format.
+const DOCKER_SAVE: &str = "skopeo --insecure-policy copy --quiet oci-archive:target/images/busybox.oci.tar \
+    docker-archive:saved.tar:saved:1 && cat saved.tar";
 
 /// Creates the pod that all sections use, and waits until its log has a line.
 const HELLOWORLD: &str = "minictl apply -f deploy/examples/helloworld.yaml && \
@@ -55,7 +60,7 @@ fn as_a_person(command: &str) -> String {
             "rm -f out; {command} >out & until [ -s out ]; do kill -0 $! || exit; sleep 0.1; done; kill $!"
         );
     }
-    command.to_owned()
+    command.replace("docker save IMAGE", DOCKER_SAVE)
 }
 
 #[tokio::test]

@@ -31,6 +31,10 @@ pub const BASE: &[Need] = &[
     need("nftables", "nft", "the nodes' packet rules"),
     need("iptables", "iptables", "the packet rules of whoever else is on a node"),
     need("runc", "runc", "the runtime that containers are compared with"),
+    need("systemd", "/lib/systemd/systemd", "boots the machines that run docs/install.md"),
+    need("systemd-sysv", "/sbin/reboot", "shuts them down"),
+    need("binutils", "strip", "docs/install.md strips the binaries"),
+    need("ca-certificates", "/etc/ssl/certs/ca-certificates.crt", "docs/install.md installs it on nodes"),
 ];
 
 /// Packages whose daemons Debian starts after installation and at each boot, with their systemd units. The tests start

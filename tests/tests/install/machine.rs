@@ -1,0 +1,206 @@
+//! Machines for the test: each is a real systemd in namespaces and cgroups of its own (`boot.sh`), with a directory as
+//! its disk. A machine sees the host's `/usr` and cannot write to it.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use minipod_tests::cluster::{bin_dir, text};
+use minipod_tests::wait::PATIENCE;
+use tempfile::TempDir;
+
+/// The checkout of the repository on each machine. It has `deploy` and the built programs.
+pub const CHECKOUT: &str = "/root/minipod";
+const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/install");
+
+/// Repeats `attempt` until it succeeds. Panics with the last error when the time is up.
+pub fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+    let start = Instant::now();
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(last) => assert!(start.elapsed() < PATIENCE, "waited for {what}; last: {last}"),
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+/// A command whose process ends with the thread that starts it, even if the test is killed.
+fn bound_to_thread(program: &str) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig=KILL", program]).stdin(Stdio::null());
+    command
+}
+
+/// The network 10.0.0.0/24: a bridge in a network namespace that has no link to the host.
+pub struct Network(Child);
+
+impl Network {
+    pub fn new() -> Network {
+        let script = "ip link add switch up type bridge && exec sleep infinity";
+        let network = Network(bound_to_thread("unshare").args(["--net", "sh", "-c", script]).spawn().expect("unshare"));
+        until("the bridge, which needs root and iproute2", || {
+            let program = fs::read_to_string(format!("/proc/{}/comm", network.0.id())).unwrap_or_default();
+            if program == "sleep\n" { Ok(()) } else { Err(program) }
+        });
+        network
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// A machine with the address 10.0.0.`number`. Dropping it cuts its power and removes its disk.
+pub struct Machine<'a> {
+    network: &'a Network,
+    number: u8,
+    dir: TempDir,
+    /// The parent process of the machine's systemd. `None` while the machine is off.
+    power: Option<Child>,
+    /// The directory in which commands run.
+    pub working_dir: &'static str,
+}
+
+impl<'a> Machine<'a> {
+    pub fn new(network: &'a Network, name: &str, number: u8) -> Machine<'a> {
+        assert!(Path::new("/lib/systemd/systemd").exists(), "systemd is missing: run `cargo xtask setup`");
+        let dir = tempfile::Builder::new().prefix("minipod-machine-").tempdir_in("/var/tmp").expect("a directory");
+        let mut machine = Machine { network, number, dir, power: None, working_dir: CHECKOUT };
+        let mut write_disk = Command::new("bash");
+        let written = write_disk.arg(format!("{HERE}/disk.sh")).env("ROOT", machine.path("/")).env("NAME", name);
+        assert!(written.status().expect("bash").success(), "disk.sh has failed");
+        machine.boot();
+        machine
+    }
+
+    /// The host's path of a file on the machine's disk.
+    pub fn path(&self, file: &str) -> PathBuf {
+        self.dir.path().join("disk").join(file.trim_start_matches('/'))
+    }
+
+    pub fn write(&self, file: &str, content: &str) {
+        fs::write(self.path(file), content).unwrap_or_else(|error| panic!("write {file}: {error}"));
+    }
+
+    pub fn boot(&mut self) {
+        let cgroups = self.cgroups().into_iter().map(|(point, dir)| format!("{point} {}", dir.display()));
+        let shared = [
+            "/usr /usr".to_owned(),
+            "/var/lib/dpkg /var/lib/dpkg".to_owned(),
+            format!("{HERE} /opt/test"),
+            format!("{HERE}/../../../deploy {CHECKOUT}/deploy"),
+            format!("{} {CHECKOUT}/target/any/release", bin_dir().display()),
+        ];
+        let log_path = self.dir.path().join("boot.log");
+        let log = File::create(&log_path).expect("a log");
+        let mut boot = bound_to_thread("bash");
+        boot.arg(format!("{HERE}/boot.sh")).stdout(log.try_clone().expect("a log")).stderr(log);
+        boot.env("ROOT", self.path("/")).env("NUMBER", self.number.to_string());
+        boot.env("SWITCH", format!("/proc/{}/ns/net", self.network.0.id()));
+        boot.env("CGROUPS", cgroups.collect::<Vec<_>>().join("\n")).env("SHARED", shared.join("\n"));
+        self.power = Some(boot.spawn().expect("setpriv"));
+        until("the machine to boot", || {
+            assert!(!self.is_off(), "the machine does not boot: {}", fs::read_to_string(&log_path).unwrap_or_default());
+            self.try_run("systemctl is-active multi-user.target")
+        });
+    }
+
+    /// Waits until the machine has shut down. After `reboot` it stays off too, until [`Machine::boot`].
+    pub fn until_off(&mut self) {
+        until("the machine to shut down", || if self.is_off() { Ok(()) } else { Err("it runs".to_owned()) });
+        self.cut_power();
+    }
+
+    fn is_off(&mut self) -> bool {
+        self.power.as_mut().is_none_or(|power| power.try_wait().expect("a child").is_some())
+    }
+
+    /// Runs a script as root on the machine, and returns its standard output.
+    pub fn run(&self, script: &str) -> String {
+        self.try_run(script).unwrap_or_else(|error| panic!("on 10.0.0.{}: {error}", self.number))
+    }
+
+    /// Repeats a script until it succeeds.
+    pub fn until(&self, script: &str) -> String {
+        until(script, || self.try_run(script))
+    }
+
+    pub fn try_run(&self, script: &str) -> Result<String, String> {
+        let parent = self.power.as_ref().ok_or("the machine is off")?.id();
+        let init = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default();
+        // Scripts remove files and reboot. The first line makes sure that they never do so on the host, whose files the
+        // machine still sees early in its boot.
+        let guarded = format!(
+            "[ -e /etc/minipod-test-machine ] || exit 99\nset -eo pipefail; . /opt/test/stand-ins.sh; cd {}\n{script}",
+            self.working_dir
+        );
+        let mut enter = Command::new("nsenter");
+        enter.args(["--target", init.trim(), "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup"]);
+        enter.args(["timeout", "170", "bash", "-c", &guarded]).stdin(Stdio::null()).env_clear();
+        enter.env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin").env("HOME", "/root");
+        let output = enter.output().expect("nsenter");
+        let (out, errors) = (text(&output.stdout), text(&output.stderr));
+        if output.status.success() { Ok(out) } else { Err(format!("$ {script}\n{out}{errors}{}", output.status)) }
+    }
+
+    /// The mount point of each cgroup hierarchy, and the machine's directory in it.
+    fn cgroups(&self) -> Vec<(String, PathBuf)> {
+        let name = self.dir.path().file_name().expect("a name");
+        let [mounts, own] =
+            ["mounts", "cgroup"].map(|file| fs::read_to_string(format!("/proc/self/{file}")).expect(file));
+        let hierarchy = |line: &str| {
+            let [_, point, kind, options, ..] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
+            // Under version 1 the machine stays below the test's own cgroup. Version 2 gives no controllers to the
+            // children of a cgroup that has processes.
+            let parent =
+                own.lines().filter_map(|line| line.split_once(':')?.1.split_once(':')).find_map(|(names, path)| {
+                    let dir = PathBuf::from(format!("{point}{path}"));
+                    (options.split(',').any(|option| names.split(',').any(|name| name == option)) && dir.is_dir())
+                        .then_some(dir)
+                });
+            let dir = parent.unwrap_or_else(|| point.into()).join(name);
+            (kind.starts_with("cgroup") && point.starts_with("/sys/fs/cgroup")).then(|| (point.to_owned(), dir))
+        };
+        mounts.lines().filter_map(hierarchy).collect()
+    }
+
+    /// Kills all processes of the machine, and removes its cgroups.
+    fn cut_power(&mut self) {
+        if let Some(mut power) = self.power.take() {
+            let _ = power.kill();
+            let _ = power.wait();
+        }
+        let start = Instant::now();
+        for (_, dir) in self.cgroups() {
+            // The kernel needs a moment to end the processes.
+            while !remove_cgroup(&dir) && start.elapsed() < PATIENCE {
+                std::thread::sleep(Duration::from_millis(50));
+            }
+        }
+    }
+}
+
+/// Removes a cgroup with all below it. Returns whether it is gone.
+fn remove_cgroup(dir: &Path) -> bool {
+    for child in fs::read_dir(dir).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir()) {
+        remove_cgroup(&child.path());
+    }
+    fs::remove_dir(dir).is_ok() || !dir.exists()
+}
+
+impl Drop for Machine<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let journal = self.try_run(
+                "journalctl --no-pager --lines=30 --unit='minipod*'; minictl get pods -o wide; minictl get events",
+            );
+            eprintln!("the journal of 10.0.0.{}:\n{}", self.number, journal.unwrap_or_else(|printed| printed));
+        }
+        self.cut_power();
+    }
+}

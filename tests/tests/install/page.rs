@@ -1,0 +1,84 @@
+//! Finds the commands of docs/install.md, runs them on machines, and knows which ones have not run.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use crate::machine::Machine;
+
+const TEXT: &str = include_str!("../../../docs/install.md");
+
+/// Code within a sentence is a command if it begins with one of these programs.
+const PROGRAMS: [&str; 8] = [
+    "minictl ",
+    "minipod-apiserver ",
+    "minipod-scheduler ",
+    "minipod-nodeagent ",
+    "systemctl ",
+    "journalctl ",
+    "firewall-cmd ",
+    "cargo ",
+];
+
+/// The page's code blocks.
+fn blocks() -> impl Iterator<Item = &'static str> {
+    TEXT.split("```\n").skip(1).step_by(2)
+}
+
+/// The code block that contains `part`.
+pub fn block(part: &str) -> &'static str {
+    blocks().find(|block| block.contains(part)).unwrap_or_else(|| panic!("no code block has {part:?}"))
+}
+
+/// The commands of a block, without their comments. A block of variables has none.
+pub fn commands_of(block: &str) -> Vec<String> {
+    let joined = block.replace("\\\n", "");
+    let lines = joined.lines().filter(|line| !line.starts_with("MINIPOD_"));
+    lines.filter_map(|line| line.split(" #").next()).map(|line| line.trim().to_owned()).collect()
+}
+
+fn commands() -> BTreeSet<String> {
+    let code = TEXT.split("```\n").step_by(2).flat_map(|prose| prose.split('`').skip(1).step_by(2));
+    let in_sentences = code.filter(|code| PROGRAMS.iter().any(|program| code.starts_with(program)));
+    blocks().flat_map(commands_of).chain(in_sentences.map(str::to_owned)).collect()
+}
+
+/// Remembers the commands that have run.
+#[derive(Default)]
+pub struct Page {
+    has_run: Mutex<BTreeSet<String>>,
+}
+
+impl Page {
+    /// Returns the page's shortest command that contains `part`, and counts it as run.
+    pub fn take(&self, part: &str) -> String {
+        let found = commands().into_iter().filter(|command| command.contains(part)).min_by_key(String::len);
+        let command = found.unwrap_or_else(|| panic!("no command has {part:?}"));
+        self.has_run.lock().expect("a lock").insert(command.clone());
+        command
+    }
+
+    /// Runs the command that contains `part`, and returns its output.
+    pub fn run(&self, machine: &Machine, part: &str) -> String {
+        machine.run(&self.take(part))
+    }
+
+    /// Runs the block that contains `part`. `values` has the words that the reader must replace, with their values.
+    pub fn run_block(&self, machine: &Machine, part: &str, values: &[(&str, &str)]) {
+        for command in commands_of(block(part)) {
+            machine
+                .run(&values.iter().fold(self.take(&command), |command, (word, value)| command.replace(word, value)));
+        }
+    }
+
+    /// The commands that have not run.
+    pub fn left(&self) -> Vec<String> {
+        let has_run = self.has_run.lock().expect("a lock");
+        commands().into_iter().filter(|command| !has_run.iter().any(|run| is_form_of(command, run))).collect()
+    }
+}
+
+/// Whether a command is the one that has run, or its name, such as `minictl join`.
+fn is_form_of(command: &str, run: &str) -> bool {
+    let run = run.trim_start_matches("./");
+    command.trim_start_matches("./") == run || (command.split(' ').count() == 2 && run.starts_with(command))
+}
