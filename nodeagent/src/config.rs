@@ -294,7 +294,8 @@ impl Config {
         let critical_ms = self.shutdown_grace_period_critical_pods_ms.unwrap_or(all_ms / 3);
         let ordinary_ms = all_ms.checked_sub(critical_ms).ok_or_else(|| {
             let [critical, all] = [critical_ms, all_ms].map(Duration::from_millis);
-            format!("--shutdown-grace-period-critical-pods: {critical:?}, want at most the --shutdown-grace-period of {all:?}")
+            let wanted = format!("at most the --shutdown-grace-period of {all:?}");
+            format!("--shutdown-grace-period-critical-pods: {critical:?}, want {wanted}")
         })?;
         Ok(ShutdownPeriods { ordinary_ms, critical_ms })
     }

@@ -1,12 +1,12 @@
-//! Keeps a node from giving itself the labels that are reserved for administrators, as Kubernetes' NodeRestriction does.
-//! A pod that selects such a label then runs only on nodes that an administrator has chosen.
+//! Keeps a node from giving itself the labels that are reserved for administrators, as Kubernetes' NodeRestriction
+//! does. A pod that selects such a label then runs only on nodes that an administrator has chosen.
 
 use minipod_proto::{Resource, v1::Node};
 
 const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
 
-/// The reason why a node may not register with the labels of `given`; `None` if it may. `known` is the Node in the store.
-/// The node may repeat a reserved label that it has already.
+/// The reason why a node may not register with the labels of `given`; `None` if it may. `known` is the Node in the
+/// store. The node may repeat a reserved label that it has already.
 pub fn refusal(known: Option<&Node>, given: &Node) -> Option<String> {
     let is_reserved = |key: &str| {
         let rest = key.split_once('/').and_then(|(domain, _)| domain.strip_suffix(RESERVED_DOMAIN));
@@ -15,8 +15,8 @@ pub fn refusal(known: Option<&Node>, given: &Node) -> Option<String> {
     let is_stored = |key: &String, value| known.is_some_and(|known| known.meta().labels.get(key) == Some(value));
     let (key, value) = given.meta().labels.iter().find(|&(key, value)| is_reserved(key) && !is_stored(key, value))?;
     Some(format!(
-        "metadata.labels: a node cannot give itself the label {:?}; start the agent without this --label, and set it as an \
-         administrator with minictl label node",
+        "metadata.labels: a node cannot give itself the label {:?}; start the agent without this --label, and set it \
+         as an administrator with minictl label node",
         format!("{key}={value}")
     ))
 }

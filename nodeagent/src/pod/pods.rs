@@ -179,8 +179,8 @@ impl Pods {
         }
     }
 
-    /// Stops the selected pods until `deadline_ms` on the boot clock, because the machine shuts down. Returns their uids.
-    /// A pod keeps the deadline of an earlier call. Pods that arrive from now on do not start.
+    /// Stops the selected pods until `deadline_ms` on the boot clock, because the machine shuts down. Returns their
+    /// uids. A pod keeps the deadline of an earlier call. Pods that arrive from now on do not start.
     pub fn shut_down(&self, deadline_ms: u64, selects: impl Fn(&Pod) -> bool) -> Vec<Uid> {
         let mut inner = self.lock();
         inner.is_shutting_down = true;
