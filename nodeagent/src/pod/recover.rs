@@ -63,8 +63,8 @@ fn placeholder_pod(uid: &Uid) -> Pod {
     Pod { metadata: Some(meta), ..Pod::default() }
 }
 
-/// Removes the cgroups, data, logs and network of pods that do not exist any more. Call it after the first snapshot of the API
-/// server, which says which pods the node should have. Blocks.
+/// Removes the cgroups, data, logs and network of pods that do not exist any more. Call it after the first snapshot of
+/// the API server, which says which pods the node should have. Blocks.
 pub fn remove_strays(host: &PodHost, pods: &Pods) {
     let paths = &host.paths;
     for uid in uids_in(&paths.pods_data()) {

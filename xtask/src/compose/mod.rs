@@ -213,10 +213,7 @@ impl Cluster {
             return Err(format!("the node has not pulled its image from the registry: the image's id is {image}"));
         }
         run::step("check the invariants");
-        let report = self.minictl(&["check"])?;
-        if report.contains("unchecked") {
-            return Err(format!("minictl check could not check everything:\n{report}"));
-        }
+        self.check_invariants()?;
 
         run::step(&format!("look at the processes on {node}"));
         let before = processes(&node)?;
@@ -276,7 +273,7 @@ impl Cluster {
     }
 
     /// Starts a pod whose annotation lets it move off a lost node, and kills that node. The pod must become ready on
-    /// another node.
+    /// another node, and the first node must keep nothing of it when it is back.
     fn lose_node(&self) -> Result<(), String> {
         run::step("kill a node: its pod moves");
         self.minictl(&["apply", "-f", &run::root().join("deploy/examples/move.yaml").to_string_lossy()])?;
@@ -285,7 +282,20 @@ impl Cluster {
         let first = ready().and_then(|()| node())?;
         run::output(Command::new("docker").args(["kill", &container(first.trim())]))?;
         wait("the pod to move", || if node()? == first { Err(format!("it is on {first}")) } else { Ok(()) })?;
-        ready()
+        ready()?;
+        run::output(Command::new("docker").args(["start", &container(first.trim())]))?;
+        self.minictl(&["wait", &format!("node/{}", first.trim()), "--for=condition=Ready", "--timeout=1m"])?;
+        self.check_invariants()
+    }
+
+    /// Runs `minictl check`. All invariants must hold, and none may stay unchecked.
+    fn check_invariants(&self) -> Result<(), String> {
+        let report = self.minictl(&["check"])?;
+        if report.contains("unchecked") {
+            Err(format!("minictl check could not check everything:\n{report}"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Waits until a program can run in the pod through the named API server.

@@ -34,8 +34,8 @@ fn pairs(pod: &Pod) -> impl Iterator<Item = (&Container, &Container)> {
 fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String> {
     let status_of = |container: &Container| statuses(pod).find(|status| status.name == container.name);
     let (first, second) = (status_of(earlier)?, status_of(later)?);
-    // In a new sandbox the init list runs again, and a container that has ended may be from the former sandbox. All runs
-    // are from one sandbox if none was repeated, or if the later container runs now.
+    // In a new sandbox the init list runs again, and a container that has ended may be from the former sandbox. All
+    // runs are from one sandbox if none was repeated, or if the later container runs now.
     let are_first_runs = first.restart_count == 0 && second.restart_count == 0;
     if !(are_first_runs || is_running(second) && !earlier.is_sidecar()) {
         return None;

@@ -48,7 +48,7 @@ struct Shared {
 /// Starts a cluster, runs rounds for the given time, and removes the cluster.
 ///
 /// # Errors
-/// When a flag is wrong, the cluster does not start, or an invariant is broken. The error has the seed and the timeline.
+/// When a flag is wrong, the cluster does not start, or an invariant is broken. The error has seed and timeline.
 pub fn run(flags: &[&str]) -> Result<(), String> {
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let options = Options::of(flags, u64::from(clock.subsec_micros()))?;
@@ -197,10 +197,7 @@ fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
     if !lost.is_empty() {
         return Err(lost.join("\n"));
     }
-    let report = cluster.minictl(&["check"])?;
-    if report.contains("unchecked") {
-        return Err(format!("minictl check could not check everything:\n{report}"));
-    }
+    cluster.check_invariants()?;
     // These objects would pile up. Their promise stays `Nothing`, because their creation may still arrive.
     let listed = load::list(cluster)?;
     for name in load::names(&before, Promise::Nothing).iter().filter(|name| listed.contains_key(*name)) {
