@@ -59,6 +59,8 @@ pub enum EncodedMessage {
     Snapshot(Vec<Arc<Entry>>),
     /// One pod.
     Upsert(Arc<Entry>),
+    /// A [`Routes`](minipod_proto::v1::Routes) message, in two pieces.
+    Routes([Bytes; 2]),
     /// Any other message.
     Plain(Box<ServerMessage>),
 }
@@ -155,6 +157,10 @@ impl Encoded for EncodedMessage {
             EncodedMessage::Upsert(entry) => {
                 put_head(out, 2, entry.inner.len());
                 out.put_slice(&entry.inner);
+            }
+            EncodedMessage::Routes(pieces) => {
+                put_head(out, 7, pieces.iter().map(Bytes::len).sum());
+                pieces.iter().for_each(|piece| out.put_slice(piece));
             }
             EncodedMessage::Plain(message) => {
                 // This cannot fail, because the buffer grows.

@@ -166,7 +166,7 @@ async fn a_wish_that_waits_is_granted_when_room_comes() {
     let server = &cluster.server;
     register(server, node("n", "4", "1Gi", "110")).await;
     let (send, messages) = mpsc::channel(16);
-    let hello = AgentHello { node: "n".into(), boot_id: "b".into(), agent_version: "t".into() };
+    let hello = AgentHello { node: "n".into(), boot_id: "b".into(), ..AgentHello::default() };
     send.send(AgentMessage { message: Some(agent_message::Message::Hello(hello)) }).await.expect("room");
     let _session = server.nodes().await.session(ReceiverStream::new(messages)).await.expect("a session");
     let mut low = pod("low", "1", "1Mi");

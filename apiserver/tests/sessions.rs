@@ -32,8 +32,13 @@ struct Agent {
 
 impl Agent {
     async fn connect(server: &Server, node: &str) -> Agent {
+        Agent::with_routes(server, node, None).await
+    }
+
+    /// An agent that names the version of its routes. With `None` it is one of version 0.1.0.
+    async fn with_routes(server: &Server, node: &str, routes_version: Option<String>) -> Agent {
         let (send, messages) = mpsc::channel(16);
-        let hello = AgentHello { node: node.into(), boot_id: "b".into(), agent_version: "t".into() };
+        let hello = AgentHello { node: node.into(), boot_id: "b".into(), routes_version, ..AgentHello::default() };
         let first = AgentMessage { message: Some(agent_message::Message::Hello(hello)) };
         send.send(first).await.expect("room");
         let session = server.nodes().await.session(ReceiverStream::new(messages)).await;
@@ -58,11 +63,15 @@ impl Agent {
 
     /// The next route table, which contains the addresses of the other nodes.
     async fn routes(&mut self) -> Vec<Route> {
+        self.routes_message().await.routes
+    }
+
+    async fn routes_message(&mut self) -> minipod_proto::v1::Routes {
         loop {
             let message = tokio::time::timeout(Duration::from_secs(20), self.receive.message()).await;
             let message = message.expect("a message within 20 s").expect("the session goes on").expect("a message");
             if let Some(server_message::Message::Routes(routes)) = message.message {
-                return routes.routes;
+                return routes;
             }
         }
     }
@@ -358,6 +367,38 @@ async fn a_second_session_ends_the_first_and_foreign_reports_are_refused() {
     send.send(AgentMessage { message: Some(agent_message::Message::Hello(hello)) }).await.expect("room");
     let refused = server.nodes().await.session(ReceiverStream::new(messages)).await.expect_err("refused");
     assert_eq!(refused.code(), Grpc::FailedPrecondition, "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_that_has_the_routes_gets_only_their_changes() {
+    let cluster = Cluster::start().await;
+    let join = async |name: &str| {
+        let mut node = node(name, "4", "4Gi", "10");
+        let address = format!("192.0.2.{}", &name[1..]);
+        node.status_mut().addresses.push(NodeAddress { r#type: "InternalIP".into(), address });
+        register(&cluster.server, node).await;
+    };
+    let names = |routes: &[Route]| routes.iter().map(|route| route.node.clone()).collect::<Vec<_>>();
+    join("n1").await;
+    join("n2").await;
+    // A server that starts now has both nodes in its first table.
+    let second = Server::start(config(&cluster.etcd)).await;
+    let mut agent = Agent::with_routes(&second, "n1", Some(String::new())).await;
+    let all = agent.routes_message().await;
+    assert_eq!((names(&all.routes), all.since.as_str()), (vec!["n2".to_owned()], ""));
+    let mut old_agent = Agent::connect(&second, "n2").await;
+    assert_eq!(names(&old_agent.routes().await), ["n1"]);
+
+    join("n3").await;
+    let changes = agent.routes_message().await;
+    assert_eq!((names(&changes.routes), &changes.since), (vec!["n3".to_owned()], &all.version));
+    assert_eq!(names(&old_agent.routes().await), ["n1", "n3"]);
+    second.stop().await;
+
+    let third = Server::start(config(&cluster.etcd)).await;
+    let same = Agent::with_routes(&third, "n1", Some(changes.version.clone())).await.routes_message().await;
+    assert_eq!((same.routes.len(), &same.since, &same.version), (0, &changes.version, &changes.version));
+    third.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

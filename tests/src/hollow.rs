@@ -40,16 +40,16 @@ struct PartialServerMessage {
 
 /// The part of a `PodList` that a hollow node reads.
 #[derive(Clone, PartialEq, prost::Message)]
-struct PartialPodList {
+pub(crate) struct PartialPodList {
     #[prost(message, repeated, tag = "4")]
-    items: Vec<PartialPod>,
+    pub(crate) items: Vec<PartialPod>,
 }
 
 /// The part of a `Pod` that a hollow node reads.
 #[derive(Clone, PartialEq, prost::Message)]
-struct PartialPod {
+pub(crate) struct PartialPod {
     #[prost(message, optional, tag = "3")]
-    metadata: Option<ObjectMeta>,
+    pub(crate) metadata: Option<ObjectMeta>,
 }
 
 /// The properties that a hollow node registers with.
@@ -89,8 +89,7 @@ impl HollowNode {
             .await?
             .into_inner();
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let hello =
-            AgentHello { node: shape.name.to_owned(), boot_id: "hollow".to_owned(), agent_version: "0".to_owned() };
+        let hello = AgentHello { node: shape.name.to_owned(), boot_id: "hollow".to_owned(), ..AgentHello::default() };
         // The channel is new, so it has room.
         let _ = sender.send(AgentMessage { message: Some(Message::Hello(hello)) }).await;
         let outgoing = ReceiverStream::new(receiver).map(|message: AgentMessage| Bytes::from(message.encode_to_vec()));

@@ -15,12 +15,14 @@ use crate::{
     storage::Storage,
 };
 
-/// Pause after each update of the table, because every update sends the whole table to every node. If many nodes
+/// Pause after each update of the table, because every update sends a message to every node. If many nodes
 /// register at the same time, the next update has all of them.
 const SETTLE: Duration = Duration::from_millis(50);
+/// The pause grows by this time for each node, so that the updates need a bounded share of the CPU in any cluster.
+const SETTLE_PER_NODE: Duration = Duration::from_micros(200);
 
 /// Keeps the table up to date. It sends nothing before the cache has caught up with the store.
-pub async fn run(cache: Arc<Cache>, storage: Storage, table: watch::Sender<RouteTable>) {
+pub async fn run(cache: Arc<Cache>, storage: Storage, table: watch::Sender<Arc<RouteTable>>) {
     let Ok(filter) = Filter::everything(Kind::Node) else { return };
     caught_up(&cache, &storage).await;
     let mut is_known = false;
@@ -32,10 +34,11 @@ pub async fn run(cache: Arc<Cache>, storage: Storage, table: watch::Sender<Route
                 ended = changes.next().await.is_err();
             }
             let routes = routes(&cache, &filter);
+            let pause = SETTLE + SETTLE_PER_NODE * u32::try_from(routes.len()).unwrap_or(u32::MAX);
             table.send_if_modified(|old| {
-                let differs = !is_known || **old != routes;
+                let differs = !is_known || old.routes() != routes;
                 if differs {
-                    *old = Arc::new(routes);
+                    *old = Arc::new(RouteTable::new(routes));
                 }
                 differs
             });
@@ -43,7 +46,7 @@ pub async fn run(cache: Arc<Cache>, storage: Storage, table: watch::Sender<Route
             if ended {
                 break;
             }
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(pause).await;
             // All changes that came during the pause go into the table at once.
             is_current = true;
             while let Some(next) = changes.next().now_or_never() {

@@ -55,7 +55,7 @@ impl Renewals {
         registry: &Registry,
         session: (&str, &Guard),
         grace: Duration,
-        control: &mpsc::Sender<ServerMessage>,
+        control: &mpsc::Sender<Box<ServerMessage>>,
     ) -> Option<Status> {
         let mut requests = self.newest_request.subscribe();
         requests.mark_changed();
@@ -75,7 +75,7 @@ impl Renewals {
                         kill_at_ms: deadline_ms(KILL_AFTER_GRACE),
                     };
                     control
-                        .send(ServerMessage { message: Some(server_message::Message::LeaseGrant(grant)) })
+                        .send(Box::new(ServerMessage { message: Some(server_message::Message::LeaseGrant(grant)) }))
                         .await
                         .ok()?;
                 }

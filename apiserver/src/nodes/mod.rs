@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`register`] | creates and refreshes Node objects, and gives each its pod addresses ([`cidr`], [`ranges`]) |
 //! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
+//! | [`routes`] | the table of routes between the nodes, and the messages that tell it to the agents |
 //! | [`servers`] | the addresses at which agents and pods reach the API |
 //! | [`lease`] | grants leases: promises not to move the pods of a node for some time |
 //! | [`outage`] | records events about silent nodes |
@@ -25,6 +26,7 @@ pub mod outage;
 pub mod pressure;
 mod ranges;
 pub mod register;
+mod routes;
 pub mod servers;
 pub mod session;
 mod shutdown;
@@ -37,10 +39,11 @@ use std::{
 };
 
 use minipod_daemon::metrics::{Gauge, Registry as Metrics};
-use minipod_proto::v1::{NodeDeleted, OpenStream, ServerMessage, routes::Route, server_message};
+use minipod_proto::v1::{NodeDeleted, OpenStream, ServerMessage, server_message};
 use prost::Message;
 use tokio::sync::{mpsc, watch};
 
+pub use self::routes::RouteTable;
 use crate::{
     cache::{Cache, ReplicaSummary, SessionRecord},
     error::ApiError,
@@ -54,9 +57,6 @@ const CONTROL: usize = 256;
 
 /// A pod is removed this long after its Node object was deleted. Kubernetes' pod garbage collector waits as long.
 pub const ORPHAN_GRACE: Duration = Duration::from_secs(40);
-
-/// The routes to all nodes, in the order of their names. Sessions send them to the agents.
-pub type RouteTable = Arc<Vec<Route>>;
 
 /// How clients and other API servers find this API server.
 #[derive(Debug, Clone)]
@@ -114,7 +114,7 @@ struct Handle {
     /// The time before which the node's certificates were revoked ([`Cache::revoked_before_us`]), as read when the
     /// session began. If that time changes, the session must end. `None`: the agent has shown no node certificate.
     revoked_before_us: Option<i64>,
-    control: mpsc::Sender<ServerMessage>,
+    control: mpsc::Sender<Box<ServerMessage>>,
     /// Gets the reason when the session must end.
     end: watch::Sender<Option<Ending>>,
 }
@@ -137,10 +137,11 @@ pub struct SessionSlot {
     /// The name of the node.
     pub node: String,
     revision: i64,
-    /// Messages that other tasks send on the session's stream.
-    pub control: mpsc::Receiver<ServerMessage>,
+    /// Messages that other tasks send on the session's stream. They are boxed, because a channel keeps room for 32
+    /// messages, and each of them is as large as a pod.
+    pub control: mpsc::Receiver<Box<ServerMessage>>,
     /// The sender for `control`.
-    pub sender: mpsc::Sender<ServerMessage>,
+    pub sender: mpsc::Sender<Box<ServerMessage>>,
     /// Gets the reason when the session must end.
     pub end: watch::Receiver<Option<Ending>>,
 }
@@ -277,7 +278,8 @@ impl Sessions {
             let seconds = i64::try_from(pods_removed_after.as_secs()).unwrap_or(i64::MAX);
             let deleted = server_message::Message::NodeDeleted(NodeDeleted { pods_removed_after_seconds: seconds });
             // If the channel is full, the next call tries again.
-            handle.is_told_deleted = handle.control.try_send(ServerMessage { message: Some(deleted) }).is_ok();
+            handle.is_told_deleted =
+                handle.control.try_send(Box::new(ServerMessage { message: Some(deleted) })).is_ok();
             tracing::warn!(node, "the Node object was deleted while its agent is connected");
         }
     }
@@ -300,7 +302,7 @@ impl Sessions {
         };
         let message = ServerMessage { message: Some(server_message::Message::OpenStream(open)) };
         match control {
-            Some(control) => control.send(message).await.is_ok(),
+            Some(control) => control.send(Box::new(message)).await.is_ok(),
             None => false,
         }
     }

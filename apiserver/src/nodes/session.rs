@@ -20,7 +20,7 @@ use minipod_proto::{
     Kind, Resource as _,
     node_loss::is_stopped_by_shutdown,
     v1::{
-        AgentMessage, ApiServers, Heartbeat, NodeStatus, Object, PodGone, PodStatusAck, PodStatusReport, Routes,
+        AgentHello, AgentMessage, ApiServers, Heartbeat, NodeStatus, Object, PodGone, PodStatusAck, PodStatusReport,
         ServerMessage, agent_message, server_message, watch_event::Type,
     },
 };
@@ -34,6 +34,7 @@ use super::{
     outage::{self, CONNECTED, is_marked_silent},
     pressure::follow_pressure,
     register::connected_status,
+    routes::AgentRoutes,
     shutdown,
     sources::Sources,
 };
@@ -71,7 +72,7 @@ pub struct Shared {
     /// Records events.
     pub recorder: Recorder,
     /// Routes to all nodes.
-    pub routes: watch::Receiver<RouteTable>,
+    pub routes: watch::Receiver<Arc<RouteTable>>,
     /// A session ends when its agent is silent for this long.
     pub grace: Duration,
     /// The address at which pods reach the API.
@@ -119,7 +120,7 @@ pub async fn open(
     let slot = shared.sessions.open(&node, guard.revision, revoked_before_us)?;
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
     let (out, receiver) = mpsc::channel(MAX_QUEUED_MESSAGES);
-    tokio::spawn(run(shared, slot, guard, inbound, pods, out, Renewals::new(hello.boot_id)));
+    tokio::spawn(run(shared, slot, guard, inbound, pods, out, hello));
     Ok(ReceiverStream::new(receiver))
 }
 
@@ -132,7 +133,7 @@ async fn run(
     inbound: Streaming<AgentMessage>,
     pods: Subscription,
     out: Out,
-    renewals: Renewals,
+    hello: AgentHello,
 ) {
     let node = slot.node.clone();
     let reports = Reports::default();
@@ -145,7 +146,7 @@ async fn run(
         node: &node,
         reports: &reports,
         resizes: &resizes,
-        renewals,
+        renewals: Renewals::new(hello.boot_id),
         control,
         guard: &guard,
         overtaken: &overtaken,
@@ -167,7 +168,7 @@ async fn run(
     // may or may not happen, so the agent repeats its reports in the next session.
     let mut parts: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
     parts.push(Box::pin(session.read(inbound)));
-    parts.push(Box::pin(session.send(&mut slot, pods, &out)));
+    parts.push(Box::pin(session.send(&mut slot, pods, AgentRoutes::new(hello.routes_version), &out)));
     parts.push(Box::pin(session.store()));
     parts.push(Box::pin(session.grant()));
     parts.push(Box::pin(session.renewals.run(&shared.registry, (&node, &guard), shared.grace, &session.control)));
@@ -204,7 +205,7 @@ struct Session<'a> {
     reports: &'a Reports,
     resizes: &'a WaitingResizes,
     renewals: Renewals,
-    control: mpsc::Sender<ServerMessage>,
+    control: mpsc::Sender<Box<ServerMessage>>,
     /// Holds until another session of the node begins on any API server. Reports are written only while it holds, so
     /// that they cannot overwrite reports of the next session.
     guard: &'a Guard,
@@ -233,7 +234,7 @@ impl Session<'_> {
                     let echo =
                         ServerMessage { message: Some(server_message::Message::Heartbeat(Heartbeat { sequence })) };
                     // If the channel is full, the agent gets enough other messages to know that the server is alive.
-                    let _ = self.control.try_send(echo);
+                    let _ = self.control.try_send(Box::new(echo));
                     Ok(())
                 }
                 Some(agent_message::Message::LeaseRequest(request)) => {
@@ -260,7 +261,13 @@ impl Session<'_> {
         }
     }
 
-    async fn send(&self, slot: &mut SessionSlot, mut pods: Subscription, out: &Out) -> Option<Status> {
+    async fn send(
+        &self,
+        slot: &mut SessionSlot,
+        mut pods: Subscription,
+        mut agent_routes: AgentRoutes,
+        out: &Out,
+    ) -> Option<Status> {
         // The clone reports the present table as changed, because nobody has read the original receiver. So each
         // session sends the table at its start.
         let mut routes = self.shared.routes.clone();
@@ -290,12 +297,10 @@ impl Session<'_> {
                     Ok(messages) => messages,
                     Err(cut) => return Some(ApiError::from(cut).into()),
                 },
-                Some(message) = slot.control.recv(), if !first => vec![EncodedMessage::Plain(Box::new(message))],
+                Some(message) = slot.control.recv(), if !first => vec![EncodedMessage::Plain(message)],
                 Ok(()) = routes.changed(), if !first => {
                     let table = Arc::clone(&routes.borrow_and_update());
-                    let others = table.iter().filter(|route| route.node != self.node).cloned().collect();
-                    let message = server_message::Message::Routes(Routes { routes: others });
-                    vec![EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))]
+                    vec![agent_routes.update(table, self.node)]
                 }
                 Ok(()) = servers.changed(), if !first => {
                     let message = server_message::Message::ApiServers(self.shared.api_servers());
@@ -419,7 +424,8 @@ impl Session<'_> {
             error: refused.map(|error| error.to_string()).unwrap_or_default(),
         };
         // If the stream has ended, `send` notices it.
-        let _ = self.control.send(ServerMessage { message: Some(server_message::Message::PodStatusAck(ack)) }).await;
+        let message = Box::new(ServerMessage { message: Some(server_message::Message::PodStatusAck(ack)) });
+        let _ = self.control.send(message).await;
     }
 
     async fn write_report(&self, key: &str, report: &PodStatusReport) -> Result<(), ApiError> {

@@ -78,7 +78,7 @@ pub async fn serve(
 pub fn services(
     parts: &Parts,
     config: &Config,
-    routes: watch::Receiver<RouteTable>,
+    routes: watch::Receiver<Arc<RouteTable>>,
     health: HealthReporter,
 ) -> Result<Routes, StartError> {
     let registry = || Arc::clone(&parts.registry);
@@ -120,7 +120,7 @@ pub fn services(
 }
 
 /// The service for the nodes' agents.
-fn nodes(parts: &Parts, config: &Config, routes: watch::Receiver<RouteTable>) -> NodesApi {
+fn nodes(parts: &Parts, config: &Config, routes: watch::Receiver<Arc<RouteTable>>) -> NodesApi {
     let heartbeat = (config.node_grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
     let (registry, sessions, recorder) = (&parts.registry, &parts.sessions, &parts.recorder);

@@ -204,11 +204,11 @@ impl Parts {
         queue: Queue,
         reporter: HealthReporter,
         shutdown: &Shutdown,
-    ) -> watch::Receiver<RouteTable> {
+    ) -> watch::Receiver<Arc<RouteTable>> {
         let registry = || Arc::clone(&self.registry);
         let cache = || Arc::clone(&self.registry.cache);
         let storage = || self.registry.storage.clone();
-        let (table, routes) = watch::channel(RouteTable::default());
+        let (table, routes) = watch::channel(Arc::new(RouteTable::new(Vec::new())));
 
         tokio::spawn(feed::follow(cache(), storage(), shutdown.clone()));
         let (sessions, recorder) = (Arc::clone(&self.sessions), self.recorder.clone());

@@ -22,6 +22,7 @@ use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
 use crate::api::leases::Leases;
 use crate::api::outbox::Outbox;
+use crate::api::routes::KnownRoutes;
 use crate::api::servers::KnownServers;
 use crate::api::session::Sessions;
 use crate::api::sources::Sources;
@@ -205,6 +206,7 @@ impl Agent {
             leases,
             outbox,
             sources,
+            routes: KnownRoutes::default(),
             cluster,
         };
         Ok(Self {

@@ -172,10 +172,11 @@ impl Agent {
     }
 
     /// Sets the routes to the pods of the other nodes.
-    async fn use_routes(&self, routes: Routes) {
+    async fn use_routes(&self, message: Routes) {
+        let Some(routes) = self.sessions.routes.apply(message) else { return };
         let parse =
             |route: &Route| Some(NodeRoute { pod_cidr: route.pod_cidr.parse().ok()?, via: route.via.parse().ok()? });
-        let others = routes.routes.iter().filter(|route| route.node != self.node.name);
+        let others = routes.iter().filter(|route| route.node != self.node.name);
         self.network.use_routes(others.filter_map(parse).collect()).await;
     }
 }

@@ -7,6 +7,7 @@ pub mod events;
 pub mod leases;
 pub mod outbox;
 mod rotation;
+pub mod routes;
 pub mod servers;
 pub mod session;
 pub mod sources;

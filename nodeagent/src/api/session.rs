@@ -24,6 +24,7 @@ use super::dialer::{CONNECT_TIMEOUT, DialError, Dialer};
 use super::leases::Leases;
 use super::outbox::Outbox;
 use super::rotation::Rotation;
+use super::routes::KnownRoutes;
 use super::servers::KnownServers;
 use super::sources::Sources;
 use super::tokens::Tokens;
@@ -133,6 +134,8 @@ pub struct Sessions {
     pub leases: Arc<Leases>,
     /// The objects that the API server sends before its snapshot of the pods.
     pub sources: Arc<Sources>,
+    /// The routes to the other nodes, which API servers have sent.
+    pub routes: KnownRoutes,
     /// The cluster that the node's pods belong to.
     pub cluster: Arc<Membership>,
 }
@@ -203,6 +206,7 @@ impl Sessions {
             node: self.node.clone(),
             boot_id: self.boot_id.clone(),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+            routes_version: Some(self.routes.version()),
         };
         // The channel is new, so it has room.
         let _ = sender.send(wrap(Message::Hello(hello))).await;
