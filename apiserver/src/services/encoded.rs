@@ -17,21 +17,20 @@ use minipod_proto::v1::{
 };
 use prost::Message;
 use tonic::{
-    Request, Response, Status,
+    Request, Response, Status, Streaming,
     body::Body,
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
     codegen::{BoxFuture, Service, http},
-    server::{Grpc, NamedService, ServerStreamingService, StreamingService, UnaryService},
+    server::{Grpc, NamedService, ServerStreamingService, UnaryService},
 };
 
 use super::{
-    REQUEST_LIMIT_BYTES,
+    REQUEST_LIMIT_BYTES, frames,
     nodes::NodesApi,
     objects::{Creator, EventStream, ObjectsApi},
 };
 use crate::{
-    services::withheld::MessageStream,
-    wire::{Encoded, EncodedEvent, EncodedList, EncodedMessage, EncodedObject},
+    wire::{Encoded, EncodedEvent, EncodedList, EncodedObject},
 };
 
 /// A codec that writes [`Encoded`] messages and reads prost messages.
@@ -188,16 +187,13 @@ impl NamedService for Nodes {
     const NAME: &'static str = <NodesServer<NodesApi> as NamedService>::NAME;
 }
 
-struct Session(Arc<NodesApi>);
-
-impl StreamingService<AgentMessage> for Session {
-    type Response = EncodedMessage;
-    type ResponseStream = MessageStream;
-    type Future = BoxFuture<Response<Self::ResponseStream>, Status>;
-
-    fn call(&mut self, request: Request<tonic::Streaming<AgentMessage>>) -> Self::Future {
-        let api = Arc::clone(&self.0);
-        Box::pin(async move { Ok(Response::new(api.open_session(request).await?)) })
+/// Answers the call Session.
+async fn session(api: &NodesApi, request: http::Request<Body>) -> http::Response<Body> {
+    let decoder = ProstDecoder::<AgentMessage>(PhantomData);
+    let request = request.map(|body| Streaming::new_request(decoder, body, None, Some(REQUEST_LIMIT_BYTES)));
+    match api.open_session(Request::from_http(request)).await {
+        Ok(messages) => frames::response(messages),
+        Err(error) => Status::from(error).into_http(),
     }
 }
 
@@ -212,8 +208,8 @@ impl Service<http::Request<Body>> for Nodes {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         if request.uri().path() == "/minipod.v1.Nodes/Session" {
-            let method = Session(Arc::clone(&self.api));
-            return Box::pin(async move { Ok(grpc().streaming(method, request).await) });
+            let api = Arc::clone(&self.api);
+            return Box::pin(async move { Ok(session(&api, request).await) });
         }
         self.rest.call(request)
     }

@@ -3,6 +3,7 @@
 pub mod cluster_keys;
 pub mod encoded;
 pub mod explaining;
+mod frames;
 pub mod identities;
 pub mod images;
 pub mod inspections;
