@@ -1,7 +1,12 @@
 //! One state of an object, decoded and encoded. The cache, the rules between pods and the services share it.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes};
-use minipod_proto::{Kind, v1::Object};
+use minipod_proto::{
+    Kind,
+    v1::{Object, object},
+};
 
 use crate::{error::ApiError, keyring::is_encrypted, storage::StoreError};
 
@@ -11,7 +16,7 @@ pub(crate) const SUFFIX_BYTES: usize = 24;
 /// The state of an object at a revision.
 #[derive(Debug)]
 pub struct Entry {
-    /// The object, decoded, with its resourceVersion.
+    /// The object, decoded, with its resourceVersion. It lacks some fields if `is_brief` is set.
     pub object: Object,
     /// `namespace/name` or `name`.
     pub key: String,
@@ -26,6 +31,8 @@ pub struct Entry {
     /// The time at which the store reported the object's creation to the cache, in microseconds since 1970. 0 if the
     /// cache did not follow the store at that time.
     pub committed_us: u64,
+    /// Whether `object` lacks the fields that [`Entry::brief`] leaves out. `inner` always has them.
+    pub is_brief: bool,
 }
 
 impl Entry {
@@ -47,7 +54,7 @@ impl Entry {
         }
         object.shrink_to_fit();
         let inner = with_revision(value, revision);
-        Ok(Entry { object, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0 })
+        Ok(Entry { object, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0, is_brief: false })
     }
 
     /// Makes an entry without decoding: `object` must be what `value` decodes to.
@@ -62,7 +69,34 @@ impl Entry {
         }
         object.shrink_to_fit();
         let inner = append_revision(value, revision);
-        Entry { object, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0 }
+        Entry { object, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0, is_brief: false }
+    }
+
+    /// Leaves the statuses and the resources of a pod's containers out of `object`, once a node has reported them.
+    ///
+    /// These fields are half of a decoded pod's memory, and no code that goes through many pods reads them.
+    #[must_use]
+    pub(crate) fn brief(mut self) -> Entry {
+        if let Some(object::Kind::Pod(pod)) = &mut self.object.kind
+            && let (Some(spec), Some(status)) = (&mut pod.spec, &mut pod.status)
+            && !status.container_statuses.is_empty()
+        {
+            (status.container_statuses, status.init_container_statuses) = (Vec::new(), Vec::new());
+            spec.containers.iter_mut().chain(&mut spec.init_containers).for_each(|one| one.resources = None);
+            self.is_brief = true;
+        }
+        self
+    }
+
+    /// The entry with all fields of its object.
+    #[must_use]
+    pub fn complete(self: Arc<Entry>) -> Arc<Entry> {
+        if !self.is_brief {
+            return self;
+        }
+        // This cannot fail, because the same bytes were decoded before.
+        let Ok(object) = Object::decode_inner(Kind::Pod, &self.inner) else { return self };
+        Arc::new(Entry { object, key: self.key.clone(), inner: self.inner.clone(), is_brief: false, ..*self })
     }
 
     /// The last state of an object that was deleted at a revision.

@@ -7,6 +7,9 @@
 //! Each change is decoded once. A watch event carries the store's own bytes with the resourceVersion appended, which
 //! protobuf merges into the message. So no event is encoded again, however many watchers get it. Watchers are indexed
 //! by node and by namespace, so that a change costs little for those that it does not concern.
+//!
+//! The cache keeps running pods in a *brief* form, without the decoded statuses and resources of their containers. A
+//! read by key returns a complete pod. Lists and watches return brief ones, and [`Entry::complete`] adds the rest.
 
 mod counts;
 pub mod feed;
@@ -219,16 +222,19 @@ impl Cache {
         self.encryption.notified().await;
     }
 
-    /// One object.
+    /// One object, complete.
     pub fn get(&self, kind: Kind, key: &str) -> Option<Arc<Entry>> {
-        self.read().kind(kind).objects.get(key).cloned()
+        let entry = self.read().kind(kind).objects.get(key).cloned();
+        entry.map(Entry::complete)
     }
 
-    /// Several objects of a kind under one lock.
+    /// Several objects of a kind under one lock, complete.
     pub fn get_many<'a>(&self, kind: Kind, keys: impl Iterator<Item = &'a str>) -> Vec<Option<Arc<Entry>>> {
         let state = self.read();
         let objects = &state.kind(kind).objects;
-        keys.map(|key| objects.get(key).cloned()).collect()
+        let entries: Vec<_> = keys.map(|key| objects.get(key).cloned()).collect();
+        drop(state);
+        entries.into_iter().map(|entry| entry.map(Entry::complete)).collect()
     }
 
     /// Objects of a kind that match a filter, in the order of their keys, and the revision of the cache.
@@ -242,14 +248,14 @@ impl Cache {
         self.read().counts.of(budget.namespace(), &budget.key)
     }
 
-    /// The disruption budgets of a namespace, each with the counts of its pods, and one pod. All are of the same
-    /// revision.
+    /// The disruption budgets of a namespace, each with the counts of its pods, and one complete pod. All are of
+    /// the same revision.
     pub fn budgeted(&self, namespace: &str, pod: &str) -> (Vec<Budgeted>, Option<Arc<Entry>>) {
         let (state, prefix) = (self.read(), format!("{namespace}/"));
         let budgets = state.kind(Kind::PodDisruptionBudget).objects.range(prefix.clone()..);
         let budgets = budgets.take_while(|(key, _)| key.starts_with(&prefix));
         let counted = budgets.filter_map(|(key, entry)| Some((Arc::clone(entry), state.counts.of(namespace, key)?)));
-        (counted.collect(), state.kind(Kind::Pod).objects.get(pod).cloned())
+        (counted.collect(), state.kind(Kind::Pod).objects.get(pod).cloned().map(Entry::complete))
     }
 
     /// All objects of a kind, in the order of their keys.

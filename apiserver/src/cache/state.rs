@@ -80,6 +80,7 @@ static NOTHING: std::sync::LazyLock<Arc<Entry>> = std::sync::LazyLock::new(|| {
         revision: 0,
         spec_revision: 0,
         committed_us: 0,
+        is_brief: false,
     })
 });
 
@@ -211,7 +212,7 @@ fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<Decoded> 
     let content = match (keys::parse(&event.key), decoded) {
         (Parsed::Object(kind, key), DecodedValue::Object(object)) => {
             let entry = Entry::from_decoded(kind, key, *object, value, event.revision);
-            Record::Object(kind, key.to_owned(), Some(Arc::new(entry)))
+            Record::Object(kind, key.to_owned(), Some(Arc::new(entry.brief())))
         }
         (Parsed::Ledger(node), DecodedValue::Ledger(ledger)) => Record::Ledger(node.to_owned(), Some(ledger)),
         _ => return None,
@@ -225,7 +226,7 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64) -> Option<Decoded> {
             let entry = value.map(|value| Entry::decode(kind, key, value, revision)).transpose();
             // An object that cannot be decoded is invisible until the next write of its key.
             let entry = entry.inspect_err(|error| tracing::error!(%error, "an object is not served")).ok()?;
-            Record::Object(kind, key.to_owned(), entry.map(Arc::new))
+            Record::Object(kind, key.to_owned(), entry.map(Entry::brief).map(Arc::new))
         }
         Parsed::Ledger(node) => {
             let ledger = value.map(|value| Ledger::decode(value).map(Arc::new)).transpose();

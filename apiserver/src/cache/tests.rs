@@ -405,3 +405,26 @@ fn a_pod_keeps_the_time_of_its_creation_unless_the_store_replays_it() {
     cache.apply(vec![put(13, "old", "n", "a"), put(14, "new", "n", "a")], 14);
     assert_eq!((committed_us("old"), committed_us("new")), (0, first_us));
 }
+
+#[test]
+fn a_running_pod_is_kept_brief_and_read_completely() {
+    use minipod_proto::v1::{Container, ContainerStatus, ResourceRequirements};
+    let mut pod =
+        Pod::try_from(Object::decode_inner(Kind::Pod, &pod_bytes("a", "n", "x")).expect("decodes")).expect("a pod");
+    let resources = Some(ResourceRequirements { requests: [("cpu".into(), "1".into())].into(), ..Default::default() });
+    pod.spec_mut().containers = vec![Container { resources, ..Container::default() }];
+    pod.status_mut().container_statuses = vec![ContainerStatus { restart_count: 3, ..ContainerStatus::default() }];
+    let value = Object::from(pod).encode_inner();
+    let whole = Entry::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
+    let cache = cache(Limits::default());
+    cache.apply(vec![RawEvent { value: Some(value), ..gone(11, "a") }], 11);
+
+    let listed = cache.pods_of("n").remove(0);
+    assert!(listed.is_brief && listed.object != whole.object);
+    assert_eq!(listed.inner, whole.inner, "clients get the whole pod");
+    let by_key = [cache.get(Kind::Pod, "d/a"), cache.budgeted("d", "d/a").1, Some(listed.complete())];
+    for entry in by_key.into_iter().chain(cache.get_many(Kind::Pod, ["d/a"].into_iter())) {
+        let entry = entry.expect("the pod");
+        assert_eq!((&entry.object, entry.is_brief, entry.spec_revision), (&whole.object, false, 11));
+    }
+}

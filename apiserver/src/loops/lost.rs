@@ -100,7 +100,7 @@ impl<'a> Remover<'a> {
         })
     }
 
-    async fn move_pod(&self, pod: &Entry, guards: &[Guard], why: &str) -> Result<(), ApiError> {
+    async fn move_pod(&self, pod: &Arc<Entry>, guards: &[Guard], why: &str) -> Result<(), ApiError> {
         let (old, node) = (pod.object.meta(), pod.node());
         match self.registry.move_pod(pod, guards).await? {
             Verdict::Put(new) if new.meta().uid != old.uid => {

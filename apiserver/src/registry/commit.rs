@@ -257,6 +257,10 @@ impl Registry {
         extra: Option<Guard>,
         ledger_hint: Option<Option<Item>>,
     ) -> Result<Transaction, ApiError> {
+        // A write that starts from a brief pod would lose the containers' resources, and leave the ledger wrong.
+        if old.is_some_and(|old| old.is_brief) {
+            return Err(ApiError::Unavailable(format!("{kind} {key} was not read completely")));
+        }
         let object_key = keys::object(kind, key);
         let mut guards = vec![Guard::new(object_key.clone(), old.map_or(0, |old| old.revision))];
         guards.extend(extra);

@@ -1,6 +1,8 @@
 //! Takes pods from nodes that are lost (silent for too long) or tainted. Each call makes one attempt. If the pod or a
 //! key in the caller's guards has changed meanwhile, it writes nothing and returns [`Verdict::Keep`].
 
+use std::sync::Arc;
+
 use minipod_daemon::trace::{PodName, Span};
 use minipod_proto::{
     Kind, Resource,
@@ -17,7 +19,8 @@ use crate::{
 impl Registry {
     /// Replaces a pod by a new one without a node, and frees its resources on the old node. A pod that is being deleted
     /// gets no successor. Returns the change that it has written.
-    pub(crate) async fn move_pod(&self, entry: &Entry, guards: &[Guard]) -> Result<Verdict, ApiError> {
+    pub(crate) async fn move_pod(&self, entry: &Arc<Entry>, guards: &[Guard]) -> Result<Verdict, ApiError> {
+        let entry = &Arc::clone(entry).complete();
         let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating()) else {
             return self.attempt(entry, delete::decide(&entry.object, Some(0), self.now())?, guards).await;
         };
@@ -32,7 +35,13 @@ impl Registry {
     }
 
     /// Deletes a pod with its grace period, because of a taint. Returns what was written.
-    pub(crate) async fn end_tainted(&self, entry: &Entry, message: &str, node: Guard) -> Result<Verdict, ApiError> {
+    pub(crate) async fn end_tainted(
+        &self,
+        entry: &Arc<Entry>,
+        message: &str,
+        node: Guard,
+    ) -> Result<Verdict, ApiError> {
+        let entry = &Arc::clone(entry).complete();
         let verdict = evict::delete_with_reason(&entry.object, false, ("DeletionByTaintManager", message), self.now())?;
         self.attempt(entry, verdict, &[node]).await
     }
