@@ -93,17 +93,22 @@ fn cgroup(dir: &Path) -> Option<String> {
 /// The proportional set size (PSS) of a process in kB: its memory, with shared pages divided among their users
 /// (proc(5), smaps_rollup).
 pub fn pss_kb(pid: u32) -> Option<u64> {
-    kilobytes(&format!("/proc/{pid}/smaps_rollup"), "Pss:")
+    number(&format!("/proc/{pid}/smaps_rollup"), "Pss:")
 }
 
 /// The resident set size (RSS) of a process in kB.
 pub fn rss_kb(pid: u32) -> Option<u64> {
-    kilobytes(&format!("/proc/{pid}/status"), "VmRSS:")
+    number(&format!("/proc/{pid}/status"), "VmRSS:")
+}
+
+/// The bytes that a process has caused to be written to disks, in whole pages (proc(5), io).
+pub fn written_bytes(pid: u32) -> Option<u64> {
+    number(&format!("/proc/{pid}/io"), "write_bytes:")
 }
 
 /// The largest resident set size that a process has had, in kB.
 pub fn peak_rss_kb(pid: u32) -> Option<u64> {
-    kilobytes(&format!("/proc/{pid}/status"), "VmHWM:")
+    number(&format!("/proc/{pid}/status"), "VmHWM:")
 }
 
 /// The CPU time of a process, user and system, in clock ticks of 1/100 s.
@@ -113,7 +118,7 @@ pub fn cpu_ticks(pid: u32) -> Option<u64> {
     Some(fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?)
 }
 
-fn kilobytes(path: &str, key: &str) -> Option<u64> {
+fn number(path: &str, key: &str) -> Option<u64> {
     let text = fs::read_to_string(path).ok()?;
     text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()
 }

@@ -11,7 +11,8 @@
 //! - [`faults`] cuts nodes off, and waits for pods to move.
 //! - [`port`] finds free ports for servers. [`registry`] starts an image registry; the node agent's tests use the same
 //!   code.
-//! - [`e2e`] is the benchmark `schedule-e2e`, and [`access`] the benchmark `access`.
+//! - [`e2e`] is the benchmark `schedule-e2e`, [`scale`] the benchmark `apiserver`, and [`access`]
+//!   the benchmark `access`.
 #![forbid(unsafe_code)]
 
 pub mod access;
@@ -25,6 +26,7 @@ pub mod podman;
 pub mod port;
 #[path = "../../nodeagent/tests/support/registry.rs"]
 pub mod registry;
+pub mod scale;
 pub mod target;
 pub mod wait;
 pub mod wire;

@@ -39,7 +39,6 @@ pub enum Port {
 }
 
 /// The running processes. Dropping this value ends them and removes their data.
-#[derive(Debug)]
 pub struct Plane {
     processes: Vec<(&'static str, Child)>,
     dir: PathBuf,
@@ -47,6 +46,10 @@ pub struct Plane {
     user: Target,
     /// The address of the scheduler's metrics.
     metrics: String,
+    /// The API server's command line, without the program.
+    apiserver_arguments: Vec<String>,
+    /// Makes certificates; `None` at the plain port.
+    logins: Option<Logins>,
 }
 
 impl Plane {
@@ -59,8 +62,15 @@ impl Plane {
         let dir = parent.join(format!("e2e-{}-{}", std::process::id(), free_port()));
         fs::create_dir_all(&dir).map_err(|error| format!("create {}: {error}", dir.display()))?;
         let metrics = format!("127.0.0.1:{}", free_port());
-        let mut plane =
-            Plane { processes: Vec::new(), dir, admin: Target::default(), user: Target::default(), metrics };
+        let mut plane = Plane {
+            processes: Vec::new(),
+            dir,
+            admin: Target::default(),
+            user: Target::default(),
+            metrics,
+            apiserver_arguments: Vec::new(),
+            logins: None,
+        };
         let store = match store {
             Store::Etcd => plane.start_etcd()?,
             Store::Embedded => vec!["--store=embedded".to_owned(), plane.flag("data-dir", "store")],
@@ -70,6 +80,7 @@ impl Plane {
         arguments.extend(store);
         arguments.extend([plane.flag("port-file", "port"), CIDR.to_owned(), GRACE.to_owned()]);
         plane.spawn("apiserver", &bin_dir().join("minipod-apiserver"), &arguments)?;
+        plane.apiserver_arguments = arguments;
         plane.wait("apiserver", || port_file.exists().then_some(()))?;
         let metrics = format!("--metrics-listen={}", plane.metrics);
         plane.spawn("scheduler", &bin_dir().join("minipod-scheduler"), &[server, metrics])?;
@@ -87,15 +98,39 @@ impl Plane {
         }
         let logins = Logins::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://{address}")]);
         let logins = logins.map_err(|error| error.to_string())?;
-        let login = |file: &str, user, group| {
-            logins.write(&self.dir.join(file), user, group).map_err(|error| error.to_string())?;
-            Target::read(&self.dir.join(file))
-        };
-        login("scheduler.conf", SCHEDULER, "")?;
-        (self.admin, self.user) = (login("admin.conf", "admin", MASTERS)?, login("user.conf", USER, "")?);
         let mut flags = vec!["--listen=off".to_owned(), format!("--secure-listen={address}")];
         flags.extend(logins.apiserver_flags());
-        Ok((flags, self.flag("kubeconfig", "scheduler.conf")))
+        self.logins = Some(logins);
+        self.login(SCHEDULER, "")?;
+        (self.admin, self.user) = (self.login("admin", MASTERS)?, self.login(USER, "")?);
+        Ok((flags, self.flag("kubeconfig", &format!("{SCHEDULER}.conf"))))
+    }
+
+    /// The API server, with a new certificate of a user. `group` may be empty.
+    ///
+    /// # Errors
+    /// When the API server has no secure port, or the kubeconfig file cannot be written.
+    pub fn login(&self, user: &str, group: &str) -> Result<Target, String> {
+        let file = self.dir.join(format!("{user}.conf"));
+        let logins = self.logins.as_ref().ok_or("the plain port has no logins")?;
+        logins.write(&file, user, group).map_err(|error| error.to_string())?;
+        Target::read(&file)
+    }
+
+    /// The process id of the API server.
+    pub fn apiserver_pid(&self) -> u32 {
+        self.processes.iter().find(|(name, _)| *name == "apiserver").map_or(0, |(_, child)| child.id())
+    }
+
+    /// Kills the API server with SIGKILL and starts it again, without waiting until it serves.
+    ///
+    /// # Errors
+    /// When the process cannot be killed or started.
+    pub fn restart_apiserver(&mut self) -> Result<(), String> {
+        let at = self.processes.iter().position(|(name, _)| *name == "apiserver").ok_or("no API server")?;
+        let (_, mut old) = self.processes.remove(at);
+        old.kill().and_then(|()| old.wait()).map_err(|error| format!("kill the API server: {error}"))?;
+        self.spawn("apiserver", &bin_dir().join("minipod-apiserver"), &self.apiserver_arguments.clone())
     }
 
     /// The API server, with an administrator's login.

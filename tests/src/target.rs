@@ -30,6 +30,16 @@ impl Target {
         Ok(Target { url: login.server, credentials: Some(credentials) })
     }
 
+    /// The server's address.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// The login; `None` at the plain port.
+    pub fn credentials(&self) -> Option<Credentials> {
+        self.credentials.clone()
+    }
+
     /// Makes a client.
     ///
     /// # Errors

@@ -24,7 +24,8 @@ const BENCHES: &[Bench] = &[
     Bench { name: "login", binary: "minipod-bench", arguments: &["login"], images: true, needs: &[] },
     Bench { name: "failover", binary: "minipod-bench", arguments: &["failover"], images: true, needs: &[] },
     Bench { name: "scheduler", binary: "minipod-scheduler-bench", arguments: &[], images: false, needs: &[] },
-    // This benchmark simulates the nodes, so it needs neither images nor agents.
+    // These two benchmarks simulate the nodes, so they need neither images nor agents.
+    Bench { name: "apiserver", binary: "minipod-bench", arguments: &["apiserver"], images: false, needs: &[] },
     Bench { name: "schedule-e2e", binary: "minipod-bench", arguments: &["schedule-e2e"], images: false, needs: &[] },
     // This benchmark compares the store with Debian's etcd, on the file system of the working directory.
     Bench { name: "store", binary: "minipod-store-bench", arguments: &[], images: false, needs: &[] },

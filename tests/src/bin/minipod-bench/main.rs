@@ -19,6 +19,7 @@ use minipod_tests::e2e::{board, limits, measure, questions, workload};
 use minipod_tests::kernel::{self, Process};
 use minipod_tests::plane::Port;
 use minipod_tests::podman::Podman;
+use minipod_tests::scale;
 
 /// Number of pods in a block. In `podstart`, minipod and podman take turns, and each starts one block in its turn. With
 /// a turn for every pod, neither would find its programs in the processor's caches, as it does on a real node.
@@ -51,6 +52,15 @@ enum Bench {
     Access,
     /// From a create to the node's watch, with hollow nodes.
     ScheduleE2e(Flags),
+    /// One API server with thousands of simulated nodes: at rest, under a stream of changes, and after a kill.
+    Apiserver {
+        /// How many nodes. Each gets 20 pods, and reports one change a second in the stream.
+        #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u16).range(1..=15_000))]
+        nodes: u16,
+        /// Where the store keeps its data: on a disk, for it syncs to it.
+        #[arg(long, default_value = ".")]
+        dir: PathBuf,
+    },
     /// The cost of TLS, of roles and of the token in each pod.
     Login,
     /// The time to get over the loss of the store's leader, of an API server and of a node.
@@ -88,6 +98,10 @@ async fn main() -> ExitCode {
             Ok(())
         }),
         Bench::Density { pods } => ("density", density(pods as usize).await),
+        Bench::Apiserver { nodes, dir } => {
+            let show = |figures: measure::Figures| figures.iter().for_each(|(key, value)| figure(key, *value));
+            ("apiserver", scale::measure::run(nodes.into(), &dir, show).await)
+        }
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),
         Bench::Access => ("access", access().await),

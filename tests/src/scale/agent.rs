@@ -1,0 +1,240 @@
+//! A simulated node that treats the API server as the real agent does.
+//!
+//! It has a TLS connection and a certificate of its own, and sends heartbeats. It reports each new pod as pending and
+//! then as running. It repeats unacknowledged reports in its next session. It sends no events and fetches no tokens.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use minipod_client::Servers;
+use minipod_proto::v1::agent_message::Message;
+use minipod_proto::v1::{
+    AgentHello, AgentMessage, Heartbeat, ObjectMeta, PodStatusAck, PodStatusReport, RegisterRequest,
+};
+use prost::Message as _;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio_stream::wrappers::UnboundedReceiverStream;
+
+use super::dialer::{CONNECT_TIMEOUT, Dialer};
+use super::objects;
+use super::rotation::Rotation;
+use crate::e2e::board::Board;
+use crate::e2e::load::node_name;
+use crate::hollow::{PartialPod, PartialPodList};
+use crate::target::Target;
+use crate::wire;
+
+/// After a session of this length, the agent's waits begin anew.
+const LONG_SESSION: Duration = Duration::from_secs(10);
+
+/// The part of a `ServerMessage` that the node reads.
+#[derive(Clone, PartialEq, prost::Message)]
+struct PartialServerMessage {
+    #[prost(message, optional, tag = "1")]
+    snapshot: Option<PartialPodList>,
+    #[prost(message, optional, tag = "2")]
+    upsert: Option<PartialPod>,
+    #[prost(message, optional, tag = "4")]
+    ack: Option<PodStatusAck>,
+    #[prost(message, optional, tag = "7")]
+    routes: Option<PartialRoutes>,
+}
+
+/// The part of `Routes` that the node reads.
+#[derive(Clone, PartialEq, prost::Message)]
+struct PartialRoutes {
+    #[prost(string, tag = "2")]
+    version: String,
+}
+
+/// The part of a `RegisterResponse` that the node reads.
+#[derive(Clone, PartialEq, prost::Message)]
+struct PartialRegisterResponse {
+    #[prost(int64, tag = "3")]
+    heartbeat_interval_ms: i64,
+}
+
+/// The counts of all nodes together.
+#[derive(Debug, Default)]
+pub struct Totals {
+    /// Sessions in which the node has got its pods and its routes, ended ones included.
+    pub sessions: AtomicUsize,
+    /// Pods whose status Running the API server has stored.
+    pub running: AtomicUsize,
+    /// Reports that the API server has refused, and pods that were missing in a snapshot.
+    pub faults: AtomicUsize,
+}
+
+/// A pod of the node.
+struct OwnPod {
+    namespace: String,
+    name: String,
+    uid: String,
+    /// `None` until the container runs.
+    restarts: Option<i32>,
+    /// The number of the pod's newest report, until the API server acknowledges it.
+    unacknowledged: Option<u64>,
+}
+
+/// One simulated node.
+pub struct Agent {
+    index: usize,
+    target: Target,
+    board: Arc<Board>,
+    totals: Arc<Totals>,
+    pods: Vec<OwnPod>,
+    /// The number of the newest report.
+    sequence: u64,
+    routes_version: String,
+    /// The pod whose container restarts next.
+    next_restart: usize,
+}
+
+type Sender = mpsc::UnboundedSender<Bytes>;
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+fn send(sender: &Sender, message: Message) {
+    // If the connection is gone, the incoming stream ends too, and that ends the session.
+    let _ = sender.send(AgentMessage { message: Some(message) }.encode_to_vec().into());
+}
+
+impl Agent {
+    /// The node with this number. It notes its pods on the board.
+    pub fn new(index: usize, target: Target, board: Arc<Board>, totals: Arc<Totals>) -> Agent {
+        let routes_version = String::new();
+        Agent { index, target, board, totals, pods: Vec::new(), sequence: 0, routes_version, next_restart: 0 }
+    }
+
+    /// Keeps a session until the future is dropped. For each number from `restarts`, the node reports that one of its
+    /// containers has restarted so often.
+    pub async fn run(mut self, servers: Servers, mut restarts: mpsc::UnboundedReceiver<i32>) {
+        let mut rotation = Rotation::new(&servers, &node_name(self.index));
+        loop {
+            let began = Instant::now();
+            let Err(error) = self.session(rotation.current(), &mut restarts).await;
+            if self.index == 0 {
+                eprintln!("    {} has no session: {error}", node_name(self.index));
+            }
+            sleep(rotation.leave(began.elapsed() > LONG_SESSION)).await;
+        }
+    }
+
+    async fn session(
+        &mut self,
+        server: &str,
+        restarts: &mut mpsc::UnboundedReceiver<i32>,
+    ) -> Result<Infallible, Failure> {
+        let channel = Dialer { credentials: self.target.credentials() }.connect(server).await?;
+        let (node, agent_id) = (Some(objects::node(self.index)), format!("{:032x}", self.index));
+        let request = RegisterRequest { node, agent_id, ..RegisterRequest::default() }.encode_to_vec();
+        let register = wire::unary(channel.clone(), "/minipod.v1.Nodes/Register", request.into());
+        let registered: PartialRegisterResponse = timeout(CONNECT_TIMEOUT, register).await??;
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let hello = AgentHello {
+            node: node_name(self.index),
+            boot_id: format!("{:032x}", self.index),
+            agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+            routes_version: Some(self.routes_version.clone()),
+        };
+        send(&sender, Message::Hello(hello));
+        let outgoing = UnboundedReceiverStream::new(receiver);
+        let open = wire::streams::<PartialServerMessage>(channel.clone(), "/minipod.v1.Nodes/Session", outgoing);
+        let mut incoming = timeout(CONNECT_TIMEOUT, open).await??;
+        for slot in 0..self.pods.len() {
+            if self.pods[slot].unacknowledged.is_some() {
+                self.report(slot, &sender);
+            }
+        }
+        let every = Duration::from_millis(u64::try_from(registered.heartbeat_interval_ms)?.max(100));
+        let mut heartbeats = interval(every);
+        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut sequence, mut has_routes) = (0, false);
+        loop {
+            // All arms are cancel safe.
+            tokio::select! {
+                message = incoming.message() => {
+                    let mut message = message?.ok_or("the API server ended the session")?;
+                    if let Some(routes) = message.routes.take() {
+                        self.routes_version = routes.version;
+                        // The routes come after the snapshot of the pods.
+                        if !std::mem::replace(&mut has_routes, true) {
+                            self.totals.sessions.fetch_add(1, Relaxed);
+                        }
+                    }
+                    self.receive(message, &sender);
+                }
+                Some(count) = restarts.recv() => self.restart(count, &sender),
+                _ = heartbeats.tick() => {
+                    sequence += 1;
+                    send(&sender, Message::Heartbeat(Heartbeat { sequence }));
+                }
+            }
+        }
+    }
+
+    fn receive(&mut self, message: PartialServerMessage, sender: &Sender) {
+        if let Some(snapshot) = message.snapshot {
+            let listed: Vec<ObjectMeta> = snapshot.items.into_iter().filter_map(|pod| pod.metadata).collect();
+            let missing = self.pods.iter().filter(|own| listed.iter().all(|pod| pod.uid != own.uid));
+            self.totals.faults.fetch_add(missing.count(), Relaxed);
+            listed.into_iter().for_each(|pod| self.take_pod(pod, sender));
+        }
+        if let Some(pod) = message.upsert.and_then(|pod| pod.metadata) {
+            self.take_pod(pod, sender);
+        }
+        if let Some(ack) = message.ack {
+            self.take_acknowledgement(&ack, sender);
+        }
+    }
+
+    fn take_pod(&mut self, pod: ObjectMeta, sender: &Sender) {
+        if self.pods.iter().all(|own| own.uid != pod.uid) {
+            self.board.seen(&pod, self.index);
+            let ObjectMeta { namespace, name, uid, .. } = pod;
+            self.pods.push(OwnPod { namespace, name, uid, restarts: None, unacknowledged: None });
+            self.report(self.pods.len() - 1, sender);
+        }
+    }
+
+    fn take_acknowledgement(&mut self, ack: &PodStatusAck, sender: &Sender) {
+        let Some(slot) = self.pods.iter().position(|pod| pod.unacknowledged == Some(ack.sequence)) else { return };
+        if !ack.error.is_empty() && self.totals.faults.fetch_add(1, Relaxed) == 0 {
+            eprintln!("    the API server refuses a report: {}", ack.error);
+        }
+        self.pods[slot].unacknowledged = None;
+        match self.pods[slot].restarts {
+            None => {
+                self.pods[slot].restarts = Some(0);
+                self.report(slot, sender);
+            }
+            Some(0) => drop(self.totals.running.fetch_add(1, Relaxed)),
+            Some(_) => {}
+        }
+    }
+
+    fn restart(&mut self, count: i32, sender: &Sender) {
+        let Some(slot) = self.next_restart.checked_rem(self.pods.len()) else { return };
+        self.next_restart += 1;
+        self.pods[slot].restarts = Some(count);
+        self.report(slot, sender);
+    }
+
+    fn report(&mut self, slot: usize, sender: &Sender) {
+        self.sequence += 1;
+        let pod = &mut self.pods[slot];
+        pod.unacknowledged = Some(self.sequence);
+        let report = PodStatusReport {
+            namespace: pod.namespace.clone(),
+            name: pod.name.clone(),
+            uid: pod.uid.clone(),
+            status: Some(objects::pod_status(&pod.uid, (self.index, slot), pod.restarts)),
+            sequence: self.sequence,
+            finished: false,
+        };
+        send(sender, Message::PodStatus(report));
+    }
+}

@@ -1,0 +1,202 @@
+//! Fills a cluster with simulated nodes and running pods. Then it measures the API server at rest, under a stream of
+//! changes, and after a kill.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use minictl::local::Store;
+use minipod_client::{ChangeKind, Query, Servers};
+use minipod_identity::User;
+use minipod_identity::user::NODES;
+use minipod_proto::v1::Pod;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::agent::{Agent, Totals};
+use crate::e2e::board::{Board, percentile};
+use crate::e2e::load;
+use crate::e2e::measure::{Figures, PATIENCE, SCHEDULER};
+use crate::e2e::workload::{Shape, TOGETHER};
+use crate::kernel;
+use crate::plane::{Plane, Port};
+
+/// Number of pods for each node.
+const PODS_PER_NODE: usize = 20;
+/// The nodes start one after the other within this time, which is two intervals of heartbeats. So their heartbeats are
+/// spread evenly, which costs the API server most.
+const JOINING: Duration = Duration::from_secs(10);
+/// The time for the store to finish a snapshot, before the rest is measured.
+const SETTLE: Duration = Duration::from_secs(10);
+/// The length of the rest. It contains one run of each task that the API server runs once a minute.
+const REST: Duration = Duration::from_secs(60);
+/// The length of the stream of changes, in seconds. Each node reports one change a second.
+const STREAM_S: usize = 10;
+
+/// A running cluster.
+struct Cluster {
+    plane: Plane,
+    totals: Arc<Totals>,
+    board: Arc<Board>,
+    /// For each node, the channel that makes it report a restart.
+    restarts: Vec<mpsc::UnboundedSender<i32>>,
+    _agents: JoinSet<()>,
+}
+
+/// Runs the benchmark, and calls `show` with the figures of each step. The store keeps its data below `dir`.
+///
+/// # Errors
+/// When a process does not start, the API server refuses something, or a step makes no progress.
+pub async fn run(nodes: usize, dir: &Path, show: impl Fn(Figures)) -> Result<(), String> {
+    minipod_daemon::open_file_limit::raise_open_files();
+    let mut cluster = Cluster::start(nodes, dir).await?;
+    let named = |figures: Vec<(&str, f64)>| figures.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+    show(named(cluster.fill().await?));
+    show(named(cluster.rest().await?));
+    show(named(cluster.stream().await?));
+    show(named(cluster.kill().await?));
+    match cluster.totals.faults.load(Relaxed) {
+        0 => Ok(()),
+        faults => Err(format!("{faults} reports were refused, or pods were missing on their nodes")),
+    }
+}
+
+impl Cluster {
+    /// Starts the control plane and the nodes, and waits for their sessions.
+    async fn start(nodes: usize, dir: &Path) -> Result<Cluster, String> {
+        let plane = Plane::start(Store::Embedded, Port::Secure, dir)?;
+        let servers = Servers::new([plane.admin().url()]).map_err(|error| error.to_string())?;
+        let (totals, board) = (Arc::new(Totals::default()), Arc::new(Board::new("pod", nodes * PODS_PER_NODE)));
+        let login = |index| plane.login(&User::node(&load::node_name(index)).name, NODES);
+        let logins: Vec<_> = (0..nodes).map(login).collect::<Result<_, _>>()?;
+        let (mut agents, mut restarts, start) = (JoinSet::new(), Vec::new(), Instant::now());
+        for (index, login) in logins.into_iter().enumerate() {
+            sleep_until(start + JOINING.mul_f64(index as f64 / nodes as f64)).await;
+            let (sender, receiver) = mpsc::unbounded_channel();
+            let agent = Agent::new(index, login, Arc::clone(&board), Arc::clone(&totals));
+            agents.spawn(agent.run(servers.clone(), receiver));
+            restarts.push(sender);
+        }
+        reach("sessions", &totals.sessions, nodes).await?;
+        Ok(Cluster { plane, totals, board, restarts, _agents: agents })
+    }
+
+    /// Creates the pods, and waits until all of them run.
+    async fn fill(&self) -> Result<Vec<(&'static str, f64)>, String> {
+        let (start, pods) = (Instant::now(), self.board.pods());
+        let without_pods_mb = self.megabytes(kernel::rss_kb)?;
+        load::create(self.plane.admin(), &self.board, Shape::Default, SCHEDULER, TOGETHER).await?;
+        reach("running pods", &self.totals.running, pods).await?;
+        Ok(vec![
+            ("nodes", self.restarts.len() as f64),
+            ("pods", pods as f64),
+            ("memory_without_pods_mb", without_pods_mb),
+            ("all_pods_running_s", start.elapsed().as_secs_f64()),
+        ])
+    }
+
+    /// Measures the API server while the nodes send only heartbeats.
+    async fn rest(&self) -> Result<Vec<(&'static str, f64)>, String> {
+        sleep(SETTLE).await;
+        let written = || kernel::written_bytes(self.plane.apiserver_pid()).ok_or("the API server has ended");
+        let (cpu_s, bytes, sessions) = (self.cpu_seconds(), written()?, self.totals.sessions.load(Relaxed));
+        sleep(REST).await;
+        Ok(vec![
+            ("rest_cpu_pct", (self.cpu_seconds() - cpu_s) / REST.as_secs_f64() * 100.0),
+            ("rest_written_kib_s", (written()? - bytes) as f64 / 1024.0 / REST.as_secs_f64()),
+            ("rest_new_sessions", (self.totals.sessions.load(Relaxed) - sessions) as f64),
+            ("memory_mb", self.megabytes(kernel::rss_kb)?),
+        ])
+    }
+
+    /// Lets the nodes report restarts at a steady rate. The delay of a report begins when it is due at its node, and
+    /// ends when a watcher of all pods gets the change. The count of restarts tells the watcher which report it is.
+    async fn stream(&self) -> Result<Vec<(&'static str, f64)>, String> {
+        let client = self.plane.admin().client()?;
+        let none = Query::all().with_fields("spec.nodeName=none");
+        let revision = client.list::<Pod>(&none).await.map_err(|error| error.to_string())?.revision;
+        let mut watch = client.watch::<Pod>(&Query::all(), revision).await.map_err(|error| error.to_string())?;
+        let (rate, pods) = (self.restarts.len(), self.board.pods());
+        let (events, start, cpu_s) = (rate * STREAM_S, Instant::now(), self.cpu_seconds());
+        let due = move |count: i32| start + Duration::from_secs_f64(f64::from(count) / rate as f64);
+        // Each report is about another pod, so that the API server cannot merge two of them.
+        let nodes = (0..events).filter_map(|event| self.board.node(event * pods / events));
+        let senders: Vec<_> = nodes.map(|node| self.restarts[node].clone()).collect();
+        tokio::spawn(async move {
+            for (count, sender) in (1..).zip(senders) {
+                if due(count) > Instant::now() {
+                    sleep_until(due(count)).await;
+                }
+                // The nodes live as long as the cluster.
+                let _ = sender.send(count);
+            }
+        });
+        let mut delays_ms = Vec::with_capacity(events);
+        while delays_ms.len() < events {
+            let stuck = |_| format!("the watcher got {} of {events} changes", delays_ms.len());
+            let next = timeout(PATIENCE, async {
+                loop {
+                    let change = watch.next().await.map_err(|error| format!("the watcher: {error}"))?;
+                    if let ChangeKind::Modified(pod) = change.ok_or("the watch has ended")?.kind {
+                        return Ok::<Pod, String>(pod);
+                    }
+                }
+            });
+            let pod = next.await.map_err(stuck)??;
+            let count = pod.status().container_statuses.first().map_or(0, |container| container.restart_count);
+            delays_ms.push(due(count).elapsed().as_secs_f64() * 1000.0);
+        }
+        delays_ms.sort_by(f64::total_cmp);
+        Ok(vec![
+            ("watch_events_s", events as f64 / start.elapsed().as_secs_f64()),
+            ("watch_delay_p50_ms", percentile(&delays_ms, 50)),
+            ("watch_delay_p99_ms", percentile(&delays_ms, 99)),
+            ("watch_cpu_us_per_event", (self.cpu_seconds() - cpu_s) * 1e6 / events as f64),
+            ("memory_peak_mb", self.megabytes(kernel::peak_rss_kb)?),
+        ])
+    }
+
+    /// Kills the API server and starts it again at once. Measures the time until every node has its pods and its routes
+    /// in a new session.
+    async fn kill(&mut self) -> Result<Vec<(&'static str, f64)>, String> {
+        let (start, before) = (Instant::now(), self.totals.sessions.load(Relaxed));
+        tokio::task::block_in_place(|| self.plane.restart_apiserver())?;
+        reach("sessions", &self.totals.sessions, before + 1).await?;
+        let first_s = start.elapsed().as_secs_f64();
+        reach("sessions", &self.totals.sessions, before + self.restarts.len()).await?;
+        Ok(vec![
+            ("first_session_back_s", first_s),
+            ("sessions_back_s", start.elapsed().as_secs_f64()),
+            ("restart_cpu_s", self.cpu_seconds()),
+            ("restart_memory_peak_mb", self.megabytes(kernel::peak_rss_kb)?),
+        ])
+    }
+
+    fn megabytes(&self, read_kb: fn(u32) -> Option<u64>) -> Result<f64, String> {
+        Ok(read_kb(self.plane.apiserver_pid()).ok_or("the API server has ended")? as f64 / 1024.0)
+    }
+
+    /// The CPU time of the API server since its start.
+    fn cpu_seconds(&self) -> f64 {
+        self.plane.cpu_seconds().into_iter().filter(|(name, _)| *name == "apiserver").map(|(_, cpu_s)| cpu_s).sum()
+    }
+}
+
+/// Waits until a count has reached a value. Fails if the count stands still for long.
+async fn reach(what: &str, count: &AtomicUsize, wanted: usize) -> Result<(), String> {
+    let (mut last, mut since) = (0, Instant::now());
+    loop {
+        let now = count.load(Relaxed);
+        if now >= wanted {
+            return Ok(());
+        }
+        if now != last {
+            (last, since) = (now, Instant::now());
+        } else if since.elapsed() > PATIENCE {
+            return Err(format!("{now} of {wanted} {what}, and no more for {PATIENCE:?}"));
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+}

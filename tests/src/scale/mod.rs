@@ -1,0 +1,15 @@
+//! The benchmark `apiserver`: one API server with its store carries a large cluster of simulated nodes.
+//!
+//! - `agent` is a simulated node that connects, reports and reconnects as the real agent does. It uses the agent's own
+//!   files for the settings of a connection (`dialer`) and for the waits between two sessions (`rotation`).
+//! - `objects` makes the Node objects and the pods' statuses.
+//! - [`measure`] fills the cluster and measures it.
+
+mod agent;
+#[path = "../../../nodeagent/src/api/dialer.rs"]
+mod dialer;
+pub mod measure;
+mod objects;
+#[expect(dead_code, reason = "a simulated node knows only one API server")]
+#[path = "../../../nodeagent/src/api/rotation.rs"]
+mod rotation;
