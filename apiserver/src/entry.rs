@@ -54,7 +54,15 @@ impl Entry {
         }
         object.shrink_to_fit();
         let inner = with_revision(value, revision);
-        Ok(Entry { object, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0, is_brief: false })
+        Ok(Entry {
+            object,
+            key: key.to_owned(),
+            inner,
+            revision,
+            spec_revision: revision,
+            committed_us: 0,
+            is_brief: false,
+        })
     }
 
     /// Makes an entry without decoding: `object` must be what `value` decodes to.
@@ -69,7 +77,15 @@ impl Entry {
         }
         object.shrink_to_fit();
         let inner = append_revision(value, revision);
-        Entry { object, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0, is_brief: false }
+        Entry {
+            object,
+            key: key.to_owned(),
+            inner,
+            revision,
+            spec_revision: revision,
+            committed_us: 0,
+            is_brief: false,
+        }
     }
 
     /// Leaves the statuses and the resources of a pod's containers out of `object`, once a node has reported them.

@@ -36,6 +36,11 @@ impl Ranges {
         self.known().is_some()
     }
 
+    /// The range that the memory has for a node. The store may not have it, or may have given it to another node.
+    pub fn remembered(&self, node: &str) -> Option<u32> {
+        self.known().as_ref()?.iter().find(|(_, (owner, _))| owner == node).map(|(index, _)| *index)
+    }
+
     /// Drops the memory after it has proved wrong.
     pub fn forget(&self) {
         *self.known() = None;
@@ -105,6 +110,7 @@ mod tests {
             chosen(Choice::Free(4), 0, None),
             "two read at once: what is set aside stays"
         );
+        assert_eq!((ranges.remembered("b"), ranges.remembered("new")), (Some(3), None));
         assert_eq!(choose("old", None), None, "the range that it had may be another's by now");
         assert!(!ranges.is_known());
         let read = given(&[(0, "old"), (1, "a"), (2, "gone"), (3, "b"), (4, "c"), (5, "d"), (6, "e"), (7, "f")]);

@@ -40,6 +40,8 @@ pub struct Registrar {
     cluster_cidr: ClusterCidr,
     heartbeat_interval_ms: i64,
     ranges: Ranges,
+    /// Held while a registration reads all ranges, so that the others wait for its result and do not read them too.
+    reading_ranges: tokio::sync::Mutex<()>,
 }
 
 impl Registrar {
@@ -50,7 +52,15 @@ impl Registrar {
         cluster_cidr: ClusterCidr,
         heartbeat_interval_ms: i64,
     ) -> Registrar {
-        Registrar { registry, sessions, recorder, cluster_cidr, heartbeat_interval_ms, ranges: Ranges::default() }
+        Registrar {
+            registry,
+            sessions,
+            recorder,
+            cluster_cidr,
+            heartbeat_interval_ms,
+            ranges: Ranges::default(),
+            reading_ranges: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Creates the Node object of an agent, or refreshes it.
@@ -170,7 +180,11 @@ impl Registrar {
     /// owner, or if the owner does not exist any more. The transaction checks that itself, because the cache may not
     /// show a new node yet.
     async fn range(&self, name: &str, previous_index: Option<u32>) -> Result<(String, Guard), ApiError> {
+        if let Some(claimed) = self.remembered_range(name).await? {
+            return Ok(claimed);
+        }
         for _ in 0..ATTEMPTS {
+            let reading = self.reading_ranges.lock().await;
             let read = if self.ranges.is_known() { None } else { Some(self.given().await?) };
             let cache = &self.registry.cache;
             let exists_or_has_pods = |node: &str| {
@@ -181,6 +195,7 @@ impl Registrar {
             else {
                 continue;
             };
+            drop(reading);
             let index = match chosen.choice {
                 Choice::Has(index) => {
                     return Ok((self.cluster_cidr.range(index), Guard::new(keys::pod_cidr(index), chosen.revision)));
@@ -213,6 +228,23 @@ impl Registrar {
             }
         }
         Err(ApiError::Unavailable("too many nodes register at the same time; try again".into()))
+    }
+
+    /// Claims the range that an earlier attempt of the node has chosen, unless another node has it now. An agent repeats
+    /// its call when a busy server answers late, and that must not make the server read all ranges again.
+    async fn remembered_range(&self, name: &str) -> Result<Option<(String, Guard)>, ApiError> {
+        let Some(index) = self.ranges.remembered(name).filter(|index| *index < self.cluster_cidr.capacity()) else {
+            return Ok(None);
+        };
+        let key = keys::pod_cidr(index);
+        let write = Write::Put(key.clone(), name.as_bytes().to_vec());
+        let revision = match self.registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![write]).await? {
+            Outcome::Done { revision } => Some(revision),
+            Outcome::Lost { present } => {
+                present.iter().flatten().find(|item| item.value[..] == *name.as_bytes()).map(|item| item.revision)
+            }
+        };
+        Ok(revision.map(|revision| (self.cluster_cidr.range(index), Guard::new(key, revision))))
     }
 
     /// Reads all ranges with an owner.

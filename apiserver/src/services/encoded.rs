@@ -29,9 +29,7 @@ use super::{
     nodes::NodesApi,
     objects::{Creator, EventStream, ObjectsApi},
 };
-use crate::{
-    wire::{Encoded, EncodedEvent, EncodedList, EncodedObject},
-};
+use crate::wire::{Encoded, EncodedEvent, EncodedList, EncodedObject};
 
 /// A codec that writes [`Encoded`] messages and reads prost messages.
 struct ReadyCodec<E, D>(PhantomData<fn() -> (E, D)>);
