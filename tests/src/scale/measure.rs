@@ -25,9 +25,11 @@ use crate::plane::{Plane, Port};
 
 /// Number of pods for each node.
 const PODS_PER_NODE: usize = 20;
-/// The nodes start one after the other within this time, which is two intervals of heartbeats. So their heartbeats are
-/// spread evenly, which costs the API server most.
+/// The nodes start one after the other over at least this time, which is two intervals of heartbeats. So their
+/// heartbeats are spread evenly, which costs the API server most.
 const JOINING: Duration = Duration::from_secs(10);
+/// Maximum number of new nodes that register at the same time. After the kill, all nodes come back at once.
+const MAX_JOINING: usize = 32;
 /// The time for the store to finish a snapshot, before the rest is measured.
 const SETTLE: Duration = Duration::from_secs(10);
 /// The length of the rest. It contains one run of each task that the API server runs once a minute.
@@ -74,6 +76,7 @@ impl Cluster {
         let (mut agents, mut restarts, start) = (JoinSet::new(), Vec::new(), Instant::now());
         for (index, login) in logins.into_iter().enumerate() {
             sleep_until(start + JOINING.mul_f64(index as f64 / nodes as f64)).await;
+            reach("sessions", &totals.sessions, index.saturating_sub(MAX_JOINING)).await?;
             let (sender, receiver) = mpsc::unbounded_channel();
             let agent = Agent::new(index, login, Arc::clone(&board), Arc::clone(&totals));
             agents.spawn(agent.run(servers.clone(), receiver));
