@@ -85,7 +85,7 @@ mod tests {
         let mut pod = Pod::default();
         (pod.meta_mut().uid, pod.meta_mut().traceparent) = ("old".into(), "of the old pod".into());
         pod.spec_mut().node_name = "lost".into();
-        let new = Pod::try_from(successor(&pod, String::new(), Time::default()).expect("a pod")).expect("a pod");
+        let new = Pod::try_from(successor(&pod, Time::default()).expect("a pod").0).expect("a pod");
         assert_ne!(new.uid(), "old");
         assert_eq!((new.node_name(), new.meta().traceparent.as_str()), (None, ""));
     }
