@@ -72,7 +72,9 @@ struct Recovery {
 /// Kills an API server, measures the recovery, and starts the server again. `after_leader` chooses the server: 0 is the
 /// store's leader, 1 is the server with the next number, and so on.
 async fn lose_server(cluster: &mut Cluster, after_leader: usize, pod: &Pod) -> Result<Recovery, String> {
-    let victim = (leader(cluster.client()).await + after_leader) % SERVERS;
+    let leader = cluster.store_leader().await;
+    let number = leader.strip_prefix("apiserver-").and_then(|number| number.parse::<usize>().ok());
+    let victim = (number.ok_or(format!("the store's leader is {leader}"))? + after_leader) % SERVERS;
     let mut addresses: Vec<String> = cluster.local.server().split(',').map(str::to_owned).collect();
     addresses.rotate_left(victim);
     let (client, name) = (client_of(&addresses.join(",")), format!("apiserver-{victim}"));
@@ -86,16 +88,6 @@ async fn lose_server(cluster: &mut Cluster, after_leader: usize, pod: &Pod) -> R
     cluster.local.restart(&name).map_err(|error| error.to_string())?;
     write(&client_of(&addresses[0]), "back").await;
     Ok(Recovery { write_ms, node_ms })
-}
-
-/// The number of the API server whose member leads the store.
-async fn leader(client: &Client) -> usize {
-    wait::until("a leader of the embedded store", || async {
-        let members = client.store_status().await.map_err(|error| error.to_string())?.members;
-        let leader = members.iter().find(|one| one.status.as_ref().is_some_and(|status| status.leader_id == one.id));
-        leader.and_then(|one| one.name.strip_prefix("apiserver-")?.parse().ok()).ok_or(format!("{members:?}"))
-    })
-    .await
 }
 
 async fn write(client: &Client, value: &str) {
