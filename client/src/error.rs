@@ -248,6 +248,11 @@ impl ClientError {
     #[must_use]
     pub fn hint(&self) -> Option<&'static str> {
         match self {
+            ClientError::Unreachable { reason, .. }
+                if reason.contains("certificate not valid yet") || reason.contains("certificate expired") =>
+            {
+                Some("the API server's certificate is not valid at this time: compare the clocks of both machines")
+            }
             ClientError::Unreachable { .. } => Some(
                 "is the API server running? its address comes from --server, MINIPOD_SERVER or `minictl config view`",
             ),
