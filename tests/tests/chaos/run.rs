@@ -56,7 +56,7 @@ pub struct Run {
     pub rng: Rng,
     pub journal: Arc<Journal>,
     pub load: Arc<Load>,
-    /// What is broken now. It comes before the cluster, so that its processes end first.
+    /// The effects of the strikes. This field comes before the cluster, so that its processes end first.
     pub damage: Damage,
     pub cluster: Cluster,
     pub nodes: Vec<String>,

@@ -46,7 +46,7 @@ pub enum Part {
     Sidecar,
 }
 
-/// What the strikes of a round have broken.
+/// The effects of a round's strikes that the healing must undo.
 #[derive(Default)]
 pub struct Damage {
     /// Daemons that have ended or will end, because the test wants it.

@@ -58,7 +58,7 @@ pub async fn lose_majority(run: &mut Run) {
 }
 
 /// The store forgets its history under running watches, and under a server that stands still. A watcher that is too far
-/// behind must be told to list again.
+/// behind must get the error that makes it list again.
 pub async fn compaction(run: &mut Run) {
     let server = run.any_server();
     run.strike(&Strike::Stop(server));

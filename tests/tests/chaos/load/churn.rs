@@ -15,7 +15,7 @@ use crate::pods::{GANG, GANG_SIZE, Template};
 /// Maximum number of single pods and gangs at a time. All of them fit on the nodes.
 const MAX_GROUPS: usize = 4;
 
-/// What the API server has acknowledged. A request without an answer promises nothing.
+/// The changes that the API server has acknowledged. A request without an answer promises nothing.
 #[derive(Debug, Default)]
 pub struct Promises {
     /// The uid of each pod that was created, and that nobody has asked to delete.

@@ -14,7 +14,7 @@ use crate::journal::lock;
 use crate::pods::gang_of;
 use crate::run::NODE_MILLICORES;
 
-/// What a watcher has seen of the pods.
+/// The history of the pods, as a watcher has seen it.
 #[derive(Debug, Default)]
 pub struct PodHistory {
     /// The node of each pod that was ever bound, by uid.

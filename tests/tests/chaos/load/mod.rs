@@ -137,7 +137,7 @@ impl Load {
     }
 }
 
-/// What a watcher learns.
+/// A list or an event that a watcher gets.
 enum Seen<K> {
     /// All objects at a revision. Changes before it are unknown.
     List(Vec<K>, i64),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// The names of pods that move when their node is lost begin with this.
 pub const MOVABLE: &str = "move-";
 
-/// What the answers of the API servers have promised about an object.
+/// The state of an object that the answers of the API servers have promised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Promise {
     /// Its creation was acknowledged, and nobody has tried to delete it.
