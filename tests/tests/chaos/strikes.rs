@@ -163,7 +163,7 @@ pub fn pid_of(uid: &str, part: Part) -> Option<u32> {
         Part::Supervisor => {
             kernel::processes_with_argument(uid).into_iter().find(|one| one.command.contains("podshim"))
         }
-        Part::Pause => kernel::containers(uid).remove("pause"),
+        Part::Pause => kernel::processes_in_cgroup(uid).into_iter().find(|one| one.cgroup.ends_with("/pause")),
         Part::Sidecar => kernel::containers(uid).remove("side"),
     };
     process.map(|process| process.pid)
