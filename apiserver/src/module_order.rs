@@ -59,7 +59,7 @@ fn modules_use_only_lower_ones() {
     for entry in fs::read_dir(src).expect("the sources") {
         let path = entry.expect("an entry").path();
         let module = path.file_stem().expect("a name").to_string_lossy().into_owned();
-        if ["lib", "main", "test_rng", "module_order"].contains(&module.as_str()) {
+        if ["lib", "main", "failpoints_main", "test_rng", "module_order"].contains(&module.as_str()) {
             continue;
         }
         let Some(line) = picture.get(module.as_str()) else {
