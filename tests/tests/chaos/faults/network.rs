@@ -47,7 +47,7 @@ pub async fn cut_one_way(run: &mut Run) {
     lose_node(run, &node, &Strike::CutOneWay(node.clone(), way)).await;
 }
 
-/// Lets the cluster work with a bad link of `node`. No node may count as silent, and no mover may end.
+/// Lets the cluster work with a bad link of `node`. No node may count as silent.
 pub async fn endure(run: &mut Run, node: &str) {
     let end = tokio::time::sleep(LONGER_THAN_TIMERS);
     run.until_served(node).await;
