@@ -41,6 +41,8 @@ pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> R
     let mut cluster = None;
     let test = async {
         let run = cluster.insert(Run::start(setup, seed, Arc::clone(&journal)).await);
+        // The check of watches needs two writes.
+        run.until_writes().await;
         run.settle().await;
         body(run).await;
         run.settle().await;
