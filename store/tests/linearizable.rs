@@ -327,7 +327,7 @@ async fn run(plan: &Plan) -> Result<String, String> {
     tokio::time::sleep(Duration::from_secs(8)).await;
     let last = fresh[0].get("k/", None).await.map_err(|error| error.to_string())?;
     let last = last.header().expect("a header").revision();
-    // A member that has lost acknowledged entries by a deliberate bug may never catch up. The history must show that bug.
+    // A member that has lost acknowledged entries by a deliberate bug may never catch up.
     if plan.injected_bug.is_none() {
         same_hashes(&fresh).await?;
     }

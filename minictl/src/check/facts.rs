@@ -38,7 +38,7 @@ pub type Listed = HashMap<(Kind, String), i64>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unanswered {
     pub reason: String,
-    /// Whether the source may answer if it is asked again soon.
+    /// Whether the source may answer if the checker asks it again soon.
     pub is_transient: bool,
 }
 

@@ -106,7 +106,7 @@ pub struct Gap {
     pub invariants: &'static [Invariant],
     pub source: Source,
     pub text: String,
-    /// Whether the source may answer if it is asked again soon.
+    /// Whether the source may answer if the checker asks it again soon.
     pub is_transient: bool,
 }
 

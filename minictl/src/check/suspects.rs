@@ -19,7 +19,7 @@ pub struct Suspects {
     /// The time at which each unproven finding was first seen.
     open: BTreeMap<(Invariant, String), Duration>,
     proven: BTreeMap<(Invariant, String), String>,
-    /// The sources that are asked again because they have not answered.
+    /// The sources that the checker asks again because they have not answered.
     retried: BTreeSet<Source>,
 }
 

@@ -48,7 +48,7 @@ pub fn lost_writes(promises: &Promises, listed: &BTreeMap<String, Listed>) -> Ve
     promises.iter().filter_map(problem).collect()
 }
 
-/// The objects that have not reached the state that was asked for.
+/// The objects that have not reached their requested state.
 pub fn unfinished(promises: &Promises, listed: &BTreeMap<String, Listed>, apps: &[App]) -> Vec<String> {
     let problem = |(name, promise): (&String, &Promise)| {
         let runs = name.strip_prefix("pod/").map(|pod| apps.iter().any(|app| app.pod == pod));
