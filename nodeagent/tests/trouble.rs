@@ -199,6 +199,8 @@ fn a_container_ends_by_the_signal_of_the_image_that_it_runs() {
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "up").await;
+        // The status can show the container a moment before the agent has saved its signal.
+        node.wait(uid, "its signal", |status| container(status, "app").stop_signal == "SIGUSR1").await;
         node.end(Signal::SIGKILL);
         node.start(&[]);
         let mut pod = pod;

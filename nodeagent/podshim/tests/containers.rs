@@ -673,7 +673,8 @@ fn output_that_flows_on_after_the_end_is_waited_for() {
     pod.start(pod.spec("second", &script));
     until("the second", || pod.output("first", 0), |output| output.contains("held"));
     let (_, _, code) = pod.exec("first", &["touch", "/go"], false).expect("runs").finish();
-    assert_eq!(code, 0);
+    // The container may see the file and end before `touch` has exited. Its end then kills `touch`.
+    assert!([0, 137].contains(&code), "{code}");
     assert_eq!(pod.agent.ended("first").exit_code, 7);
     assert!(pod.output("first", 0).ends_with("held\n1\n2\n3\n4\n5\n6\n7\n8\n9\n10\n"), "{}", pod.output("first", 0));
     pod.stop();
