@@ -144,8 +144,9 @@ struct RealFile {
     path: PathBuf,
 }
 
-/// Maximum size of one write when a new file is filled with zeros, in bytes.
-const ZEROS: usize = 1 << 20;
+/// Maximum size of one write when a new file is filled with zeros, in bytes. Newer kernels keep each write as one piece
+/// of the page cache (a folio), and a later small write makes that whole piece dirty.
+const ZEROS: usize = 16 << 10;
 
 impl RealDisk {
     /// Fills a new file with zeros. If its blocks were only allocated, the first fdatasync that reaches a block would
