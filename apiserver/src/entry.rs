@@ -44,48 +44,31 @@ impl Entry {
         if kind == Kind::Secret && is_encrypted(value) {
             return Err(StoreError::locked(key).into());
         }
-        let mut object = Object::decode_inner(kind, value).map_err(|source| ApiError::Corrupt {
+        let object = Object::decode_inner(kind, value).map_err(|source| ApiError::Corrupt {
             kind: kind.name(),
             key: key.to_owned(),
             source,
         })?;
-        if let Some(meta) = object.meta_mut() {
-            meta.resource_version = revision.to_string();
-        }
-        object.shrink_to_fit();
-        let inner = with_revision(value, revision);
-        Ok(Entry {
-            object,
-            key: key.to_owned(),
-            inner,
-            revision,
-            spec_revision: revision,
-            committed_us: 0,
-            is_brief: false,
-        })
+        Ok(Entry::new(key, object, with_revision(value, revision), revision))
     }
 
     /// Makes an entry without decoding: `object` must be what `value` decodes to.
-    pub(crate) fn from_decoded(kind: Kind, key: &str, mut object: Object, value: Vec<u8>, revision: i64) -> Entry {
+    pub(crate) fn from_decoded(kind: Kind, key: &str, object: Object, value: Vec<u8>, revision: i64) -> Entry {
         debug_assert_eq!(
             Object::decode_inner(kind, &value).as_ref().ok(),
             Some(&object),
             "{kind} {key}: what was written is not what was noted"
         );
+        Entry::new(key, object, append_revision(value, revision), revision)
+    }
+
+    fn new(key: &str, mut object: Object, inner: Bytes, revision: i64) -> Entry {
         if let Some(meta) = object.meta_mut() {
             meta.resource_version = revision.to_string();
         }
         object.shrink_to_fit();
-        let inner = append_revision(value, revision);
-        Entry {
-            object,
-            key: key.to_owned(),
-            inner,
-            revision,
-            spec_revision: revision,
-            committed_us: 0,
-            is_brief: false,
-        }
+        let key = key.to_owned();
+        Entry { object, key, inner, revision, spec_revision: revision, committed_us: 0, is_brief: false }
     }
 
     /// Leaves the statuses and the resources of a pod's containers out of `object`, once a node has reported them.

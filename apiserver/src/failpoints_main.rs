@@ -1,10 +1,7 @@
 //! The API server's program for the chaos tests. The variable `FAILPOINTS` plants bugs in it, see `planted.rs`. With
 //! `MINIPOD_STORE_DISK=volatile`, its embedded store loses unsynced writes when the process is killed.
 
-#[path = "main.rs"]
-mod server;
-
 fn main() -> std::process::ExitCode {
     let _failpoints = fail::FailScenario::setup();
-    server::main()
+    minipod_apiserver::program::main(std::env::args_os().collect())
 }

@@ -22,6 +22,7 @@
 //! A module uses only modules of lower lines, so no two of them use each other:
 //!
 //! ```text
+//!  program
 //!  serve
 //!  services  loops
 //!  cluster_keys
@@ -58,6 +59,7 @@ pub mod pki;
 pub mod plain_door;
 mod planted;
 pub mod pod_security;
+pub mod program;
 pub mod registry;
 pub mod rules;
 pub mod serve;

@@ -104,6 +104,7 @@ impl Secure {
             signing_request,
             name: name.to_owned(),
             machine: machine.to_owned(),
+            ..JoinRequest::default()
         };
         let stranger = self.channel(&Credentials::none(Trust::Fingerprint(token.authority)));
         let joined = IdentitiesClient::new(stranger).join(request).await?.into_inner();

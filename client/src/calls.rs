@@ -8,11 +8,14 @@ use minipod_proto::v1::node_access_client::NodeAccessClient;
 use minipod_proto::v1::objects_client::ObjectsClient;
 use minipod_proto::v1::scheduling_client::SchedulingClient;
 use minipod_proto::v1::timelines_client::TimelinesClient;
+use minipod_proto::v1::usage_client::UsageClient;
+use minipod_proto::v1::versions_client::VersionsClient;
 use minipod_proto::v1::{
     AcceptNodeRequest, BindBatchRequest, BindBatchResponse, CreateManyRequest, CreateRequest, CreateResult,
     DeleteRequest, EvictRequest, ExplainRequest, Explanation, FitRequest, FitResponse, GetRequest, ListRequest, Object,
     ObjectMeta, PatchRequest, Pod, PreemptRequest, PreemptResponse, ReportUnschedulableRequest, ResizeRequest,
-    SchedulerMessage, SchedulerQuestion, Timeline, TimelineRequest, UpdateRequest,
+    SchedulerMessage, SchedulerQuestion, Timeline, TimelineRequest, UpdateRequest, UsageReport, UsageRequest,
+    VersionRequest,
 };
 use minipod_proto::{Kind, Resource};
 use prost::Message;
@@ -274,6 +277,29 @@ impl Client {
             async move { TimelinesClient::new(channel).get(request).await }
         };
         self.call(operation, Retry::Always, call).await
+    }
+
+    /// Measures the use of CPU and memory: of nodes for [`Kind::Node`], else of pods. It takes half a second.
+    ///
+    /// # Errors
+    /// `NotFound`, `Unsupported` from an API server of version 0.1.0, and the errors that every call has.
+    pub async fn usage(&self, kind: Kind, request: UsageRequest) -> Result<UsageReport, ClientError> {
+        let operation = Operation::new("measure", subject(kind, &request.namespace, &request.name));
+        let call = |channel| {
+            let (request, mut api) =
+                (request.clone(), UsageClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES));
+            async move { if kind == Kind::Node { api.nodes(request).await } else { api.pods(request).await } }
+        };
+        self.call(operation, Retry::Always, call).await
+    }
+
+    /// The version of the API server, with its commit if it knows that.
+    ///
+    /// # Errors
+    /// `Unsupported` from an API server of version 0.1.0, and the errors that every call has.
+    pub async fn server_version(&self) -> Result<String, ClientError> {
+        let call = |channel| async move { VersionsClient::new(channel).get(VersionRequest {}).await };
+        Ok(self.call(Operation::new("get the version of", "the API server"), Retry::Always, call).await?.version)
     }
 
     /// Lets a node that has pods of another cluster join this one. The node ends its pods that do not exist in this

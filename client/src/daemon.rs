@@ -60,6 +60,9 @@ pub enum JoinError {
     /// The API server refuses the daemon.
     #[error("join the cluster: {0}")]
     Refused(String),
+    /// No API server of the token answers.
+    #[error("no API server of the token answers: {0}")]
+    Unreachable(String),
 }
 
 impl DaemonLogin {
@@ -94,7 +97,7 @@ impl DaemonLogin {
     /// # Errors
     /// As [`DaemonLogin::open`].
     pub async fn join(path: &Path, token: &JoinToken, name: &str) -> Result<(), JoinError> {
-        let (key, JoinResponse { certificate, authority, .. }) = request_certificate(path, token, name).await?;
+        let (key, JoinResponse { certificate, authority, .. }) = request_certificate(path, token, name, false).await?;
         write(
             path,
             &Kubeconfig::new(&urls(token), &authority, "daemon", &KeyAndCertificate { certificate, key }).to_yaml(),
@@ -165,12 +168,29 @@ pub fn at_servers(token: &JoinToken, servers: Option<&Servers>) -> JoinToken {
 /// Fetches the keys that all API servers share, for a new API server. The token must be one for API servers. A secret
 /// id of this machine is stored in `dir`. With that id, the machine may use the same token again.
 ///
+/// With `wants_member`, the new server will carry the embedded store too. The result then also has the URLs at which
+/// the store's members accept it.
+///
 /// # Errors
 /// As [`DaemonLogin::open`].
-pub async fn cluster_keys(dir: &Path, token: &JoinToken) -> Result<SharedFilesResponse, JoinError> {
-    let (_, answer) = request_certificate(&dir.join("join"), token, "").await?;
+pub async fn cluster_keys(
+    dir: &Path,
+    token: &JoinToken,
+    wants_member: bool,
+) -> Result<(SharedFilesResponse, Vec<String>), JoinError> {
+    let (_, answer) = request_certificate(&dir.join("join"), token, "", wants_member).await?;
     let other = "the token is not for an API server; make one: minictl token create --for=apiserver";
-    answer.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))
+    Ok((answer.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))?, answer.store_peers))
+}
+
+/// Asks the cluster what a token is for, without using it. The answer has `daemon` and `no_member_reason`. It asks each
+/// API server of the token once.
+///
+/// # Errors
+/// When the cluster refuses the token, or no API server answers.
+pub async fn examine(token: &JoinToken) -> Result<JoinResponse, JoinError> {
+    let request = JoinRequest { token: token.bootstrap.to_string(), dry_run: true, ..JoinRequest::default() };
+    ask_each(token, &request).await?.map_err(|problems| JoinError::Unreachable(problems.join("; ")))
 }
 
 fn urls(token: &JoinToken) -> Vec<String> {
@@ -179,27 +199,48 @@ fn urls(token: &JoinToken) -> Vec<String> {
 
 /// Asks the API servers of the token for a certificate, until one answers. Returns the certificate's key and the
 /// answer.
-async fn request_certificate(path: &Path, token: &JoinToken, name: &str) -> Result<(String, JoinResponse), JoinError> {
-    let machine = machine_id(path)?;
+async fn request_certificate(
+    path: &Path,
+    token: &JoinToken,
+    name: &str,
+    wants_member: bool,
+) -> Result<(String, JoinResponse), JoinError> {
+    let (name, machine) = (name.to_owned(), machine_id(path)?);
     let (key, signing_request) = signing_request()?;
-    let credentials = Credentials::none(Trust::Fingerprint(token.authority));
-    let servers = urls(token);
-    let request = JoinRequest { token: token.bootstrap.to_string(), signing_request, name: name.to_owned(), machine };
+    let request = JoinRequest {
+        token: token.bootstrap.to_string(),
+        signing_request,
+        name,
+        machine,
+        wants_member,
+        dry_run: false,
+    };
     let mut pauses = Backoff::new(JOIN_BACKOFF.0, JOIN_BACKOFF.1);
     loop {
-        for server in &servers {
-            let channel: Channel = credentials.channel(server, with_timeouts)?;
-            match IdentitiesClient::new(channel).join(request.clone()).await {
-                Ok(answer) => return Ok((key, answer.into_inner())),
-                Err(status) if is_transient(&status) => {
-                    let why = crate::error::reason(&status);
-                    tracing::warn!(server, why, "the cluster cannot be joined yet");
-                }
-                Err(status) => return Err(JoinError::Refused(status.message().to_owned())),
-            }
+        match ask_each(token, &request).await? {
+            Ok(answer) => return Ok((key, answer)),
+            Err(problems) => tracing::warn!(why = problems.join("; "), "the cluster cannot be joined yet"),
         }
         tokio::time::sleep(pauses.next_wait()).await;
     }
+}
+
+/// Sends a request to the API servers of the token, until one answers. The inner error has the problem of each server,
+/// if a later attempt may succeed.
+async fn ask_each(token: &JoinToken, request: &JoinRequest) -> Result<Result<JoinResponse, Vec<String>>, JoinError> {
+    let credentials = Credentials::none(Trust::Fingerprint(token.authority));
+    let mut problems = Vec::new();
+    for server in urls(token) {
+        let channel: Channel = credentials.channel(&server, with_timeouts)?;
+        match IdentitiesClient::new(channel).join(request.clone()).await {
+            Ok(answer) => return Ok(Ok(answer.into_inner())),
+            Err(status) if is_transient(&status) => {
+                problems.push(format!("{server}: {}", crate::error::reason(&status)))
+            }
+            Err(status) => return Err(JoinError::Refused(status.message().to_owned())),
+        }
+    }
+    Ok(Err(problems))
 }
 
 /// Whether the same request may succeed later. A server whose CA is not the token's belongs to another cluster, so a

@@ -1,7 +1,8 @@
 //! Code that all of minipod's daemons share: logging and traces (`telemetry`, `trace`), the orderly shutdown
 //! (`shutdown`), `/healthz` and `/metrics` (`http`, `metrics`), delays between retries (`backoff`), connections for
 //! many small calls (`coalesce`, `window`), the limit of open files (`open_file_limit`), the allocator's settings
-//! (`memory`), the machine's clocks (`clock`), panics (`panics`), and the texts of errors (`report`).
+//! (`memory`), the machine's clocks (`clock`), panics (`panics`), the texts of errors (`report`), and the program's
+//! version (`version`).
 #![deny(unsafe_code)]
 
 pub mod backoff;
@@ -17,4 +18,5 @@ pub mod report;
 pub mod shutdown;
 pub mod telemetry;
 pub mod trace;
+pub mod version;
 pub mod window;

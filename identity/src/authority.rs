@@ -77,8 +77,13 @@ impl Authority {
     /// When the random generator or the key's algorithm fails.
     pub fn create(now: SystemTime) -> Result<Authority, AuthorityError> {
         let name = "minipod";
+        let key = KeyPair::generate().map_err(|source| AuthorityError::Make { whom: name.to_owned(), source })?;
+        Authority::with_key(name, key, now)
+    }
+
+    /// Makes an authority with this name and key.
+    pub(crate) fn with_key(name: &str, key: KeyPair, now: SystemTime) -> Result<Authority, AuthorityError> {
         let failed = |source| AuthorityError::Make { whom: name.to_owned(), source };
-        let key = KeyPair::generate().map_err(failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);

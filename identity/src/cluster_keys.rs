@@ -35,6 +35,13 @@ pub fn generate(now: SystemTime) -> Result<SharedFiles, TlsError> {
     })
 }
 
+/// The content of [`BACKUP`], and of the file `SNAPSHOT.keys` beside a snapshot of the store.
+#[must_use]
+pub fn backup(keys: &SharedFiles) -> String {
+    let texts = files(keys).into_iter().map(|(name, text)| (name.to_owned(), text.into()));
+    format!("{:#}\n", serde_json::Value::Object(texts.collect()))
+}
+
 /// The name and the text of each file, in the order in which to write them. The CA's certificate comes last: a
 /// directory that has it is complete.
 #[must_use]

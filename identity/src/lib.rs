@@ -6,6 +6,7 @@
 //! - [`tls`]: the configuration of TLS for servers and clients of the API.
 //! - [`reload`]: certificates in files that an operator may replace at any time.
 //! - [`cluster_keys`]: the keys that all API servers of a cluster share.
+//! - [`members`]: the certificates of API servers as members of the embedded store.
 //! - [`private_file`]: writes files with keys or logins.
 //! - [`credentials`]: what a client needs to log in. [`connect`] makes gRPC channels with them.
 //! - [`join`]: tokens with which new machines join a cluster.
@@ -22,6 +23,7 @@ pub mod connect;
 pub mod credentials;
 pub mod join;
 pub mod kubeconfig;
+pub mod members;
 pub mod private_file;
 pub mod rbac;
 pub mod reload;

@@ -56,6 +56,13 @@ pub fn print_object(format: &Format, object: &Object) -> Result<(), CliError> {
     }
 }
 
+/// Asks the user a question on standard error. Returns whether the answer is yes.
+pub fn confirm(question: &str) -> bool {
+    print_stderr!("{question}");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim(), "y" | "Y" | "yes")
+}
+
 /// Prints an error and its hint on standard error. Prints nothing for the exit code of a container or a closed output.
 pub fn report(error: &CliError) {
     if matches!(error, CliError::Exit(_) | CliError::Closed) {

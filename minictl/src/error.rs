@@ -42,6 +42,19 @@ pub enum CliError {
     /// The cluster on this machine cannot be started or removed.
     #[error(transparent)]
     Local(#[from] LocalError),
+    /// A service of this machine was started, and does not work.
+    #[error("{unit} does not work: {problem}; the end of its log:\n{log}")]
+    Service {
+        /// The name of its systemd unit.
+        unit: String,
+        /// The last thing that minictl has seen.
+        problem: String,
+        /// The last lines of its log.
+        log: String,
+    },
+    /// The cluster does not take this machine.
+    #[error(transparent)]
+    Join(#[from] minipod_client::daemon::JoinError),
     /// A manifest is wrong.
     #[error("{source_name}: {problems}")]
     Manifest {
@@ -193,6 +206,10 @@ impl CliError {
                 silent_node(message).map(|node| format!("see how the node is: minictl describe node {node}"))
             }
             CliError::Client(error) => error.hint().map(str::to_owned),
+            CliError::Service { unit, .. } => Some(format!("systemd keeps trying; follow it: journalctl -f -u {unit}")),
+            CliError::Join(minipod_client::daemon::JoinError::Unreachable(_)) => {
+                Some("check that an API server runs, and that this machine reaches its port".to_owned())
+            }
             CliError::Manifest { .. } => Some("nothing was sent; correct the file and try again".to_owned()),
             CliError::Usage { hint, .. } => Some(hint.clone()),
             CliError::StoreMember(RemoteError::Connect { .. }) => Some(

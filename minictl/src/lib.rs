@@ -9,9 +9,11 @@
 //! manifests    reads objects from files
 //! containers   chooses the container that a command uses, and connects the user to it
 //! waiting      waits until an object reaches a state
+//! services     starts and stops the daemons as systemd services of this machine
 //! connection   connects to the API servers: addresses, contexts and the namespace
 //!
 //! console      output: data on standard output, everything else on standard error
+//! built_in     the images and examples that come with minipod
 //! args         values of options, such as durations and output formats
 //! objects      objects as JSON, and their names in messages
 //! error        why a command failed, with advice for the user
@@ -25,6 +27,7 @@
 #![forbid(unsafe_code)]
 
 mod args;
+mod built_in;
 pub mod check;
 pub mod cli;
 mod commands;
@@ -35,6 +38,7 @@ mod error;
 pub mod local;
 mod manifests;
 mod objects;
+mod services;
 mod targets;
 pub mod view;
 mod waiting;

@@ -1,9 +1,6 @@
-//! Linker flags for pause, which has its own entry point and uses no library.
+//! Passes pause's flags to the linker. `deploy/cargo-install` reads the same list.
 fn main() {
-    // `noseparate-code` puts code and constants into one segment, so that they share a memory page.
-    for argument in
-        ["-nostartfiles", "-nostdlib", "-static", "-Wl,--build-id=none", "-no-pie", "-Wl,-z,noseparate-code"]
-    {
+    for argument in include!("link-arguments.in") {
         println!("cargo:rustc-link-arg-bins={argument}");
     }
     println!("cargo:rerun-if-changed=build.rs");

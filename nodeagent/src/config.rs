@@ -21,7 +21,7 @@ use crate::security::users::Span;
 
 /// The node agent of minipod: runs the pods of one machine.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "minipod-nodeagent", version)]
+#[command(name = "minipod-nodeagent", version = minipod_daemon::version::full())]
 pub struct Config {
     /// Addresses of API servers, https://HOST:PORT or http://HOST:PORT, separated by commas. The agent connects to one of
     /// them, and to another one when that one is gone. If the node has a login, its addresses are the default.
@@ -36,7 +36,7 @@ pub struct Config {
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
     /// The node's name [default: the host name].
-    #[arg(long)]
+    #[arg(long, env = "MINIPOD_NODE_NAME")]
     pub name: Option<String>,
     /// Resources that pods may use, such as cpu=2,memory=1.25Gi,pods=110 [default: the machine's resources less a
     /// reserve].
@@ -180,6 +180,19 @@ pub struct Config {
     /// The pause binary [default: in the same directory as the agent].
     #[arg(long)]
     pub pause: Option<PathBuf>,
+    /// Do not run pods. Instead kill all pods of this machine, remove what the agent has made, and exit. The agent must
+    /// be stopped. Give the same other flags as to the agent.
+    #[arg(long, value_enum, value_name = "EXTENT")]
+    pub reset: Option<ResetExtent>,
+}
+
+/// How much `--reset` removes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum ResetExtent {
+    /// Processes, cgroups, mounts and the pod network, as a reboot does.
+    Pods,
+    /// Also the files: images, logs, volumes and the node's login.
+    All,
 }
 
 /// The times that pods have to end when the machine shuts down.
@@ -194,8 +207,8 @@ pub struct ShutdownPeriods {
 impl Config {
     /// Reads the command line. Returns also whether it or the environment names the API servers.
     #[must_use]
-    pub fn read() -> (Config, bool) {
-        let matches = Config::command().get_matches();
+    pub fn read(words: Vec<std::ffi::OsString>) -> (Config, bool) {
+        let matches = Config::command().get_matches_from(words);
         let has_servers = matches.value_source("server") != Some(ValueSource::DefaultValue);
         (Config::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()), has_servers)
     }

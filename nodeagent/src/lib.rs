@@ -26,6 +26,8 @@
 //! A module uses only modules in lines below its own. `tests/tests/floors.rs` checks that no two use each other.
 //!
 //! ```text
+//!  program                  the process: starts the agent, and ends it
+//!  reset                    removes the pods, the network and the files of an agent that does not run
 //!  agent                    puts the parts together, and handles the messages of the API server
 //!  config                   the command-line flags
 //!  housekeeping, streams    evictions and the removal of images; the requests of users
@@ -48,6 +50,8 @@ pub mod node;
 pub mod paths;
 pub mod pod;
 pub mod pod_facts;
+pub mod program;
+mod reset;
 pub mod security;
 pub mod streams;
 pub mod volumes;

@@ -121,6 +121,23 @@ impl Paths {
         self.data.join("users")
     }
 
+    /// Everything that the agent makes in its run directory.
+    #[must_use]
+    pub fn in_run_dir(&self) -> Vec<PathBuf> {
+        vec![self.pods_run(), self.sources(), self.run.join("agent.lock")]
+    }
+
+    /// Everything that the agent makes in its data directory.
+    #[must_use]
+    pub fn in_data_dir(&self) -> Vec<PathBuf> {
+        let mut all = vec![self.pods_data(), self.claims(), self.images(), self.logs(), self.users()];
+        all.extend([self.pod_cidr(), self.cluster(), self.api_servers(), self.starts()]);
+        all.extend([self.mount_points(false), self.mount_points(true)]);
+        // The files of the pod network and of the node's login.
+        all.extend(["ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)));
+        all
+    }
+
     /// A pod's directories.
     #[must_use]
     pub fn pod(&self, uid: &Uid) -> PodPaths {

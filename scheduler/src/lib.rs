@@ -2,6 +2,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `program` | reads the flags and starts the loop |
 //! | `plan` | decides where pods go. It does no I/O |
 //! | `run` | lists and watches the cluster, passes events to `plan`, and sends the bindings that `plan` proposes |
 //! | `claims` | makes sure that a pod goes to the node that has the data of its volume claims |
@@ -17,6 +18,7 @@ pub mod answer;
 pub mod cases;
 pub mod claims;
 pub mod plan;
+pub mod program;
 pub mod run;
 pub mod sim;
 mod spans;

@@ -5,6 +5,7 @@
 //! which has the state. The etcd API proposes commands through a [`machine::Replicator`] and reads the state directly.
 //!
 //! ```text
+//! program         the command line of `minipod-store`
 //! service         the whole store: opens a directory, serves clients and members, gives a client for this process
 //! bootstrap       decides which member this is, and how it starts
 //! first_start     decides whether an empty data directory belongs to a new cluster or replaces a lost one
@@ -60,6 +61,7 @@ pub mod metrics;
 pub mod mvcc;
 pub mod overlay;
 pub mod peer;
+pub mod program;
 pub mod records;
 pub mod refused;
 pub mod replica;

@@ -386,20 +386,14 @@ impl Store {
 
     /// Like [`Store::serve_peers`], with additional services, for which callers need the same certificates.
     pub fn serve_peers_beside(&mut self, listener: TcpListener, others: Routes) {
-        let (shutdown, tls) = (self.shutdown.clone(), self.peer_tls.clone());
-        let service = PeerService::server(self.replica.clone(), self.member_state.clone());
-        let router = server().add_routes(others.add_service(service));
-        self.tasks.spawn(async move {
-            let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-            let shutdown_signal = async move { shutdown.asked().await };
-            let served = match tls {
-                Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), shutdown_signal).await,
-                None => router.serve_with_incoming_shutdown(incoming, shutdown_signal).await,
-            };
-            if let Err(error) = served {
-                tracing::error!(%error, "serve other members");
-            }
-        });
+        self.tasks.spawn(self.peer_server().serve(listener, others));
+    }
+
+    /// A handle with which another task can begin to serve the other members at any time.
+    #[must_use]
+    pub fn peer_server(&self) -> PeerServer {
+        let (replica, member_state) = (self.replica.clone(), self.member_state.clone());
+        PeerServer { replica, member_state, tls: self.peer_tls.clone(), shutdown: self.shutdown.clone() }
     }
 
     /// Returns when the replica has ended, on request or by itself.
@@ -418,6 +412,32 @@ impl Store {
         tokio::time::sleep(Duration::from_millis(100)).await;
         self.tasks.shutdown().await;
         ended
+    }
+}
+
+/// Serves a store to its other members.
+#[derive(Debug, Clone)]
+pub struct PeerServer {
+    replica: Replica,
+    member_state: watch::Receiver<MemberState>,
+    tls: Option<PeerTls>,
+    shutdown: Shutdown,
+}
+
+impl PeerServer {
+    /// Serves the other members and the services `others` on a listener, until the store ends.
+    pub async fn serve(self, listener: TcpListener, others: Routes) {
+        let Self { replica, member_state, tls, shutdown } = self;
+        let router = server().add_routes(others.add_service(PeerService::server(replica, member_state)));
+        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+        let shutdown_signal = async move { shutdown.asked().await };
+        let served = match tls {
+            Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), shutdown_signal).await,
+            None => router.serve_with_incoming_shutdown(incoming, shutdown_signal).await,
+        };
+        if let Err(error) = served {
+            tracing::error!(%error, "serve other members");
+        }
     }
 }
 

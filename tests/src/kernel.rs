@@ -111,6 +111,15 @@ pub fn peak_rss_kb(pid: u32) -> Option<u64> {
     number(&format!("/proc/{pid}/status"), "VmHWM:")
 }
 
+/// Sends SIGKILL to a process.
+///
+/// # Panics
+/// When the process does not exist.
+pub fn kill(pid: u32) {
+    let status = std::process::Command::new("kill").args(["-KILL", &pid.to_string()]).status();
+    assert!(status.expect("kill is there").success(), "process {pid} is there");
+}
+
 /// The CPU time of a process, user and system, in clock ticks of 1/100 s.
 pub fn cpu_ticks(pid: u32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;

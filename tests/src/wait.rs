@@ -25,6 +25,23 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(what: &str, 
     }
 }
 
+/// As [`until`], for code that is not async.
+///
+/// # Panics
+/// After [`PATIENCE`], with `what` and the last error.
+pub fn blocking<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+    let start = Instant::now();
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(last) => {
+                assert!(start.elapsed() < PATIENCE, "waited {} s for {what}; last: {last}", PATIENCE.as_secs())
+            }
+        }
+        std::thread::sleep(PAUSE);
+    }
+}
+
 /// Waits until `condition` holds.
 ///
 /// # Panics

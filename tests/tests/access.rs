@@ -333,7 +333,7 @@ impl Drop for NamedClusters {
 async fn a_cluster_that_stays_is_ended_by_its_name_or_number() {
     let names = NamedClusters(["a", "b"].map(|name| format!("test-{}-{name}", std::process::id())));
     let [first, second] = &names.0;
-    let up = |name: &str| minictl("", &["up", "--name", name, "--node=a"]);
+    let up = |name: &str| minictl("", &["up", "--name", name, "--node=a", "--isolated"]);
     let servers = [first, second].map(|name| {
         let up = up(name);
         let shown = text(&up.stdout);

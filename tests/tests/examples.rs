@@ -21,11 +21,6 @@ fn status<'a>(pod: &'a Pod, container: &str) -> &'a ContainerStatus {
     found.next().unwrap_or_else(|| panic!("no status of {container} in {:#?}", pod.status()))
 }
 
-fn kill(process: &kernel::Process) {
-    let killed = std::process::Command::new("kill").args(["-9", &process.pid.to_string()]).status();
-    assert!(killed.expect("kill is there").success(), "{process:?}");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn helloworld_four_containers_work_together_and_only_the_killed_one_restarts() {
     let cluster = Cluster::start(&NODES).await;
@@ -44,7 +39,7 @@ async fn helloworld_four_containers_work_together_and_only_the_killed_one_restar
     let nets: Vec<u64> = before.values().map(|process| process.namespaces["net"]).collect();
     assert!(nets.windows(2).all(|pair| pair[0] == pair[1]), "one network namespace: {before:#?}");
 
-    kill(&before["main"]);
+    kernel::kill(before["main"].pid);
     let again = wait::until("main to start again", || async {
         let pod = cluster.pod("helloworld").await?;
         let main = status(&pod, "main");
@@ -426,7 +421,7 @@ async fn a_collector_ships_every_line_once_whoever_is_killed_on_the_way() {
     for (pod, container) in [(&app, "collector"), (&app, "app"), (&sink, "sink")] {
         let running = kernel::containers(pod.uid());
         let before = running.get(container).unwrap_or_else(|| panic!("{container} runs: {running:#?}"));
-        kill(before);
+        kernel::kill(before.pid);
         wait::until(&format!("{container} to run again"), || async {
             let running = kernel::containers(pod.uid());
             let again = running.get(container).is_some_and(|process| process.pid != before.pid);

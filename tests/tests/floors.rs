@@ -28,6 +28,7 @@ const FLOORS: &[(&str, u32)] = &[
     ("minipod-scheduler", 3),
     ("minipod-nodeagent", 3),
     ("minictl", 3),
+    ("minipod-program", 4),
     ("minipod-tests", 4),
     ("xtask", 4),
 ];
@@ -35,7 +36,7 @@ const FLOORS: &[(&str, u32)] = &[
 /// Crates that only the listed crates may depend on, whatever their floors.
 const RESERVED: &[(&str, &[&str])] = &[
     ("etcd-client", &["minipod-apiserver", "minipod-store"]),
-    ("minipod-store", &["minipod-apiserver", "minictl", "minipod-tests"]),
+    ("minipod-store", &["minipod-apiserver", "minictl", "minipod-program", "minipod-tests"]),
     ("minipod-nodeagent-image", &["minipod-nodeagent", "minipod-tests"]),
     ("minipod-nodeagent-logs", &["minipod-nodeagent", "minipod-tests"]),
     ("minipod-nodeagent-network", &["minipod-nodeagent", "minipod-tests"]),
@@ -123,6 +124,20 @@ fn no_banned_crate_is_locked() {
     let locked = lock.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
     let found: Vec<&str> = locked.filter(|name| BANNED.contains(name)).collect();
     assert!(found.is_empty(), "Cargo.lock has {found:?}: find out who asks with `cargo tree -i NAME`");
+}
+
+#[test]
+fn cargo_install_takes_the_versions_of_the_workspace() {
+    let mut tree = Command::new(env!("CARGO"));
+    tree.args(["tree", "--locked", "--offline", "--depth=0"]).current_dir(root().join("deploy/cargo-install"));
+    let tree = tree.output().expect("cargo starts");
+    let advice = "see deploy/cargo-install/Cargo.toml";
+    assert!(tree.status.success(), "{advice}: {}", String::from_utf8_lossy(&tree.stderr));
+    assert!(tree.stdout.starts_with(concat!("minipod v", env!("CARGO_PKG_VERSION"), " ").as_bytes()), "{advice}");
+    let read = |file| fs::read_to_string(root().join(file)).expect(file);
+    let (ours, theirs) = (read("Cargo.lock"), read("deploy/cargo-install/Cargo.lock"));
+    let other: Vec<&str> = theirs.lines().filter(|line| line.starts_with("checksum") && !ours.contains(line)).collect();
+    assert!(other.is_empty(), "{advice}: {other:?}");
 }
 
 #[test]

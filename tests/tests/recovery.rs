@@ -10,7 +10,7 @@ use minictl::local::{NodeOptions, Options};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Node, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir, pod, text};
-use minipod_tests::kernel::{self, Process};
+use minipod_tests::kernel::{self, Process, kill};
 use minipod_tests::wait;
 
 /// A pod whose init container writes a line each time it runs, and whose app containers must keep running.
@@ -45,11 +45,6 @@ async fn steady() -> (Cluster, Pod) {
     let created = cluster.create(pod(POD)).await;
     cluster.until_phase("steady", "Running").await;
     (cluster, created)
-}
-
-fn kill(pid: u32) {
-    let status = std::process::Command::new("kill").args(["-9", &pid.to_string()]).status();
-    assert!(status.expect("kill is there").success(), "process {pid} is there");
 }
 
 fn app_and_other(pod: &Pod) -> [Process; 2] {

@@ -394,3 +394,33 @@ fn the_store_is_served_beyond_this_machine_with_certificates_alone() {
     let message = server.refused(&["store", "status", "--endpoints", &endpoint, "--store-cert", &cert]);
     assert!(message.contains("--store-key is missing"), "{message}");
 }
+
+#[test]
+fn snapshots_come_by_the_schedule_and_only_the_newest_stay() {
+    let root = temporary();
+    let dir = root.path().join("backups");
+    // A file in the place of the directory makes the first snapshots fail.
+    fs::write(&dir, "").expect("written");
+    let mut server = Server::new(&root, "first");
+    server.start_embedded(&["--snapshot-every=1s", "--snapshot-keep=2", &format!("--snapshot-dir={}", dir.display())]);
+    until("the event", || {
+        Some(server.stdout_of(&["events"])).filter(|all| all.contains("SnapshotFailed")).ok_or(server.log())
+    });
+    server.stdout_of(&["create", "secret", "generic", "word", "--from-literal=a=b"]);
+    fs::remove_file(&dir).expect("removed");
+    let snapshots = || {
+        let files = fs::read_dir(&dir).into_iter().flatten().flatten().map(|file| file.path());
+        files.filter(|file| file.extension() == Some("db".as_ref())).collect::<std::collections::BTreeSet<_>>()
+    };
+    let first = until("a snapshot", || snapshots().pop_first().ok_or(server.log()));
+    let is_replaced = || !first.exists() && !first.with_added_extension("keys").exists() && snapshots().len() == 2;
+    until("the first one to be deleted", || is_replaced().then_some(()).ok_or(format!("{:?}", snapshots())));
+    server.stop();
+
+    let mut restored = Server::new(&root, "restored");
+    let newest = snapshots().pop_last().expect("a snapshot");
+    assert_eq!(newest.metadata().expect("a file").permissions().mode() & 0o777, 0o600);
+    restored.stdout_of(&["store", "restore", &newest.to_string_lossy(), "--data-dir", &restored.dir.to_string_lossy()]);
+    restored.start_embedded(&[]);
+    assert_eq!(restored.stdout_of(&["get", "secret", "word", "-o", "jsonpath={.data.a}"]).trim(), "Yg==");
+}

@@ -1,7 +1,7 @@
 //! `cargo xtask bench NAME`: runs a release binary that prints lines of `key value`, and makes a table and a JSON file
 //! of them.
 
-use crate::{images, run, setup};
+use crate::{dist, images, run, setup};
 use std::fs;
 use std::process::{Command, Stdio};
 
@@ -10,33 +10,25 @@ struct Bench {
     name: &'static str,
     binary: &'static str,
     arguments: &'static [&'static str],
-    /// Whether it starts containers and so needs the images.
-    images: bool,
     /// Packages of the programs with which it compares minipod.
     needs: &'static [setup::Need],
 }
 
 const BENCHES: &[Bench] = &[
-    Bench { name: "podstart", binary: "minipod-bench", arguments: &["podstart"], images: true, needs: setup::PODMAN },
-    Bench { name: "footprint", binary: "minipod-bench", arguments: &["footprint"], images: true, needs: setup::PODMAN },
-    Bench { name: "density", binary: "minipod-bench", arguments: &["density"], images: true, needs: &[] },
-    Bench { name: "access", binary: "minipod-bench", arguments: &["access"], images: true, needs: &[] },
-    Bench { name: "login", binary: "minipod-bench", arguments: &["login"], images: true, needs: &[] },
-    Bench { name: "failover", binary: "minipod-bench", arguments: &["failover"], images: true, needs: &[] },
-    Bench { name: "scheduler", binary: "minipod-scheduler-bench", arguments: &[], images: false, needs: &[] },
-    // These two benchmarks simulate the nodes, so they need neither images nor agents.
-    Bench { name: "apiserver", binary: "minipod-bench", arguments: &["apiserver"], images: false, needs: &[] },
-    Bench { name: "schedule-e2e", binary: "minipod-bench", arguments: &["schedule-e2e"], images: false, needs: &[] },
+    Bench { name: "podstart", binary: "minipod-bench", arguments: &["podstart"], needs: setup::PODMAN },
+    Bench { name: "footprint", binary: "minipod-bench", arguments: &["footprint"], needs: setup::PODMAN },
+    Bench { name: "density", binary: "minipod-bench", arguments: &["density"], needs: &[] },
+    Bench { name: "access", binary: "minipod-bench", arguments: &["access"], needs: &[] },
+    Bench { name: "login", binary: "minipod-bench", arguments: &["login"], needs: &[] },
+    Bench { name: "up", binary: "minipod-bench", arguments: &["up"], needs: &[] },
+    Bench { name: "failover", binary: "minipod-bench", arguments: &["failover"], needs: &[] },
+    Bench { name: "scheduler", binary: "minipod-scheduler-bench", arguments: &[], needs: &[] },
+    Bench { name: "apiserver", binary: "minipod-bench", arguments: &["apiserver"], needs: &[] },
+    Bench { name: "schedule-e2e", binary: "minipod-bench", arguments: &["schedule-e2e"], needs: &[] },
     // This benchmark compares the store with Debian's etcd, on the file system of the working directory.
-    Bench { name: "store", binary: "minipod-store-bench", arguments: &[], images: false, needs: &[] },
+    Bench { name: "store", binary: "minipod-store-bench", arguments: &[], needs: &[] },
     // This benchmark kills a store with a gigabyte of keys and starts it again.
-    Bench {
-        name: "store-start",
-        binary: "minipod-store-bench",
-        arguments: &["--workloads", "start"],
-        images: false,
-        needs: &[],
-    },
+    Bench { name: "store-start", binary: "minipod-store-bench", arguments: &["--workloads", "start"], needs: &[] },
 ];
 
 /// The benchmarks' names, for the error message about an unknown one.
@@ -53,17 +45,14 @@ pub fn run(name: &str, rest: &[&str]) -> Result<(), String> {
     let bench = BENCHES.iter().find(|bench| bench.name == name).ok_or_else(known)?;
     setup::install(setup::BASE)?;
     setup::install(bench.needs)?;
-    run::step("build for release");
-    // Always build the whole workspace: with fewer packages, cargo would choose other features for the dependencies and
-    // build them again.
-    run::cargo(&["build", "--release", "--workspace", "--bins"])?;
-    if bench.images {
-        images::build_base()?;
-    }
+    dist::build_release(&[bench.binary])?;
+    images::build_base()?;
+    // The benchmarks measure the programs as users have them: stripped, and all daemons in one file.
+    let programs = dist::install_programs(&run::target().join("bench/installed"))?;
     run::step(&format!("measure {name}"));
     let mut command = Command::new(run::release_dir().join(bench.binary));
     command.args(bench.arguments).args(rest).stderr(Stdio::inherit());
-    command.env("MINIPOD_BIN_DIR", run::release_dir()).env("MINIPOD_IMAGES", images::dir());
+    command.env("MINIPOD_BIN_DIR", programs).env("MINIPOD_IMAGES", images::dir());
     let figures = figures(&run::output(&mut command)?)?;
     let widest = figures.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
     for (key, value) in &figures {

@@ -4,9 +4,12 @@
 mod bench;
 mod chaos;
 mod compose;
+mod debian_root;
+mod dist;
 mod docker;
 mod fuzz;
 mod images;
+mod install_test;
 mod lanes;
 mod programs;
 mod run;
@@ -27,6 +30,9 @@ usage: cargo xtask COMMAND
   chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
   chaos --all             every fault with all its seeds; goes on where it was stopped
   upgrade-test            build version 0.1.0 (or take MINIPOD_FIRST_RELEASE_BIN), and upgrade its clusters while pods run
+  dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
+                         (--programs DIR: pack these programs instead, for tests)
+  install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
   bench NAME              run a benchmark on release binaries; without a right NAME it says which there are
@@ -45,6 +51,8 @@ fn main() -> ExitCode {
         ["vm-test", filters @ ..] => vm::test(filters),
         ["chaos", arguments @ ..] => chaos::run(arguments),
         ["upgrade-test"] => upgrade::test(),
+        ["dist", arguments @ ..] => dist::run(arguments),
+        ["install-test"] => install_test::run(),
         ["setup"] => setup::install(setup::BASE).and_then(|()| setup::install(setup::CHAOS)),
         ["images"] => setup::install(setup::BASE).and_then(|()| images::build_all()),
         ["bench", name, rest @ ..] => bench::run(name, rest),

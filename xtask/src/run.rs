@@ -39,6 +39,14 @@ pub fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
     listed.map_err(|e| format!("list {}: {e}", dir.display()))
 }
 
+/// The text of a file.
+///
+/// # Errors
+/// When it cannot be read.
+pub fn read(file: &Path) -> Result<String, String> {
+    std::fs::read_to_string(file).map_err(|e| format!("read {}: {e}", file.display()))
+}
+
 /// Prints the name of a step on standard error.
 pub fn step(text: &str) {
     eprintln!("==> {text}");

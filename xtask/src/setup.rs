@@ -28,13 +28,18 @@ pub const BASE: &[Need] = &[
     need("iproute2", "ip", "a network namespace per node"),
     need("docker-registry", "docker-registry", "the registry of the pull tests"),
     need("skopeo", "skopeo", "fills it"),
+    need("dnsmasq-base", "dnsmasq", "the nameserver of the machines that run docs/install.md"),
     need("nftables", "nft", "the nodes' packet rules"),
     need("iptables", "iptables", "the packet rules of whoever else is on a node"),
     need("runc", "runc", "the runtime that containers are compared with"),
-    need("systemd", "/lib/systemd/systemd", "boots the machines that run docs/install.md"),
-    need("systemd-sysv", "/sbin/reboot", "shuts them down"),
-    need("binutils", "strip", "docs/install.md strips the binaries"),
-    need("ca-certificates", "/etc/ssl/certs/ca-certificates.crt", "docs/install.md installs it on nodes"),
+    need("binutils", "objcopy", "strips the programs of a release"),
+    need("ca-certificates", "/etc/ssl/certs/ca-certificates.crt", "the authorities that nodes trust"),
+];
+
+/// Packages that make a clean Debian.
+pub const DEBOOTSTRAP: &[Need] = &[
+    need("debootstrap", "debootstrap", "makes the machines that run docs/install.md"),
+    need("wget", "wget", "downloads for debootstrap"),
 ];
 
 /// Packages whose daemons Debian starts after installation and at each boot, with their systemd units. The tests start
@@ -174,6 +179,18 @@ pub fn java_package() -> Result<String, String> {
 /// When no package archive can be reached.
 pub fn kernel_package() -> Result<String, String> {
     dependency(KERNEL, ("linux-image-", "-cloud-amd64"))
+}
+
+/// The URL of the archive from which this machine gets Debian's packages.
+///
+/// # Errors
+/// When no package archive can be reached.
+pub fn debian_archive() -> Result<String, String> {
+    with_lists(|| {
+        let listed =
+            run::output(Command::new("apt-get").args(["indextargets", "--format", "$(REPO_URI)", "Label: Debian"]))?;
+        listed.lines().next().map(str::to_owned).ok_or_else(|| "apt knows no archive of Debian".to_owned())
+    })
 }
 
 /// Finds the dependency of `package` whose name starts with `begin` and ends with `end`.

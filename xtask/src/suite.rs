@@ -9,8 +9,19 @@ use std::time::Instant;
 
 /// The test programs of the crate `tests` run twice: with the embedded store, and with `MINIPOD_TEST_STORE=etcd`. The
 /// programs in this list ignore that variable, so they run once. The empty name stands for the library's own tests.
-const WITH_ONE_STORE: &[&str] =
-    &["", "minipod-bench", "floors", "install", "logins", "manual", "secure_etcd", "shutdown", "store", "upgrade"];
+const WITH_ONE_STORE: &[&str] = &[
+    "",
+    "minipod-bench",
+    "floors",
+    "install",
+    "logins",
+    "manual",
+    "secure_etcd",
+    "shutdown",
+    "store",
+    "top",
+    "upgrade",
+];
 
 /// `cargo xtask test [FILTER]`. With a filter, it builds only what the tests need and runs only the matching tests.
 ///

@@ -70,12 +70,11 @@ impl TokenRecord {
         TokenRecord { secret_hash: hash(token), daemon, expires_s, uses, machines: Vec::new() }
     }
 
-    /// Checks that a machine may use the token now, and records the use. Returns the daemon that the token is for, and
-    /// whether the record has changed. A repeated request of the same machine does not change it.
+    /// Checks the token's secret and its time. Returns the daemon that the token is for.
     ///
     /// # Errors
-    /// The reason why the machine may not use it.
-    pub fn take(&mut self, token: &BootstrapToken, machine: &str, now_s: i64) -> Result<(Daemon, bool), &'static str> {
+    /// The reason why the token is invalid.
+    pub fn check(&self, token: &BootstrapToken, now_s: i64) -> Result<Daemon, &'static str> {
         const UNKNOWN: &str = "the join token is not known here; make a new one: minictl token create";
         // The comparison takes the same time wherever the hashes differ, so its duration reveals nothing.
         let differ = self.secret_hash.iter().zip(hash(token)).fold(0, |seen, (own, given)| seen | (own ^ given));
@@ -85,7 +84,16 @@ impl TokenRecord {
         if self.expires_s <= now_s {
             return Err("the join token has expired; make a new one: minictl token create");
         }
-        let daemon = Daemon::parse(&self.daemon).ok_or(UNKNOWN)?;
+        Daemon::parse(&self.daemon).ok_or(UNKNOWN)
+    }
+
+    /// Checks that a machine may use the token now, and records the use. Returns the daemon that the token is for, and
+    /// whether the record has changed. A repeated request of the same machine does not change it.
+    ///
+    /// # Errors
+    /// The reason why the machine may not use it.
+    pub fn take(&mut self, token: &BootstrapToken, machine: &str, now_s: i64) -> Result<(Daemon, bool), &'static str> {
+        let daemon = self.check(token, now_s)?;
         if self.machines.iter().any(|known| known == machine) {
             return Ok((daemon, false));
         }

@@ -10,8 +10,8 @@ use minipod_proto::{
         AcceptNodeRequest, AgentMessage, BindBatchRequest, CopyFrame, CreateJoinTokenRequest, CreateManyRequest,
         CreateRequest, CreateTokenRequest, DeleteRequest, EvictRequest, ExecFrame, ExplainRequest, FitRequest,
         GetRequest, ListRequest, LogsRequest, Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest,
-        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, TimelineRequest, UpdateRequest, WatchRequest,
-        agent_message, copy_frame, exec_frame, port_frame,
+        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, TimelineRequest, UpdateRequest, UsageRequest,
+        WatchRequest, agent_message, copy_frame, exec_frame, port_frame,
     },
 };
 use prost::{DecodeError, Message};
@@ -190,6 +190,12 @@ pub fn needs(path: &str) -> Option<Needs> {
                 let request = TimelineRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "", request.namespace, request.pod)])
             }),
+
+            "Usage/Nodes" => Rights(|_| Ok(vec![Right::new("list", "", "nodes")])),
+            "Usage/Pods" => {
+                Rights(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
+            }
+            "Versions/Get" => Login,
 
             "NodeAccess/Accept" => Rights(|bytes| {
                 let AcceptNodeRequest { node } = AcceptNodeRequest::decode(bytes)?;

@@ -136,6 +136,8 @@ pub struct Cache {
     revision: watch::Sender<i64>,
     /// Why the feed from the store is broken; `None` while it runs.
     trouble: RwLock<Option<String>>,
+    /// See [`Cache::send_watchers_away`].
+    is_left: watch::Sender<bool>,
     pending_writes: Arc<PendingWrites>,
     /// See [`Cache::encryption_changed`].
     encryption: Notify,
@@ -162,6 +164,7 @@ impl Cache {
             state: RwLock::new(State::new(limits)),
             revision: watch::Sender::new(0),
             trouble: RwLock::new(Some("the first list of the store is not done yet".into())),
+            is_left: watch::Sender::new(false),
             pending_writes: Arc::default(),
             encryption: Notify::new(),
             metrics,
@@ -191,7 +194,30 @@ impl Cache {
     }
 
     fn set_trouble(&self, trouble: Option<String>) {
-        *self.trouble.write().unwrap_or_else(PoisonError::into_inner) = trouble;
+        let mut present = self.trouble.write().unwrap_or_else(PoisonError::into_inner);
+        if trouble.is_none() {
+            self.is_left.send_replace(false);
+        }
+        *present = trouble;
+    }
+
+    /// Ends the watches of clients, and refuses new ones until the feed runs again. Otherwise a watcher would not learn
+    /// that the cluster goes on at the other API servers. A server that knows of no other one keeps its watches.
+    pub fn send_watchers_away(&self) {
+        // A server that has restarted may still have the summary of its earlier process, with the same address.
+        let relays: Vec<String> = self.replicas().into_values().map(|seen| seen.relay).collect();
+        // The lock keeps the feed from coming back between the check and the change.
+        let trouble = self.trouble.read().unwrap_or_else(PoisonError::into_inner);
+        if trouble.is_some() && relays.windows(2).any(|pair| pair[0] != pair[1]) {
+            self.is_left.send_replace(true);
+        }
+    }
+
+    /// Waits until the clients' watches must end, see [`Cache::send_watchers_away`]. Returns the error for them.
+    pub async fn until_left(&self) -> ApiError {
+        // This cannot fail: the cache owns the sender.
+        let _ = self.is_left.subscribe().wait_for(|is_left| *is_left).await;
+        ApiError::Unavailable("this API server cannot reach its store: watch at another one".into())
     }
 
     /// Waits until the cache has all changes up to a revision.

@@ -65,10 +65,7 @@ impl Keeper {
     /// Reads this server's files, and compares them with the CA in the store.
     fn step(&self, stored: Option<[u8; 32]>) -> Result<(Step, Option<SharedFiles>), ApiError> {
         self.load()?;
-        let own = match &self.settings.given {
-            Some(given) => Some(given.read()?),
-            None => self.directory().read()?,
-        };
+        let own = self.settings.shared_files()?;
         let own_fingerprint = own.as_ref().map(|own| fingerprint(&own.authority_certificate)).transpose();
         Ok((next_step(own_fingerprint.map_err(PkiError::from)?, stored), own))
     }

@@ -105,8 +105,9 @@ impl Watcher<'_> {
             // While the feed is broken, this server does not hear of contacts at other servers.
             if registry.cache.trouble().is_some() {
                 if broken_since.get_or_insert_with(Instant::now).elapsed() > grace / 2 {
-                    // This makes the agents connect to another API server, which may still reach the store.
+                    // This makes agents and watchers connect to another API server, which may still reach the store.
                     sessions.end_all(Ending::NoStore);
+                    registry.cache.send_watchers_away();
                 }
                 continue;
             }

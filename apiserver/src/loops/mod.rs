@@ -10,6 +10,7 @@
 //! | [`routes`] | keeps the table of routes between the nodes |
 //! | [`events`] | writes Event objects, and deletes old ones |
 //! | [`space`] | checks how full the store is |
+//! | [`snapshots`] | saves snapshots of the store by a schedule |
 //! | [`compaction`] | makes the store drop old history |
 //! | [`health`] | tells the gRPC health service whether this server can serve |
 //! | [`roles`] | writes the default roles, and follows the changes of all roles |
@@ -33,6 +34,7 @@ pub mod namespaces;
 pub mod pki;
 pub mod roles;
 pub mod routes;
+pub mod snapshots;
 pub mod space;
 
 use minipod_daemon::shutdown::Shutdown;

@@ -117,8 +117,8 @@ pub fn removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Resul
 pub fn addition(members: &[StoreMember], wanted: &str, listed: Option<&PeerMembers>) -> Result<Vec<String>, String> {
     let urls = match listed {
         Some(listed) if listed.is_empty() => {
-            return Err("this API server keeps its store alone, where no other member reaches it; to have several members, save a snapshot and \
-                 restore it for each of them (docs/store.md, \"Restoring\")"
+            return Err("an API server adds its own member when it joins: make a token with `minictl token create \
+                 --for=apiserver`, and run `minictl join TOKEN` on the new machine"
                 .to_owned());
         }
         Some(listed) => {
@@ -234,7 +234,7 @@ mod tests {
             ("a b", "d", Some(&listed), Err("\"d\" is not in --peers of the API servers, which has a, b, c")),
             ("a -b", "c", Some(&listed), Err("2 of its 2 members must answer, and b does not")),
             ("a", "b", Some(&listed), Ok("http://b:1")),
-            ("a", "http://b:1", Some(&alone), Err("keeps its store alone")),
+            ("a", "http://b:1", Some(&alone), Err("token create --for=apiserver")),
             ("a b c", "http://d:1", None, Ok("http://d:1")),
             ("a b c", "d", None, Err("write it like http://10.0.0.4:2380")),
             ("a b c", "http://d", None, Err("write it like http://10.0.0.4:2380")),

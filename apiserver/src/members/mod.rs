@@ -2,6 +2,7 @@
 //! embedded in the API servers, or an etcd. It is replicated, and a *member* is one replica.
 
 mod change;
+pub mod growth;
 pub mod peers;
 mod quota;
 
@@ -12,6 +13,7 @@ use std::{
 
 use etcd_client::{ConnectOptions, SnapshotStreaming};
 use futures_util::future::join_all;
+use growth::Growth;
 use minipod_proto::v1;
 use minipod_store::{
     members::Members as PeerMembers,
@@ -68,9 +70,11 @@ impl Etcd {
 
 struct Own {
     store: Remote,
-    /// `--peers`; empty if the store has no other members.
+    /// `--peers`; empty without that flag.
     listed: PeerMembers,
     dialer: Dialer,
+    /// `None` with `--peers`, whose list is fixed.
+    growth: Option<Growth>,
 }
 
 /// The member that this server has asked for its status.
@@ -87,8 +91,30 @@ type Answer = Result<(u64, v1::StoreMemberStatus), String>;
 
 impl Members {
     /// The embedded store of this process. `listed` has all its members.
-    pub fn own(store: Remote, listed: PeerMembers, dialer: Dialer) -> Members {
-        Members(Arc::new(Backend::Own(Box::new(Own { store, listed, dialer }))))
+    pub fn listed(store: Remote, listed: PeerMembers, dialer: Dialer) -> Members {
+        Members(Arc::new(Backend::Own(Box::new(Own { store, listed, dialer, growth: None }))))
+    }
+
+    /// The embedded store of this process, which other API servers can join.
+    pub fn growing(store: Remote, growth: Growth, dialer: Dialer) -> Members {
+        let own = Own { store, listed: PeerMembers::default(), dialer, growth: Some(growth) };
+        Members(Arc::new(Backend::Own(Box::new(own))))
+    }
+
+    /// The part that lets API servers join the store.
+    ///
+    /// # Errors
+    /// The reason why they cannot join this store, with what to do instead.
+    pub fn growth(&self) -> Result<&Growth, &'static str> {
+        match &*self.0 {
+            Backend::Own(own) => own.growth.as_ref().ok_or(
+                "the members of this cluster's store are fixed by --peers (MINIPOD_PEERS); a new API server needs that \
+                 list and a place in it",
+            ),
+            Backend::Etcd(_) => Err(
+                "this cluster's store is an etcd; a new API server needs the same --store (MINIPOD_STORE) as the others",
+            ),
+        }
     }
 
     /// An etcd, at `host:port` addresses.

@@ -129,3 +129,16 @@ pub struct Settings {
     /// More names and addresses for this server's certificate.
     pub names: Vec<String>,
 }
+
+impl Settings {
+    /// Reads the shared files: the named ones, or else those of the directory. `None` if it has none.
+    ///
+    /// # Errors
+    /// When a file cannot be read.
+    pub fn shared_files(&self) -> Result<Option<SharedFiles>, FilesError> {
+        match &self.given {
+            Some(given) => given.read().map(Some),
+            None => Directory(self.dir.clone()).read(),
+        }
+    }
+}

@@ -8,6 +8,7 @@ use super::StartError;
 use crate::{
     auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs},
     cache::Limits,
+    loops::snapshots::Schedule,
     nodes::cidr::ClusterCidr,
     pki,
     pod_security::Level,
@@ -19,9 +20,9 @@ use crate::{
 pub enum StoreAt {
     /// An etcd, or another store with etcd's API, at `host:port` addresses.
     Etcd(Vec<String>),
-    /// An embedded store without other members, in this directory.
+    /// An embedded store in this directory. It begins alone, and other API servers can join it.
     Embedded(PathBuf),
-    /// A member of an embedded store that several API servers form together.
+    /// A member of an embedded store with a fixed list of members.
     Replica(Replica),
 }
 
@@ -38,6 +39,15 @@ pub struct Replica {
     pub listen: SocketAddr,
     /// TLS between members; `None`: plain HTTP.
     pub tls: Option<TlsFiles>,
+}
+
+/// The name and the address that a [`StoreAt::Embedded`] gets when the store has several members.
+#[derive(Debug, Clone, Default)]
+pub struct MemberSettings {
+    /// `None`: the host name.
+    pub name: Option<String>,
+    /// The address on which the member serves the others; `None`: the default.
+    pub listen: Option<SocketAddr>,
 }
 
 impl StoreAt {
@@ -104,6 +114,10 @@ pub struct SecureListen {
 pub struct Config {
     /// The store of the cluster's objects.
     pub store: StoreAt,
+    /// This server as a member of a store that other API servers join.
+    pub member: MemberSettings,
+    /// The snapshots that the server saves by itself, if any.
+    pub snapshots: Option<Schedule>,
     /// The certificates and the login for the store, if it is an etcd.
     pub etcd: EtcdAccess,
     /// How the embedded store is served to clients, if at all.

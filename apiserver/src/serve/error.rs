@@ -34,6 +34,9 @@ pub enum StartError {
         /// The store's error.
         source: minipod_store::service::StoreError,
     },
+    /// The server cannot work as a member that has joined the store.
+    #[error(transparent)]
+    Member(#[from] crate::members::growth::GrowthError),
     /// The TLS configuration for the members of the store is invalid.
     #[error("--peers: {}", minipod_store::replica::run::with_causes(.0))]
     Tls(#[from] TlsError),

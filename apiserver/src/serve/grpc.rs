@@ -10,7 +10,8 @@ use minipod_proto::{
         identities_server::IdentitiesServer, images_server::ImagesServer, inspections_server::InspectionsServer,
         key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, pod_access_server::PodAccessServer,
         relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
-        stores_server::StoresServer, timelines_server::TimelinesServer,
+        stores_server::StoresServer, timelines_server::TimelinesServer, usage_server::UsageServer,
+        versions_server::VersionsServer,
     },
 };
 use tokio::sync::{mpsc, watch};
@@ -40,6 +41,8 @@ use crate::{
         scheduling::SchedulingApi,
         stores::StoresApi,
         timelines::TimelinesApi,
+        usage::UsageApi,
+        versions::VersionsApi,
     },
     tunnels::relay::RelayApi,
 };
@@ -105,12 +108,20 @@ pub fn services(
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(TimelinesServer::new(TimelinesApi::new(registry(), tunnels())));
+    services.add_service(UsageServer::new(UsageApi::new(registry(), tunnels())));
+    services.add_service(VersionsServer::new(VersionsApi));
     services.add_service(NodeAccessServer::new(NodeAccessApi::new(tunnels())));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
     services.add_service(InspectionsServer::new(InspectionsApi::new(registry(), parts.members.clone(), tunnels())));
     services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&parts.keeper))));
     let (access, pki, own) = (Arc::clone(&parts.access), parts.pki.clone(), parts.sessions.identity().clone());
-    services.add_service(IdentitiesServer::new(IdentitiesApi::new(registry(), access, pki, own)));
+    services.add_service(IdentitiesServer::new(IdentitiesApi::new(
+        registry(),
+        access,
+        pki,
+        own,
+        parts.members.clone(),
+    )));
     // A server with a replicated embedded store receives relayed requests at the store's peer address instead.
     if !matches!(config.store, StoreAt::Replica(_)) {
         let relays = RelayApi::new(tunnels(), parts.pki.clone());

@@ -1,16 +1,23 @@
 //! `--join`: a further API server gets the cluster's keys with a join token, before its store starts.
 
+use std::path::Path;
+
 use minipod_client::{Servers, daemon};
 use minipod_identity::{join::JoinToken, tls::fingerprint};
 
-use crate::pki::Directory;
+use super::{Config, StoreAt};
+use crate::{
+    members::growth::{MemberRecord, has_log},
+    pki::Directory,
+};
 
 /// The flags with which an API server joins a cluster.
 #[derive(Debug, clap::Args)]
 #[command(about = None)]
 pub struct JoinFlags {
     /// The token of `minictl token create --for=apiserver`. With it, this server gets the cluster's CA and keys from a
-    /// running API server. It needs the token only once.
+    /// running API server. With --store=embedded and without --peers, it also becomes a member of their store. It needs
+    /// the token only once.
     #[arg(
         long,
         env = "MINIPOD_APISERVER_JOIN",
@@ -25,25 +32,31 @@ pub struct JoinFlags {
 }
 
 impl JoinFlags {
-    /// Writes the cluster's keys into the directory. Does nothing without a token, or if the directory has these keys.
-    /// Waits as long as no API server answers.
+    /// Saves the cluster's keys, and for an embedded store the way to its members. Does nothing without a token, or if
+    /// the server has these keys. Waits as long as no API server answers.
     ///
     /// # Errors
-    /// When the cluster refuses the token, or the directory has the keys of another cluster.
-    pub async fn fetch_keys(&self, directory: &Directory) -> Result<(), String> {
+    /// When the cluster refuses the token, or the data directory belongs to another cluster.
+    pub async fn join_cluster(&self, config: &Config) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let Some(token) = &self.join else { return Ok(()) };
-        let failed = |error: &dyn std::fmt::Display| format!("--join: {error}");
-        if let Some(own) = directory.read().map_err(|error| failed(&error))? {
-            if fingerprint(&own.authority_certificate).ok() == Some(token.authority) {
-                return Ok(());
-            }
-            return Err(format!(
-                "--join: {} has the keys of another cluster; use an empty --data-dir",
-                directory.0.display()
-            ));
+        let directory = Directory(config.pki.dir.clone());
+        let other_cluster =
+            |dir: &Path, what| format!("{} has {what} of another cluster; use an empty --data-dir", dir.display());
+        if let Some(own) = directory.read()? {
+            let is_ours = fingerprint(&own.authority_certificate).ok() == Some(token.authority);
+            return if is_ours { Ok(()) } else { Err(other_cluster(&directory.0, "the keys").into()) };
+        }
+        let store_dir = if let StoreAt::Embedded(dir) = &config.store { Some(dir) } else { None };
+        let record = store_dir.map(|dir| MemberRecord::read(dir)).transpose()?.flatten();
+        if let Some(dir) = store_dir.filter(|dir| record.is_none() && has_log(dir)) {
+            return Err(other_cluster(dir, "the store").into());
         }
         let token = daemon::at_servers(token, self.server.as_ref());
-        let keys = daemon::cluster_keys(&directory.0, &token).await.map_err(|error| failed(&error))?;
-        directory.write(&keys).map_err(|error| failed(&error))
+        let (keys, join_at) = daemon::cluster_keys(&directory.0, &token, store_dir.is_some()).await?;
+        // The record comes first. With the keys alone, the next start would begin a second store for the cluster.
+        if let Some(dir) = store_dir {
+            MemberRecord { join_at, ..record.unwrap_or_default() }.write(dir)?;
+        }
+        Ok(directory.write(&keys)?)
     }
 }

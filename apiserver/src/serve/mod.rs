@@ -31,7 +31,7 @@ use tokio::{
 use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
-pub use config::{Config, Replica, SecureListen, StoreAt, StoreListen};
+pub use config::{Config, MemberSettings, Replica, SecureListen, StoreAt, StoreListen};
 pub use error::{ServeError, StartError};
 pub use etcd_flags::EtcdFlags;
 pub use join::JoinFlags;
@@ -49,7 +49,7 @@ use crate::{
     events::{Queue, Recorder},
     loops::{
         self, accounts, budgets, claims, compaction, contact, events, health, memory, namespaces, pki, roles, routes,
-        space,
+        snapshots, space,
     },
     members::Members,
     nodes::{Identity, RouteTable, Sessions},
@@ -222,6 +222,9 @@ impl Parts {
         loops::spawn(events::run(registry(), queue), shutdown);
         loops::spawn(health::run(reporter, cache()), shutdown);
         loops::spawn(memory::run(), shutdown);
+        if let Some(schedule) = config.snapshots.clone() {
+            loops::spawn(snapshots::run(schedule, Arc::clone(&self.keeper), self.recorder.clone()), shutdown);
+        }
         if let Some(keep) = config.keep_history {
             loops::spawn(compaction::run(storage(), keep), shutdown);
         }

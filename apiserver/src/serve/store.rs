@@ -1,13 +1,17 @@
 //! Opens the store: connects to an etcd, or opens an embedded store and serves it to its other members and clients.
 
-use std::sync::Arc;
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    sync::Arc,
+};
 
 use minipod_daemon::metrics::Registry as Metrics;
 use minipod_proto::v1::{
     key_peers_server::KeyPeersServer, relays_server::RelaysServer, store_peers_server::StorePeersServer,
 };
 use minipod_store::{
-    members::Members as PeerMembers,
+    members::host_and_port,
     metrics::Timed,
     peer::tls::PeerTls,
     remote::Remote,
@@ -19,7 +23,12 @@ use tonic::service::Routes;
 
 use super::{Config, Replica, StartError, StoreAt, StoreListen};
 use crate::{
-    members::{Members, peers::PeersApi},
+    members::{
+        Members,
+        growth::{self, Growth, GrowthError, MemberRecord, Seat},
+        peers::PeersApi,
+    },
+    nodes::Identity,
     pki::PkiSlot,
     storage::{self, Storage},
     tunnels::{
@@ -27,6 +36,9 @@ use crate::{
         relay::{Dialer, RelayApi},
     },
 };
+
+/// The port on which joined members serve each other.
+const DEFAULT_PEER_PORT: u16 = 7660;
 
 /// The store, open or connected.
 pub struct OpenStore {
@@ -46,24 +58,74 @@ pub async fn open(
     (tunnels, pki): (&Arc<Tunnels>, &PkiSlot),
     metrics: &Arc<Metrics>,
 ) -> Result<OpenStore, StartError> {
-    let (store, listed) = match &config.store {
+    let (store, members) = match &config.store {
         StoreAt::Etcd(addresses) => {
             let storage = Storage::connect(addresses, &config.etcd, config.max_txn_ops)?;
             return Ok(OpenStore { storage, members: Members::etcd(addresses, &config.etcd), embedded: None });
         }
-        StoreAt::Embedded(dir) => {
-            let mut options = minipod_store::service::Config::alone(dir.clone());
-            options.client_urls = config.store_listen.iter().map(StoreListen::url).collect();
-            (open_embedded(options, config, metrics).await?, PeerMembers::default())
-        }
+        StoreAt::Embedded(dir) => open_growing(dir, config, dialer, tunnels.identity(), metrics).await?,
         StoreAt::Replica(replica) => {
-            (open_replica(replica, config, dialer.tls.clone(), (tunnels, pki), metrics).await?, replica.members.clone())
+            let store = open_replica(replica, config, dialer.tls.clone(), (tunnels, pki), metrics).await?;
+            let members = Members::listed(own_member(&store).await?, replica.members.clone(), dialer);
+            (store, members)
         }
     };
     let (client, follower) = (store.client(None).await?, store.client(Some(storage::following())).await?);
     let storage = Storage::from_clients(&client, &follower, config.max_txn_ops).with_own(store.transactor());
-    let members = Members::own(own_member(&store).await?, listed, dialer);
     Ok(OpenStore { storage, members, embedded: Some(store) })
+}
+
+/// Opens an embedded store without a fixed list of members: alone, or as a joined member (see [`growth`]).
+async fn open_growing(
+    dir: &Path,
+    config: &Config,
+    dialer: Dialer,
+    identity: &Identity,
+    metrics: &Arc<Metrics>,
+) -> Result<(Store, Members), StartError> {
+    let saved = MemberRecord::read(dir)?;
+    let is_joined = saved.is_some();
+    let seat = seat(dir, saved.unwrap_or_default(), config, identity);
+    let mut options = minipod_store::service::Config::alone(dir.to_owned());
+    options.client_urls = config.store_listen.iter().map(StoreListen::url).collect();
+    options.peer_tls = Some(seat.tls.clone());
+    let mut listener = None;
+    if is_joined {
+        let lost = |what| GrowthError::Lost { dir: dir.to_owned(), what };
+        let MemberRecord { name, url, join_at } = seat.record.clone();
+        if !join_at.is_empty() {
+            options.cluster = Cluster::Join { at: join_at, own_urls: vec![url] };
+        } else if !growth::has_log(dir) {
+            // Without this check the member would begin a second, empty store with the cluster's keys.
+            return Err(lost("log").into());
+        }
+        let keys = config.pki.shared_files().map_err(|error| GrowthError::Certificate(error.to_string()))?;
+        listener = Some(seat.take(&keys.ok_or_else(|| lost("keys"))?.authority_key).await?);
+        (options.name, options.client_urls) = (name, seat.client_urls.clone());
+    }
+    let store = open_embedded(options, config, metrics).await?;
+    let (own, dialer) = (own_member(&store).await?, Dialer { tls: Some(seat.tls.clone()), ..dialer });
+    let members = Members::growing(own.clone(), Growth::new(seat, &store, own, listener), dialer);
+    Ok((store, members))
+}
+
+/// The name and the addresses that this server has as a joined member. Those of its record stay as they are, because
+/// the other members know them.
+fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identity) -> Seat {
+    let own_ip = config.secure.map_or(IpAddr::from([0, 0, 0, 0]), |secure| secure.address.ip());
+    let port = host_and_port(&record.url).map_or(DEFAULT_PEER_PORT, |(_, port)| port);
+    let listen = config.member.listen.unwrap_or(SocketAddr::new(own_ip, port));
+    let api = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
+    if record.url.is_empty() {
+        let has_own_address = !listen.ip().is_unspecified() && config.advertise.is_empty();
+        let host = api.rsplit_once(':').map_or("", |(host, _)| host);
+        record.url =
+            if has_own_address { format!("https://{listen}") } else { format!("https://{host}:{}", listen.port()) };
+        let host_name = || nix::unistd::gethostname().unwrap_or_default().to_string_lossy().to_lowercase();
+        record.name = config.member.name.clone().unwrap_or_else(host_name);
+    }
+    let client_urls = vec![config.store_listen.as_ref().map_or_else(|| format!("https://{api}"), StoreListen::url)];
+    Seat { dir: dir.to_owned(), record, listen, client_urls, tls: PeerTls::unset() }
 }
 
 /// Opens an embedded store, and serves it to clients if the configuration says so.

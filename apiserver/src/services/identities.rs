@@ -38,6 +38,7 @@ use crate::{
     entry::Entry,
     error::ApiError,
     keys,
+    members::Members,
     nodes::Identity,
     pki::{Pki, PkiSlot},
     registry::Registry,
@@ -72,12 +73,13 @@ pub struct IdentitiesApi {
     access: Arc<Access>,
     pki: PkiSlot,
     own: Identity,
+    members: Members,
 }
 
 impl IdentitiesApi {
     /// Makes the service. `own` is the identity of this API server.
-    pub fn new(registry: Arc<Registry>, access: Arc<Access>, pki: PkiSlot, own: Identity) -> IdentitiesApi {
-        IdentitiesApi { registry, access, pki, own }
+    pub fn new(registry: Arc<Registry>, access: Arc<Access>, pki: PkiSlot, own: Identity, members: Members) -> Self {
+        IdentitiesApi { registry, access, pki, own, members }
     }
 
     fn pki(&self) -> Result<Arc<Pki>, Status> {
@@ -98,6 +100,16 @@ impl IdentitiesApi {
             return Err(Status::failed_precondition("no API server has a secure port: --secure-listen is off"));
         }
         Ok(found)
+    }
+
+    /// Says what a token is for, without using it.
+    async fn examine_token(&self, token: &str) -> Result<JoinResponse, Status> {
+        let token: BootstrapToken = token.parse().map_err(|error| refused(&error))?;
+        let (stored, _) = self.registry.storage.get(keys::join_token(&token.id)).await.map_err(ApiError::from)?;
+        let (record, _) = stored.as_ref().map_or_else(Default::default, decoded);
+        let daemon = record.check(&token, self.registry.now().seconds).map_err(|why| refused(&why))?;
+        let no_member_reason = self.members.growth().err().unwrap_or_default().to_owned();
+        Ok(JoinResponse { daemon: daemon.name().to_owned(), no_member_reason, ..JoinResponse::default() })
     }
 
     /// Writes that a machine uses the token. Returns the daemon that the token is for, and the time of issue for its
@@ -197,7 +209,7 @@ impl IdentitiesApi {
         let subject = Subject { name: name.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime };
         let certificate = pki.authority.sign(signing_request, &subject, issued);
         let certificate = certificate.map_err(|error| Status::invalid_argument(format!("signingRequest: {error}")))?;
-        Ok(JoinResponse { certificate, authority: pki.authority.certificate().to_owned(), shared: None })
+        Ok(JoinResponse { certificate, authority: pki.authority.certificate().to_owned(), ..JoinResponse::default() })
     }
 }
 
@@ -372,8 +384,18 @@ impl identities_server::Identities for IdentitiesApi {
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let request = request.into_inner();
-        // Check for the CA first, so that a request that cannot get a certificate does not use up the token.
-        self.pki()?;
+        if request.dry_run {
+            return self.examine_token(&request.token).await.map(Response::new);
+        }
+        // These checks come first, so that a request that cannot succeed does not use up the token.
+        let pki = self.pki()?;
+        let mut growth = None;
+        if request.wants_member {
+            if self.examine_token(&request.token).await?.daemon != Daemon::ApiServer.name() {
+                return Err(refused(&"it is not for an API server; make one: minictl token create --for=apiserver"));
+            }
+            growth = Some(self.members.growth().map_err(Status::failed_precondition)?);
+        }
         let node = format!("system:node:{}", request.name);
         let (daemon, issued) = self.use_token(&request).await?;
         let (user, shared) = match daemon {
@@ -382,7 +404,13 @@ impl identities_server::Identities for IdentitiesApi {
             Daemon::ApiServer => (("system:apiserver", MASTERS), Some(self.pki.shared())),
         };
         let signed = self.sign(&request.signing_request, user, issued)?;
-        Ok(Response::new(JoinResponse { shared, ..signed }))
+        let store_peers = match growth {
+            Some(growth) => growth.admit(&pki.shared.authority_key).await.map_err(|error| {
+                Status::failed_precondition(format!("the API server at {}: {error}", self.own.secure))
+            })?,
+            None => Vec::new(),
+        };
+        Ok(Response::new(JoinResponse { shared, store_peers, ..signed }))
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<JoinResponse>, Status> {

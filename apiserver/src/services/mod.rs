@@ -14,6 +14,8 @@ pub mod scheduling;
 pub mod stores;
 mod streams;
 pub mod timelines;
+pub mod usage;
+pub mod versions;
 pub mod withheld;
 
 pub use crate::wire::REQUEST_LIMIT_BYTES;

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 use crate::{
     auth::{Access, Caller, roles},
     binding::Binder,
-    cache::{Filter, Subscription},
+    cache::{Cache, Filter, Subscription},
     entry::Entry,
     error::ApiError,
     events::Recorder,
@@ -253,6 +253,9 @@ impl ObjectsApi {
                 request.revision
             )));
         }
+        if let Some(error) = futures_util::FutureExt::now_or_never(self.registry.cache.until_left()) {
+            return Err(error);
+        }
         if request.revision == 0 {
             let now = self.registry.storage.revision().await?;
             self.registry.cache.reach(now).await?;
@@ -276,7 +279,7 @@ impl ObjectsApi {
         let after = request.revision + i64::from(request.revision > 0 && Bug::WatchStartsLate.is_planted());
         let subscription = cache.completely(kind, &request.namespace, || cache.subscribe(kind, filter, after))??;
         let (sender, receiver) = mpsc::channel(READY_EVENTS);
-        tokio::spawn(forward(kind, subscription, sender));
+        tokio::spawn(forward(kind, Arc::clone(cache), subscription, sender));
         Ok(ReceiverStream::new(receiver))
     }
 }
@@ -302,18 +305,25 @@ fn created(stored: Result<Stored, ApiError>) -> CreateResult {
     }
 }
 
-async fn forward(kind: Kind, mut subscription: Subscription, out: mpsc::Sender<Result<EncodedEvent, Status>>) {
+async fn forward(
+    kind: Kind,
+    cache: Arc<Cache>,
+    mut subscription: Subscription,
+    out: mpsc::Sender<Result<EncodedEvent, Status>>,
+) {
+    let mut left = std::pin::pin!(cache.until_left());
     loop {
-        // Both arms are cancel safe. The second one ends the watch of a closed connection even if there are no events.
+        // All arms are cancel safe. The second one ends the watch of a closed connection even if there are no events.
         let next = tokio::select! {
-            next = subscription.next() => next,
+            next = subscription.next() => next.map_err(ApiError::from),
             () = out.closed() => return,
+            error = &mut left => Err(error),
         };
         let deliveries = match next {
             Ok(deliveries) => deliveries,
-            Err(cut) => {
+            Err(error) => {
                 // This fails if the client is gone, which is no problem.
-                let _ = out.send(Err(ApiError::from(cut).into())).await;
+                let _ = out.send(Err(error.into())).await;
                 return;
             }
         };

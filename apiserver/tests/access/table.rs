@@ -67,6 +67,7 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
             let nominees = vec![with!(preempt_request::Nominee { namespace })];
             with!(PreemptRequest { victims, nominees }).encode_to_vec()
         }
+        "Usage/Pods" => with!(UsageRequest { namespace }).encode_to_vec(),
         "Timelines/Get" => with!(TimelineRequest { namespace }).encode_to_vec(),
         "Explaining/Explain" => with!(ExplainRequest { namespace }).encode_to_vec(),
         "Explaining/Fit" => with!(FitRequest { pods: vec![with!(Pod { metadata })] }).encode_to_vec(),

@@ -141,6 +141,8 @@ pub struct Server {
 
 pub fn config(etcd: &Etcd) -> Config {
     Config {
+        member: Default::default(),
+        snapshots: None,
         store: StoreAt::Etcd(vec![etcd.address()]),
         etcd: Default::default(),
         store_listen: None,

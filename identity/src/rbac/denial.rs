@@ -22,16 +22,21 @@ pub(super) fn request(policy: &Policy, request: &Request) -> String {
     };
     let action =
         format!("{} {} {scope}", quote_if_needed(request.verb), quote_if_needed(&qualified(request.group, &resource)));
-    let allows = |role: &&IndexedRole| role.allows(request, &resource, number);
-    let roles = policy.roles_in(request.namespace).filter(allows).collect();
+    let roles = policy.roles_in(request.namespace);
+    let roles = roles.filter(|role| is_for_users(role) && role.allows(request, &resource, number)).collect();
     sentence(request.user, &action, request.namespace, roles)
 }
 
 /// Why a request for a path was denied.
 pub(super) fn path(policy: &Policy, request: &PathRequest) -> String {
     let action = format!("{} the path {:?}", quote_if_needed(request.verb), request.path);
-    let roles = policy.roles_in("").filter(|role| role.allows_path(request.verb, request.path)).collect();
-    sentence(request.user, &action, "", roles)
+    let roles = policy.roles_in("").filter(|role| is_for_users(role) && role.allows_path(request.verb, request.path));
+    sentence(request.user, &action, "", roles.collect())
+}
+
+/// Whether a reason may suggest this role. The `system:` roles are meant for the cluster's components.
+fn is_for_users(role: &IndexedRole) -> bool {
+    !role.name.starts_with("system:")
 }
 
 /// The caller in words.
@@ -50,9 +55,7 @@ fn sentence(user: &User, action: &str, namespace: &str, mut roles: Vec<&IndexedR
     if user.node_name().is_some() {
         return format!("{denied}: a node may use its own objects, its pods, and what its pods refer to");
     }
-    // The message suggests no `system:` roles, because they are meant for the cluster's components.
-    roles.retain(|role| !role.name.starts_with("system:"));
-    roles.sort_by_cached_key(|role| breadth(&role.rules));
+    roles.sort_by_key(|role| role.breadth);
     let Some(smallest) = roles.first().copied() else { return format!("{denied}; no role allows it") };
     let more = roles.len().saturating_sub(MAX_ROLES);
     roles.truncate(MAX_ROLES);
@@ -62,7 +65,7 @@ fn sentence(user: &User, action: &str, namespace: &str, mut roles: Vec<&IndexedR
         names.push(format!("{more} more").into());
     }
     let names = match names.as_slice() {
-        [name] if breadth(&smallest.rules) == u64::MAX => format!("the role {name} allows it, and everything else"),
+        [name] if smallest.breadth == u64::MAX => format!("the role {name} allows it, and everything else"),
         [name] => format!("the role {name} allows it"),
         [first @ .., last] => format!("the roles {} and {last} allow it", first.join(", ")),
         [] => String::new(),
@@ -85,7 +88,7 @@ fn command(user: &User, namespace: &str, role: &IndexedRole) -> String {
 }
 
 /// A measure of how much rules allow. `u64::MAX` stands for everything.
-fn breadth(rules: &[PolicyRule]) -> u64 {
+pub(super) fn breadth(rules: &[PolicyRule]) -> u64 {
     // A `*` counts as this many entries, which is more than a rule usually lists.
     const WILDCARD_WEIGHT: u64 = 1000;
     let all = |list: &[String]| list.iter().any(|word| word == ALL);

@@ -81,6 +81,8 @@ pub(super) struct IndexedRole {
     pub namespace: String,
     pub name: String,
     pub rules: Vec<PolicyRule>,
+    /// How much the role allows, see [`denial::breadth`].
+    pub breadth: u64,
     /// Sorted pairs: a number from `Policy::resources`, and the index of a rule that names this resource.
     by_resource: Vec<(u32, usize)>,
     /// The indices of the rules whose resources include `*` or `*/SUBRESOURCE`.
@@ -234,6 +236,7 @@ impl Policy {
         self.roles.push(IndexedRole {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
+            breadth: denial::breadth(&rules),
             rules,
             by_resource,
             wildcards,

@@ -1,13 +1,16 @@
 //! The list of all commands. [`main`] parses the command line and calls the command.
 //!
 //! A new command needs a variant of [`Command`], whose comment is the help text, a line in [`run`], and a file in
-//! `commands`.
+//! `commands`. It also needs a group in `help.rs` and an example in `examples.txt`.
 
+mod complete;
+mod help;
 mod switches;
 #[cfg(test)]
 mod tests;
 mod tips;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
@@ -35,6 +38,7 @@ use crate::commands::exec::{self, ExecArgs};
 use crate::commands::fit::{self, FitArgs};
 use crate::commands::get::{self, GetArgs};
 use crate::commands::image::{self, ImageCommand};
+use crate::commands::init::{self, InitArgs};
 use crate::commands::join::{self, JoinArgs};
 use crate::commands::label::{self, LabelArgs};
 use crate::commands::logs::{self, LogsArgs};
@@ -48,7 +52,9 @@ use crate::commands::secrets::{self, SecretsCommand};
 use crate::commands::store::{self, StoreCommand};
 use crate::commands::timeline::{self, TimelineArgs};
 use crate::commands::token::{self, TokenCommand};
+use crate::commands::top::{self, TopCommand};
 use crate::commands::uncordon;
+use crate::commands::uninstall::{self, UninstallArgs};
 use crate::commands::up::{self, UpArgs};
 use crate::commands::version::{self, VersionArgs};
 use crate::commands::wait::{self, WaitArgs};
@@ -60,7 +66,7 @@ use crate::targets::TargetArgs;
 
 /// minictl: pods on a cluster of Linux machines.
 #[derive(Debug, Parser)]
-#[command(name = "minictl", version, propagate_version = true)]
+#[command(name = "minictl", version = minipod_daemon::version::full(), propagate_version = true)]
 struct Cli {
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -98,6 +104,9 @@ enum Command {
     Why(WhyArgs),
     /// Show how long each stage of a pod's start took, in milliseconds.
     Timeline(TimelineArgs),
+    /// Show how much CPU and memory pods or nodes use now.
+    #[command(subcommand)]
+    Top(TopCommand),
     /// Show on which nodes pods would run, without creating them.
     Fit(FitArgs),
     /// Change CPU and memory of a running pod's container, without a restart unless its resizePolicy asks for one.
@@ -137,8 +146,12 @@ enum Command {
     /// Make, list and delete the tokens with which machines join the cluster.
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Get the login of this machine's node agent with a join token.
+    /// Begin a cluster: start API server, scheduler and node as services of this machine (needs root).
+    Init(InitArgs),
+    /// Make this machine a node or a further API server of a cluster, with a join token (needs root).
     Join(JoinArgs),
+    /// Remove minipod from this machine, with its pods and its data (needs root).
+    Uninstall(UninstallArgs),
     /// The configuration file with its contexts.
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -156,16 +169,33 @@ enum Command {
     Down(DownArgs),
     /// Start a cluster on this machine, show with examples what pods can do, and remove everything (needs root).
     Demo(DemoArgs),
-    /// Print the versions of minictl and of the nodes.
+    /// Print the versions of minictl, of the API server and of the nodes.
     Version(VersionArgs),
     /// Print a completion script: source <(minictl completion bash).
     Completion(CompletionArgs),
 }
 
+/// The definition of the command line, with the examples of all commands.
+#[must_use]
+pub fn command() -> clap::Command {
+    help::with_examples(Cli::command())
+}
+
 /// Parses the command line and runs the command. Prints an error with a hint.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli: Cli = match switches::parse(std::env::args_os().collect()) {
+    main_with(std::env::args_os().collect())
+}
+
+/// As [`main`], for this command line.
+#[must_use]
+pub fn main_with(words: Vec<OsString>) -> ExitCode {
+    if complete::answer_shell(Cli::command, &words) {
+        return ExitCode::SUCCESS;
+    }
+    // Examples and groups are needed only for the help, which clap returns as an error.
+    let parsed = switches::parse(Cli::command(), words.clone());
+    let cli: Cli = match parsed.or_else(|_| switches::parse(help::with_groups(command()), words.clone())) {
         Ok(cli) => cli,
         Err(mut error) => {
             tips::add(&mut error);
@@ -181,7 +211,7 @@ pub fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let result = runtime.block_on(run(cli));
+    let result = runtime.block_on(run(cli, words.first()));
     // minictl must not wait for a thread that still reads standard input.
     runtime.shutdown_background();
     match result {
@@ -193,7 +223,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-async fn run(cli: Cli) -> Result<(), CliError> {
+/// `called` is the name or the path by which the user has called minictl.
+async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
     let args = &cli.connection;
     let connect = || connection::open(args);
     match &cli.command {
@@ -211,6 +242,7 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Command::Describe(options) => describe::run(&connect()?, options).await,
         Command::Why(options) => why::run(&connect()?, options).await,
         Command::Timeline(options) => timeline::run(&connect()?, options).await,
+        Command::Top(command) => top::run(&connect()?, command).await,
         Command::Fit(options) => fit::run(&connect()?, options).await,
         Command::Resize(options) => resize::run(&connect()?, options).await,
         Command::Delete(options) => delete::run(&connect()?, options).await,
@@ -230,14 +262,16 @@ async fn run(cli: Cli) -> Result<(), CliError> {
         Command::Token(command) => token::run(&connect()?, command).await,
         Command::Secrets(command) => secrets::run(&connect()?, command).await,
         Command::Check(options) => check::run(&connect()?, options).await,
-        Command::Join(options) => join::run(options).await,
         // These commands work without an API server, or at least some of their subcommands do.
         Command::Config(command) => config::run(args, command),
         Command::Store(command) => store::run(args, command).await,
         Command::Version(options) => version::run(args, options).await,
+        Command::Init(options) => init::run(options).await,
+        Command::Join(options) => join::run(options).await,
+        Command::Uninstall(options) => uninstall::run(options),
         Command::Up(options) => up::run(options).await,
         Command::Down(options) => down::run(options),
         Command::Demo(options) => demo::run(options).await,
-        Command::Completion(options) => completion::run(options, Cli::command()),
+        Command::Completion(options) => completion::run(options, called),
     }
 }

@@ -2,15 +2,15 @@
 
 use std::ffi::OsString;
 
-use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Command, FromArgMatches};
 
 /// Parses a command line in which a switch may have the value `true` or `false`. clap refuses such a value, so this
 /// function rewrites the switch without one and parses again.
-pub fn parse<T: Parser>(mut words: Vec<OsString>) -> Result<T, clap::Error> {
+pub fn parse<T: FromArgMatches>(mut command: Command, mut words: Vec<OsString>) -> Result<T, clap::Error> {
     loop {
-        let error = match T::try_parse_from(&words) {
-            Ok(parsed) => return Ok(parsed),
+        let error = match command.try_get_matches_from_mut(&words) {
+            Ok(matches) => return T::from_arg_matches(&matches).map_err(|error| error.format(&mut command)),
             Err(error) => error,
         };
         let Some((index, plain)) = switch_with_value(&words, &error) else { return Err(error) };

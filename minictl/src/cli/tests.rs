@@ -64,7 +64,7 @@ fn a_switch_may_have_a_value() {
         ("a --tail=true", None),
     ] {
         let words = ["minictl", "logs"].into_iter().chain(words.split(' ')).map(OsString::from);
-        let found = match switches::parse(words.collect()).map(|cli: Cli| cli.command) {
+        let found = match switches::parse(Cli::command(), words.collect()).map(|cli: Cli| cli.command) {
             Ok(Command::Logs(options)) => Some((options.all_containers, options.prefix)),
             _ => None,
         };
@@ -92,4 +92,32 @@ fn a_command_of_another_tool_gets_a_tip() {
     let mut error = Cli::try_parse_from(["minictl", "ps"]).expect_err("no command of minictl");
     super::tips::add(&mut error);
     assert!(error.to_string().contains("tip: to list pods: minictl get pods"), "{error}");
+}
+
+/// The names of all commands that have no subcommands, such as `top pods`.
+fn leaves(command: &clap::Command, path: &str) -> Vec<String> {
+    let below = command.get_subcommands().flat_map(|sub| leaves(sub, format!("{path} {}", sub.get_name()).trim()));
+    if command.has_subcommands() { below.collect() } else { vec![path.to_owned()] }
+}
+
+#[test]
+fn each_command_has_examples_that_minictl_accepts() {
+    let token = format!("abcdef.0123456789abcdef:{}@10.0.0.1:6443", "0".repeat(64));
+    let mut all = leaves(&Cli::command(), "");
+    all.retain(|path| help::examples_of(path).next().is_none());
+    assert!(all.is_empty(), "examples.txt has no line for {all:?}");
+    for (_, example) in help::examples_of("") {
+        let words = example.split(" |").next().unwrap_or_default().replace("TOKEN", &token).replace('\'', "");
+        let parsed = switches::parse::<Cli>(Cli::command(), words.split(' ').map(OsString::from).collect());
+        assert!(parsed.is_ok(), "{example}: {}", parsed.expect_err("refused"));
+    }
+}
+
+#[test]
+fn the_help_has_each_command_in_one_group() {
+    let help = help::with_groups(command()).render_help().to_string();
+    for name in Cli::command().get_subcommands().map(clap::Command::get_name) {
+        assert_eq!(help.lines().filter(|line| line.starts_with(&format!("  {name}  "))).count(), 1, "{name}: {help}");
+    }
+    assert!(help.contains("Find a fault:") && help.contains("Exit codes:") && help.contains("--kubeconfig"), "{help}");
 }

@@ -3,10 +3,9 @@
 use clap::error::{ContextKind, ContextValue};
 
 /// An unknown command, and the tip for it.
-const TIPS: [(&str, &str); 5] = [
+const TIPS: [(&str, &str); 4] = [
     ("ps", "to list pods: minictl get pods"),
     ("rm", "to remove a pod: minictl delete pod NAME"),
-    ("top", "minipod does not measure the use of CPU and memory; to see requests: minictl describe node NAME"),
     ("explain", "the fields are those of Kubernetes; to check a manifest: minictl apply --dry-run -f FILE"),
     ("api-resources", "docs/kubernetes-differences.md lists the kinds"),
 ];

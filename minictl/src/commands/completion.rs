@@ -1,9 +1,17 @@
-//! `completion`: prints a completion script for a shell.
+//! `completion`: prints a completion script for a shell. The script asks minictl for each completion, see
+//! `cli/complete.rs`.
+
+use std::ffi::OsString;
+use std::path::Path;
 
 use clap::Args;
+use clap_complete::env::Shells;
 
-use crate::console::print;
+use crate::console::print_bytes;
 use crate::error::CliError;
+
+/// The script sets this variable to the shell's name when it asks for completions.
+pub const VARIABLE: &str = "MINICTL_COMPLETE";
 
 #[derive(Debug, Args)]
 pub struct CompletionArgs {
@@ -11,9 +19,18 @@ pub struct CompletionArgs {
     pub shell: clap_complete::Shell,
 }
 
-/// Prints the script for `command`, the definition of minictl's command line.
-pub fn run(options: &CompletionArgs, mut command: clap::Command) -> Result<(), CliError> {
+/// Prints the script. `called` is the name or the path by which the user has called minictl.
+pub fn run(options: &CompletionArgs, called: Option<&OsString>) -> Result<(), CliError> {
+    // A minictl outside of PATH must be found from every working directory.
+    let path = called
+        .map(Path::new)
+        .filter(|path| path.components().count() > 1)
+        .and_then(|path| std::path::absolute(path).ok());
+    let program = path.map_or_else(|| "minictl".to_owned(), |path| path.display().to_string());
+    let (shells, name) = (Shells::builtins(), options.shell.to_string());
+    let shell =
+        shells.completer(&name).ok_or_else(|| CliError::usage(format!("there is no script for {name}"), "use bash"))?;
     let mut script = Vec::new();
-    clap_complete::generate(options.shell, &mut command, "minictl", &mut script);
-    print(&String::from_utf8_lossy(&script))
+    shell.write_registration(VARIABLE, "minictl", "minictl", &program, &mut script).map_err(CliError::output)?;
+    print_bytes(&script)
 }

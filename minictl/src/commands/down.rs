@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 
 use clap::Args;
 
-use crate::console::{print, print_stderr};
+use crate::console::{self, print, print_stderr};
 use crate::error::CliError;
 use crate::local::{self, KnownCluster};
 
@@ -17,6 +17,9 @@ pub struct DownArgs {
     /// End all clusters without asking.
     #[arg(long, conflicts_with = "clusters")]
     pub all: bool,
+    /// Also delete the data of named clusters that `up --keep-data` has started.
+    #[arg(long, requires = "clusters")]
+    pub delete_data: bool,
 }
 
 /// Ends the named clusters. Without a name it ends every cluster that no running process owns, and removes the remains
@@ -30,8 +33,14 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
         named.sort_by_key(|cluster| cluster.number);
         named.dedup();
         return named.into_iter().try_for_each(|cluster| {
-            local::remove_one(cluster.number)?;
-            print(&format!("cluster {} is down\n", label(cluster)))
+            if options.delete_data {
+                local::delete_data(cluster.number)?
+            } else {
+                local::remove_one(cluster.number)?
+            }
+            print(&format!("cluster {} is down\n", label(cluster)))?;
+            note_data(cluster);
+            Ok(())
         });
     }
     let kept: Vec<&KnownCluster> = known.iter().filter(|known| known.is_kept()).collect();
@@ -43,7 +52,19 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
     if removed.is_empty() {
         print_stderr!("there is no cluster to end");
     }
-    removed.into_iter().try_for_each(|number| print(&format!("cluster {number} is down\n")))
+    removed.iter().try_for_each(|number| print(&format!("cluster {number} is down\n")))?;
+    known.iter().for_each(note_data);
+    Ok(())
+}
+
+/// Tells the user if a cluster's data is still there.
+fn note_data(cluster: &KnownCluster) {
+    if cluster.keeps_data() {
+        let name = &cluster.name;
+        print_stderr!(
+            "the data of {name} stays: `minictl up --name {name}` uses it, `minictl down {name} --delete-data` deletes it"
+        );
+    }
 }
 
 /// Whether `down` without a name asks before it ends this many clusters. It asks only on a terminal, not in a script.
@@ -55,7 +76,7 @@ fn asks_first(options: &DownArgs, clusters: usize, has_person: bool) -> bool {
 fn find<'a>(known: &'a [KnownCluster], name: &str) -> Result<&'a KnownCluster, CliError> {
     let found = known.iter().find(|known| (!name.is_empty() && known.name == name) || known.number.to_string() == name);
     found.ok_or_else(|| {
-        let kept: Vec<String> = known.iter().filter(|known| known.is_kept()).map(label).collect();
+        let kept: Vec<String> = known.iter().filter(|known| known.is_kept() || known.keeps_data()).map(label).collect();
         let hint = if kept.is_empty() { "there is none".to_owned() } else { format!("there is: {}", kept.join(", ")) };
         CliError::usage(format!("this machine has no cluster {name:?}"), hint)
     })
@@ -72,9 +93,7 @@ fn confirm(kept: &[&KnownCluster]) -> bool {
     for cluster in kept {
         print_stderr!("  {} at {}", label(cluster), cluster.server);
     }
-    print_stderr!("End all of them? [y/N] (to end one: minictl down NAME)");
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim(), "y" | "Y" | "yes")
+    console::confirm("End all of them? [y/N] (to end one: minictl down NAME)")
 }
 
 #[cfg(test)]
@@ -101,7 +120,7 @@ mod tests {
         for (all, clusters, has_person, asks) in
             [(false, 2, true, true), (false, 1, true, false), (false, 2, false, false), (true, 2, true, false)]
         {
-            let options = DownArgs { clusters: Vec::new(), all };
+            let options = DownArgs { clusters: Vec::new(), all, delete_data: false };
             assert_eq!(asks_first(&options, clusters, has_person), asks, "all: {all}, {clusters}, {has_person}");
         }
     }

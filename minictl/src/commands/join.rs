@@ -1,42 +1,164 @@
-//! `join`: gets the login of a new node with a join token.
+//! `join`: makes this machine a part of a cluster. The token says which part: a node, an API server or a scheduler.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use minipod_client::daemon::DaemonLogin;
+use minipod_client::daemon::{self, DaemonLogin};
+use minipod_client::{Client, LOCAL_ADMIN};
+use minipod_identity::cluster_keys::AUTHORITY_CERTIFICATE;
 use minipod_identity::join::JoinToken;
+use minipod_identity::tls::fingerprint;
+use minipod_proto::Kind;
+use minipod_proto::v1::Node;
 
-use crate::console::print;
+use crate::connection::{self, ConnectionArgs};
+use crate::console::{print, print_stderr};
 use crate::error::CliError;
+use crate::services::options::OptionsFile;
+use crate::services::{DATA_DIR, Service};
+
+const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
 #[derive(Debug, Args)]
 pub struct JoinArgs {
     /// The token that `minictl token create` has printed.
     token: JoinToken,
-    /// The node's name [default: the host name].
-    #[arg(long, value_name = "NAME")]
-    name: Option<String>,
-    /// The agent's --data-dir. The login is the file node.conf there.
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/minipod")]
-    data_dir: PathBuf,
+    #[command(flatten)]
+    machine: MachineArgs,
+    /// Only write a node's login into this --data-dir of its agent, and start no service.
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
 }
 
-/// Writes the login of the machine's node agent.
+/// The options that `init` has too.
+#[derive(Debug, Args)]
+pub struct MachineArgs {
+    /// The name of the node or of the store's member [default: the host name].
+    #[arg(long, value_name = "NAME", value_parser = machine_name)]
+    pub name: Option<String>,
+}
+
+fn machine_name(text: &str) -> Result<String, String> {
+    Kind::Node.check_name(text).map(|()| text.to_owned()).map_err(|problem| problem.to_string())
+}
+
+/// Asks the cluster what the token is for, and starts that service.
 pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
-    let name = match &options.name {
-        Some(name) => name.clone(),
-        None => std::fs::read_to_string("/proc/sys/kernel/hostname")
-            .map_err(CliError::file("read", "/proc/sys/kernel/hostname"))?
-            .trim()
-            .to_lowercase(),
+    let JoinArgs { token, machine, data_dir } = options;
+    let examined = daemon::examine(token).await?;
+    match (examined.daemon.as_str(), data_dir) {
+        ("node", None) if Service::Agent.is_installed() => join_as_node(token, machine).await,
+        ("node", dir) => {
+            let (name, login) =
+                (name_or_host(machine.name.clone())?, dir.as_deref().unwrap_or(Path::new(DATA_DIR)).join("node.conf"));
+            DaemonLogin::join(&login, token, &name).await?;
+            print(&format!(
+                "node {name:?} has its login in {}; now start its agent: minipod-nodeagent\n",
+                login.display()
+            ))
+        }
+        ("apiserver", None) => join_as_server(token, machine, examined.no_member_reason).await,
+        ("scheduler", None) => join_as_scheduler(token).await,
+        (other, _) => {
+            Err(CliError::usage(format!("the token is for {other:?}"), "--data-dir needs a token for a node"))
+        }
+    }
+}
+
+fn name_or_host(name: Option<String>) -> Result<String, CliError> {
+    let host = || std::fs::read_to_string(HOST_NAME).map_err(CliError::file("read", HOST_NAME));
+    name.map_or_else(|| Ok(host()?.trim().to_lowercase()), Ok)
+}
+
+/// The file with the login of this machine's agent.
+pub fn node_login(options: &OptionsFile) -> PathBuf {
+    let in_data_dir =
+        || Path::new(&options.flag("--data-dir").unwrap_or_else(|| DATA_DIR.to_owned())).join("node.conf");
+    options.flag("--kubeconfig").map_or_else(in_data_dir, PathBuf::from)
+}
+
+/// The file with the administrator's login, which this machine's API server writes.
+pub fn admin_login(options: &OptionsFile) -> PathBuf {
+    options.get("MINIPOD_DATA_DIR").map_or_else(|| LOCAL_ADMIN.into(), |dir| Path::new(&dir).join("pki/admin.conf"))
+}
+
+/// A client with the login of a kubeconfig file.
+pub fn client_of(login: &Path) -> Result<Client, String> {
+    let args = ConnectionArgs { kubeconfig: Some(login.to_owned()), ..ConnectionArgs::default() };
+    connection::open(&args).map(|connection| connection.client).map_err(|error| error.sentence())
+}
+
+/// Gets the node's login, starts the agent, and waits until the node is ready.
+pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<(), CliError> {
+    Service::Agent.require()?;
+    let mut options = OptionsFile::read(Service::Agent)?;
+    let of_flags = options.flag("--name");
+    if let Some((flag, wanted)) = of_flags.as_ref().zip(machine.name.as_ref()).filter(|(flag, wanted)| flag != wanted) {
+        let message = format!("--name {wanted}: MINIPOD_FLAGS in /etc/minipod/nodeagent.env names the node {flag}");
+        return Err(CliError::usage(message, "remove one of the two names"));
+    }
+    let name = name_or_host(machine.name.clone().or(of_flags).or_else(|| options.get("MINIPOD_NODE_NAME")))?;
+    let login = node_login(&options);
+    DaemonLogin::join(&login, token, &name).await?;
+    // The certificate has the name, so the node must keep it when the host name changes.
+    options.set("MINIPOD_NODE_NAME", &name);
+    options.save()?;
+    Service::Agent.start()?;
+    let is_ready = async || {
+        let node: Node = client_of(&login)?.get("", &name).await.map_err(|error| error.to_string())?;
+        let why = node.condition("Ready").map_or("it has not reported yet", |ready| &ready.message);
+        if node.is_ready() { Ok(()) } else { Err(format!("node {name} is not ready: {why}")) }
     };
-    let path = options.data_dir.join("node.conf");
-    let joined = DaemonLogin::join(&path, &options.token, &name).await;
-    joined.map_err(|error| {
-        CliError::usage(error.to_string(), "ask the cluster's administrator for a new token: minictl token create")
-    })?;
-    print(&format!(
-        "node {name:?} has its login in {}; now start or restart its agent: minipod-nodeagent\n",
-        path.display()
-    ))
+    Service::Agent.wait(is_ready).await?;
+    print(&format!("node {name} is ready\n"))
+}
+
+/// Starts an API server and a scheduler, and waits until the server's member of the store votes. `no_member_reason` is
+/// the cluster's answer to whether its store takes new members.
+async fn join_as_server(token: &JoinToken, machine: &MachineArgs, no_member_reason: String) -> Result<(), CliError> {
+    Service::ApiServer.require()?;
+    let mut options = OptionsFile::read(Service::ApiServer)?;
+    let is_embedded = options.get("MINIPOD_STORE").is_none_or(|store| store == "embedded");
+    let is_new_member = is_embedded && options.get("MINIPOD_PEERS").is_none();
+    if is_new_member && !no_member_reason.is_empty() {
+        return Err(CliError::usage(
+            no_member_reason,
+            "set that variable in /etc/minipod/apiserver.env, and join again",
+        ));
+    }
+    let login = admin_login(&options);
+    let own_authority = std::fs::read_to_string(login.with_file_name(AUTHORITY_CERTIFICATE));
+    if own_authority.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
+        let message = "this machine has the API server of another cluster";
+        return Err(CliError::usage(message, "remove it with its data, and install minipod again: minictl uninstall"));
+    }
+    let name = name_or_host(machine.name.clone().or_else(|| options.get("MINIPOD_NAME")))?;
+    options.set("MINIPOD_APISERVER_JOIN", &token.to_string());
+    options.set("MINIPOD_NAME", &name);
+    options.save()?;
+    Service::ApiServer.start()?;
+    let count_voters = async || {
+        let members = client_of(&login)?.store_status().await.map_err(|error| error.to_string())?.members;
+        let voters: Vec<_> = members.iter().filter(|member| !member.is_learner).collect();
+        let has_vote = !is_embedded || voters.iter().any(|member| member.name == name);
+        if has_vote { Ok(voters.len()) } else { Err(format!("member {name} of the store does not vote yet")) }
+    };
+    let voters = Service::ApiServer.wait(count_voters).await?;
+    Service::Scheduler.start()?;
+    print(&format!("API server {name} has joined; its store has {voters} members\n"))?;
+    if is_embedded && voters == 2 {
+        print_stderr!("warning: the cluster stops when one of two API servers fails; let a third one join");
+    }
+    Ok(())
+}
+
+async fn join_as_scheduler(token: &JoinToken) -> Result<(), CliError> {
+    Service::Scheduler.require()?;
+    let mut options = OptionsFile::read(Service::Scheduler)?;
+    let login = options.get("MINIPOD_KUBECONFIG").unwrap_or_else(|| format!("{DATA_DIR}/scheduler.conf"));
+    DaemonLogin::join(Path::new(&login), token, "").await?;
+    options.set("MINIPOD_KUBECONFIG", &login);
+    options.save()?;
+    Service::Scheduler.start()?;
+    print("the scheduler has joined\n")
 }

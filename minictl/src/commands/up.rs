@@ -7,9 +7,10 @@ use minipod_client::Client;
 use minipod_proto::v1::ImageLoadStart;
 
 use super::image;
+use crate::built_in;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
-use crate::local::{LocalCluster, NodeOptions, Options, Store};
+use crate::local::{self, LocalCluster, NodeOptions, Options, Store};
 
 /// The resources of a node if the user names none.
 const RESOURCES: &str = "cpu=4,memory=2Gi";
@@ -35,9 +36,16 @@ pub struct UpArgs {
     /// The store for the cluster's objects.
     #[arg(long, value_enum, default_value = "embedded")]
     pub store: StoreArg,
-    /// A directory of image archives (*.tar) to load.
+    /// A directory of image archives (*.tar) to load [default: the built-in images busybox and toolbox].
     #[arg(long, value_name = "DIR")]
     pub images: Option<PathBuf>,
+    /// Keep objects, images and volumes when the cluster ends or the machine reboots. `up` with the same --name goes on
+    /// with them. Without --name, the name is default.
+    #[arg(long)]
+    pub keep_data: bool,
+    /// Let the nodes reach only this machine, and leave its packet rules and its forwarding alone.
+    #[arg(long)]
+    pub isolated: bool,
 }
 
 /// A name begins with a letter, because `minictl down` also accepts numbers.
@@ -67,7 +75,9 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
         StoreArg::Embedded => Store::Embedded,
     };
     let cluster = Options {
-        name: options.name.clone().unwrap_or_default(),
+        name: options.name.clone().or_else(|| options.keep_data.then(|| "default".to_owned())).unwrap_or_default(),
+        keeps_data: options.keep_data,
+        has_uplink: !options.isolated,
         apiservers: options.apiservers.into(),
         schedulers: options.schedulers,
         store,
@@ -84,33 +94,43 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
         nodes.join(" ")
     );
     let cluster = until_interrupted(LocalCluster::start(cluster)).await??;
-    if let Some(dir) = &options.images {
-        until_interrupted(load_images(cluster.client(), dir)).await??;
-    }
-    let usage = usage(&cluster, options.images.is_some())?;
+    cluster.warnings().iter().for_each(|warning| print_stderr!("warning: {warning}"));
+    let archives = match &options.images {
+        Some(dir) => archives_in(dir)?,
+        None => built_in::images(&cluster.options().bin_dir),
+    };
+    let images = until_interrupted(load_images(cluster.client(), &archives)).await??;
+    let usage = usage(&cluster, &images)?;
     cluster.keep()?;
     print_stderr!("the cluster is up; its nodes are network namespaces of this machine");
     print(&usage)
 }
 
 /// The commands with which the user can use the running cluster and end it. They work even if minictl is not in PATH.
-/// `has_images`: whether the nodes have the images of the examples already.
-pub fn usage(cluster: &LocalCluster, has_images: bool) -> Result<String, CliError> {
-    let (server, name) = (cluster.server(), &cluster.options().name);
+/// `images` are the names of the images that the nodes have.
+pub fn usage(cluster: &LocalCluster, images: &[String]) -> Result<String, CliError> {
+    let Options { name, has_uplink, bin_dir: programs, .. } = cluster.options();
     let handle = if name.is_empty() { cluster.names()?.number().to_string() } else { name.clone() };
-    let own = std::env::current_exe().map_or_else(|_| "minictl".to_owned(), |path| path.display().to_string());
-    let admin = cluster.admin_kubeconfig()?.display().to_string();
-    let images = if has_images {
-        ""
+    let mut lines = vec![format!("export MINIPOD_SERVER={}", cluster.server())];
+    let own = std::env::current_exe().map_err(CliError::file("find", "this executable"))?;
+    let own = if own.ends_with("minipod") { own.with_file_name("minictl") } else { own };
+    if local::find("minictl").as_ref() != Some(&own) {
+        lines.push(format!("alias minictl={}", own.display()));
+    }
+    lines.push("minictl get nodes".to_owned());
+    if images.iter().any(|image| image.starts_with("minipod.local/busybox")) {
+        let example = built_in::examples(programs).join("helloworld.yaml");
+        lines.push(format!("minictl apply -f {}   # needs no registry", example.display()));
+    }
+    lines.push(if *has_uplink && cluster.warnings().is_empty() {
+        "minictl run web --image=nginx   # from a registry".to_owned()
     } else {
-        "cargo xtask images\nminictl image load target/images/busybox.oci.tar\nminictl image load target/images/toolbox.oci.tar\n"
-    };
-    Ok(format!(
-        "export MINIPOD_SERVER={server}\nalias minictl={own}\nminictl get nodes\n{images}minictl apply -f deploy/examples/helloworld.yaml\n\
-         docker save IMAGE | minictl image load -   # one of yours: these nodes reach no registry\n\
-         minictl --kubeconfig {admin} auth whoami   # the secure port; users other than root need a copy of this file\n\
-         minictl down {handle}   # ends this cluster and no other\n"
-    ))
+        "docker save IMAGE | minictl image load -   # one of yours: these nodes reach no registry".to_owned()
+    });
+    let admin = cluster.admin_kubeconfig()?.display().to_string();
+    lines.push(format!("minictl --kubeconfig {admin} auth whoami   # users other than root need a copy of this file"));
+    lines.push(format!("minictl down {handle}   # ends this cluster and no other\n"));
+    Ok(lines.join("\n"))
 }
 
 /// The directory with minipod's programs: that of `--bin-dir`, else the directory of this program.
@@ -133,8 +153,8 @@ fn node(text: &str) -> Result<NodeOptions, CliError> {
     Ok(NodeOptions { name: name.to_owned(), allocatable: allocatable.to_owned(), ..NodeOptions::default() })
 }
 
-/// Loads all archives of a directory into all nodes. Returns the names of the images.
-pub async fn load_images(client: &Client, dir: &Path) -> Result<Vec<String>, CliError> {
+/// The image archives of a directory, at least one.
+pub fn archives_in(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
     let entries = std::fs::read_dir(dir).map_err(CliError::file("read directory", dir))?;
     let mut archives: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     archives.retain(|path| path.extension().is_some_and(|extension| extension == "tar") && path.is_file());
@@ -143,9 +163,14 @@ pub async fn load_images(client: &Client, dir: &Path) -> Result<Vec<String>, Cli
         let message = format!("{} has no image archives", dir.display());
         return Err(CliError::usage(message, "build them: cargo xtask images"));
     }
+    Ok(archives)
+}
+
+/// Loads archives into all nodes. Returns the names of the images.
+pub async fn load_images(client: &Client, archives: &[PathBuf]) -> Result<Vec<String>, CliError> {
     let mut names = Vec::new();
     for archive in archives {
-        let summary = image::load(client, &archive, ImageLoadStart::default(), false).await?;
+        let summary = image::load(client, archive, ImageLoadStart::default(), false).await?;
         if summary.nodes.is_empty() {
             return Err(CliError::usage(
                 format!("{} was loaded into no node", archive.display()),

@@ -1,7 +1,7 @@
-//! `version`: prints the versions of minictl and of the nodes.
+//! `version`: prints the versions of minictl, of the API server and of the nodes. A + is followed by the commit.
 
 use clap::Args;
-use minipod_client::Query;
+use minipod_client::{ClientError, Query};
 use minipod_proto::Resource;
 use minipod_proto::v1::Node;
 
@@ -17,17 +17,27 @@ pub struct VersionArgs {
     pub client: bool,
 }
 
-/// Prints the version of minictl. Without `--client` it also prints the addresses of the API servers and the versions
-/// of the nodes.
+/// Prints the version of minictl. Without `--client` it also prints the addresses of the API servers, the version of
+/// the one that answers, and the versions of the nodes.
 pub async fn run(args: &ConnectionArgs, options: &VersionArgs) -> Result<(), CliError> {
-    let own = format!("minictl: {}\n", env!("CARGO_PKG_VERSION"));
+    let own = format!("minictl: {}\n", minipod_daemon::version::full());
     if options.client {
         return print(&own);
     }
     let connection = connection::open(args)?;
     print(&own)?;
     print(&format!("server:  {}\n", connection.client.servers()))?;
-    for node in connection.client.list::<Node>(&Query::all()).await?.items {
+    let of_server = match connection.client.server_version().await {
+        Err(ClientError::Unsupported { .. }) => "0.1.0, which does not tell its version".to_owned(),
+        answer => answer?,
+    };
+    print(&format!("apiserver: {}\n", text::line(&of_server)))?;
+    let nodes = match connection.client.list::<Node>(&Query::all()).await {
+        // Most users have rights only in their namespaces.
+        Err(ClientError::Denied { .. }) => Vec::new(),
+        answer => answer?.items,
+    };
+    for node in nodes {
         let version = node.status().node_info.as_ref().map_or("unknown", |info| info.kubelet_version.as_str());
         let status = columns::node_status(&node);
         print(&format!("node {}: {} ({status})\n", text::line(node.name()), text::line(version)))?;

@@ -2,24 +2,24 @@
 //! so several clusters can run side by side. A [`Slot`] is a number with a file lock on it. A number is in use while a
 //! process holds its lock, or while its cluster is *kept*: left running without an owner, as by `minictl up`.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::Path;
 
 use super::error::LocalError;
 use super::remove::remove;
-use super::slot::{RUN, SLOTS, Slot, clusters, make_dir};
+use super::slot::{RUN, SLOTS, Slot, clusters, make_dir, saved_file};
 
 /// Lock file for assigning names, so that two clusters never get the same name.
 const NAMES_LOCK: &str = "names.lock";
 
-/// Takes the first free number, and the name if it is not empty. First removes the remains of a crashed cluster with
+/// Takes the first free number, and the name if it is not empty. A name with saved data gets the number of that data. First removes the remains of a crashed cluster with
 /// this number or name.
 ///
 /// # Errors
 /// When no number is free, another cluster has the name, minictl does not run as root, or the directories cannot be
 /// created.
 pub(super) fn claim(name: &str) -> Result<Slot, LocalError> {
-    if !is_root() {
+    if !rustix::process::geteuid().is_root() {
         return Err(LocalError::NotRoot);
     }
     if name.is_empty() {
@@ -37,15 +37,18 @@ pub(super) fn claim(name: &str) -> Result<Slot, LocalError> {
             None => return Err(LocalError::NameTaken { name: name.to_owned(), number: known.number }),
         }
     }
-    let slot = claim_number()?;
+    let slot = match clusters().into_iter().find(|known| known.name == name && known.keeps_data()) {
+        Some(saved) => Slot::lock(saved.number)?.ok_or(LocalError::Owned(saved.number))?,
+        None => claim_number()?,
+    };
     slot.set_name(name)?;
     Ok(slot)
 }
 
 fn claim_number() -> Result<Slot, LocalError> {
-    for number in 0..SLOTS {
+    for number in (0..SLOTS).filter(|number| !saved_file(*number).exists()) {
         let Some(slot) = Slot::lock(number)? else { continue };
-        if slot.is_kept() {
+        if slot.is_kept() || saved_file(number).exists() {
             continue;
         }
         remove(&slot)?;
@@ -56,9 +59,4 @@ fn claim_number() -> Result<Slot, LocalError> {
         return Ok(slot);
     }
     Err(LocalError::Full(SLOTS))
-}
-
-fn is_root() -> bool {
-    use std::os::unix::fs::MetadataExt;
-    fs::metadata("/proc/self").is_ok_and(|me| me.uid() == 0)
 }

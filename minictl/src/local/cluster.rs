@@ -17,8 +17,10 @@ use super::network;
 use super::options::{NodeOptions, Options, Store};
 use super::process::{self, Daemon, Launch};
 use super::remove::{power_off, remove};
+use super::saved::Saved;
 use super::servers::{self, ServerAddresses};
 use super::slot::Slot;
+use super::uplink::{self, Nameservers};
 
 /// How long the nodes may take to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,6 +36,9 @@ pub struct LocalCluster {
     daemons: BTreeMap<String, Daemon>,
     server: String,
     client: Client,
+    /// Where the nodes send their questions for names. `None` without [`Options::has_uplink`].
+    nameservers: Option<Nameservers>,
+    warnings: Vec<String>,
 }
 
 impl LocalCluster {
@@ -49,12 +54,21 @@ impl LocalCluster {
         };
         let slot = claim(&options.name)?;
         let host = |index| options.machine_of_server(index).map_or(slot.gateway(), |machine| slot.node_ip(machine));
-        let servers = servers::choose_addresses(host, options.apiservers)?;
+        let servers = match Saved::read(slot.number()) {
+            Some(saved) if saved.shape == options.shape() => saved.servers,
+            Some(Saved { name, shape, .. }) => return remove(&slot).and(Err(LocalError::OtherShape { name, shape })),
+            None => servers::choose_addresses(host, options.apiservers)?,
+        };
         let addresses: Vec<String> = servers.iter().map(ServerAddresses::url).collect();
         let server = addresses.join(",");
         let client = connect(&server, None)?;
-        let mut cluster = LocalCluster { slot: Some(slot), options, daemons: BTreeMap::new(), server, client };
+        let nameservers = options.has_uplink.then(|| Nameservers::of_machine(slot.gateway()));
+        let (number, daemons, warnings) = (slot.number(), BTreeMap::new(), Vec::new());
+        let mut cluster = LocalCluster { slot: Some(slot), options, daemons, server, client, nameservers, warnings };
         cluster.start_all(etcd, &servers).await?;
+        if cluster.options.keeps_data {
+            Saved { name: cluster.options.name.clone(), shape: cluster.options.shape(), servers }.write(number)?;
+        }
         Ok(cluster)
     }
 
@@ -82,6 +96,12 @@ impl LocalCluster {
         }
         for index in 0..self.options.nodes.len() {
             self.start_agent(index, &logins)?;
+        }
+        // This takes some milliseconds, in which the daemons start.
+        if let Some(nameservers) = &self.nameservers
+            && let Err(error) = uplink::create(self.slot()?, self.options.nodes.len(), nameservers)
+        {
+            self.warnings.push(format!("the nodes reach no registry: {error}"));
         }
         self.wait_ready().await
     }
@@ -144,6 +164,11 @@ impl LocalCluster {
             arguments.push(format!("--registry-http={registry}"));
             arguments.push(format!("--registry-mirror=minipod.local={registry}"));
         }
+        if let Some(text) = self.nameservers.as_ref().and_then(Nameservers::for_pods) {
+            let file = slot.run().join(format!("resolv-{index}.conf"));
+            std::fs::write(&file, text).map_err(LocalError::file("write", &file))?;
+            arguments.push(format!("--resolv-conf={}", file.display()));
+        }
         arguments.extend(node.flags.iter().cloned());
         self.spawn(&node.name, "minipod-nodeagent", &arguments, Some(index))
     }
@@ -155,11 +180,8 @@ impl LocalCluster {
         arguments: &[String],
         machine: Option<usize>,
     ) -> Result<(), LocalError> {
-        let program = self.options.bin_dir.join(binary);
-        if !program.is_file() {
-            return Err(LocalError::NoProgram(program));
-        }
-        self.spawn_program(name, &program, arguments, machine)
+        let (program, first) = process::find_daemon(&self.options.bin_dir, binary)?;
+        self.spawn_program(name, &program, &[&first, arguments].concat(), machine)
     }
 
     fn spawn_program(
@@ -271,6 +293,12 @@ impl LocalCluster {
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// The parts of the options that did not work. The cluster runs without them.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// The options of the cluster.

@@ -29,6 +29,16 @@ pub enum LocalError {
         /// The number of the cluster that has the name.
         number: u8,
     },
+    /// The saved data of a cluster does not fit the options.
+    #[error(
+        "the data of cluster {name} belongs to {shape}; give these flags again, or delete it: minictl down {name} --delete-data"
+    )]
+    OtherShape {
+        /// The cluster's name.
+        name: String,
+        /// The flags that made the cluster.
+        shape: String,
+    },
     /// The cluster belongs to a process that still runs.
     #[error("cluster {0} belongs to a program that still runs, a demo or a test, which ends it itself")]
     Owned(u8),

@@ -37,7 +37,10 @@ impl Logins {
     /// # Errors
     /// When a file cannot be written.
     pub fn create(dir: &Path, members: &Members, servers: Vec<String>) -> Result<Logins, LocalError> {
-        certs::make(dir, members, MEMBER_DAYS).map_err(failed)?;
+        // A cluster that keeps its data has its keys already.
+        if !dir.join(CLUSTER_KEYS).exists() {
+            certs::make(dir, members, MEMBER_DAYS).map_err(failed)?;
+        }
         let read = |name: &str| {
             let path = dir.join(CLUSTER_KEYS).join(name);
             fs::read_to_string(&path).map_err(LocalError::file("read", path))

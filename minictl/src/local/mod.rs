@@ -4,8 +4,10 @@
 //! - [`cluster`] starts the daemons in order, and waits until all nodes are ready. Its options are in [`options`].
 //! - [`claim`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number, so
 //!   they are unique on this machine.
-//! - [`network`] connects the nodes: one bridge, and one veth pair for each node.
+//! - [`network`] connects the nodes: one bridge, and one veth pair for each node. [`uplink`] lets them reach other
+//!   machines.
 //! - [`servers`] computes the flags of one or several API servers. [`logins`] makes the certificates of all daemons.
+//! - [`saved`] marks the data of a cluster that outlives its end.
 //! - [`process`] starts, stops and finds processes.
 //! - [`mod@remove`] removes the cluster. It uses only files and the kernel's state, so it also works after a crash and
 //!   from another process.
@@ -20,14 +22,16 @@ mod network;
 mod options;
 mod process;
 mod remove;
+mod saved;
 mod servers;
 mod slot;
+mod uplink;
 
 pub use cluster::LocalCluster;
 pub use error::LocalError;
 pub use logins::Logins;
 pub use options::{NodeOptions, Options, Store};
-pub(crate) use process::start_ticks;
 pub use process::{Daemon, Launch};
-pub use remove::{remove, remove_abandoned, remove_one};
+pub(crate) use process::{find, find_daemon, run, start_ticks};
+pub use remove::{delete_data, remove, remove_abandoned, remove_all, remove_one};
 pub use slot::{KnownCluster, Slot, clusters, kept};

@@ -58,6 +58,10 @@ pub struct Options {
     /// Port of a registry on this machine, if there is one. The nodes pull missing images of `minipod.local` from it,
     /// at this machine's address in their network and without TLS. The registry may start later than the cluster.
     pub registry_port: Option<u16>,
+    /// Whether the nodes reach what this machine reaches. This changes the machine's own packet rules.
+    pub has_uplink: bool,
+    /// Whether the store, images and volumes outlive the cluster's end. The cluster needs a name for that.
+    pub keeps_data: bool,
 }
 
 impl Options {
@@ -75,6 +79,8 @@ impl Options {
             apiserver_flags: Vec::new(),
             environment: Vec::new(),
             registry_port: None,
+            has_uplink: false,
+            keeps_data: false,
         }
     }
 
@@ -82,6 +88,13 @@ impl Options {
     #[must_use]
     pub fn machine_of_server(&self, index: usize) -> Option<usize> {
         self.has_servers_apart.then_some(self.nodes.len() + index)
+    }
+
+    /// The flags of `minictl up` that must not change while a cluster keeps its data.
+    pub(super) fn shape(&self) -> String {
+        let store = if self.store == Store::Etcd { "etcd" } else { "embedded" };
+        let nodes: String = self.nodes.iter().map(|node| format!(" --node={}", node.name)).collect();
+        format!("--store={store} --apiservers={}{nodes}", self.apiservers)
     }
 
     /// The number of network namespaces for nodes and API servers.

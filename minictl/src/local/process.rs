@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use super::error::LocalError;
 
 /// Number of last log lines that an error shows.
@@ -112,7 +114,7 @@ impl Daemon {
     pub fn terminate(&mut self) {
         // The daemon's exit status was not collected yet, so no other process can have this PID.
         if self.ended().is_none() {
-            signal(self.pid(), "TERM");
+            signal(self.pid(), Signal::TERM);
         }
     }
 
@@ -126,7 +128,7 @@ impl Daemon {
     /// Stops the daemon with SIGSTOP, or continues it with SIGCONT.
     pub fn pause(&mut self, paused: bool) {
         if self.ended().is_none() {
-            signal(self.pid(), if paused { "STOP" } else { "CONT" });
+            signal(self.pid(), if paused { Signal::STOP } else { Signal::CONT });
         }
     }
 
@@ -136,10 +138,23 @@ impl Daemon {
     }
 }
 
-/// Sends a signal with kill(1). A system call would need unsafe code, and speed does not matter here.
-pub(super) fn signal(pid: u32, name: &str) {
-    // An error means that the process is gone.
-    let _ = Command::new("kill").args([format!("-{name}"), pid.to_string()]).stderr(Stdio::null()).status();
+/// Sends a signal to a process.
+pub(super) fn signal(pid: u32, signal: Signal) {
+    if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
+        // An error means that the process is gone.
+        let _ = kill_process(pid, signal);
+    }
+}
+
+/// The program in `dir` that is the daemon `name`, and the first arguments for it. Without a file or link of that name,
+/// it is the program `minipod`.
+pub(crate) fn find_daemon(dir: &Path, name: &str) -> Result<(PathBuf, Vec<String>), LocalError> {
+    let (own, shared) = (dir.join(name), dir.join("minipod"));
+    match (own.is_file(), shared.is_file()) {
+        (true, _) => Ok((own, Vec::new())),
+        (false, true) => Ok((shared, vec![name.to_owned()])),
+        (false, false) => Err(LocalError::NoProgram(own)),
+    }
 }
 
 /// Clock ticks from boot to the start of a process (proc(5), field 22 of stat). `None` if the process is gone or a
@@ -178,7 +193,7 @@ pub(super) fn free_port() -> Result<u16, LocalError> {
 }
 
 /// Runs a command and waits for its end. An error names the command as `shown`, and has its error output.
-pub(super) fn run(command: &mut Command, shown: &str) -> Result<(), LocalError> {
+pub(crate) fn run(command: &mut Command, shown: &str) -> Result<(), LocalError> {
     let failed = |message: String| LocalError::Command { command: shown.to_owned(), message };
     let output = command.stdin(Stdio::null()).output().map_err(|error| failed(error.to_string()))?;
     if output.status.success() {
@@ -188,7 +203,7 @@ pub(super) fn run(command: &mut Command, shown: &str) -> Result<(), LocalError> 
 }
 
 /// The path of a program. Also searches the usual directories that PATH may lack, such as /usr/sbin.
-pub(super) fn find(program: &str) -> Option<PathBuf> {
+pub(crate) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var("PATH").unwrap_or_default();
     let dirs = path.split(':').chain(["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin", "/bin"]);
     dirs.map(|dir| Path::new(dir).join(program)).find(|file| file.is_file())

@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
+
 use super::error::LocalError;
-use super::slot::Slot;
-use super::{network, process};
+use super::slot::{DATA, RUN, Slot, saved_file};
+use super::{network, process, uplink};
 
 /// How long a daemon may take to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
@@ -17,7 +19,7 @@ const GRACE: Duration = Duration::from_secs(5);
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Removes everything of a cluster, in whatever state it is.
+/// Removes everything of a cluster, in whatever state it is. Only saved data stays.
 ///
 /// # Errors
 /// [`LocalError::Remains`] with all parts that could not be removed.
@@ -25,9 +27,11 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     end_daemons(slot);
     end_pods(&slot.run(), || cgroups(slot));
     let mut remains = network::remove(slot);
+    remains.extend(uplink::remove(slot).err().map(|error| error.to_string()));
     remains.extend(remove_cgroups(cgroups(slot)));
     remains.extend(unmount(&[slot.run(), slot.data()]));
-    for dir in [slot.data(), slot.run()] {
+    let data = Some(slot.data()).filter(|_| !saved_file(slot.number()).exists());
+    for dir in data.into_iter().chain([slot.run()]) {
         match fs::remove_dir_all(&dir) {
             // "Not empty" is no error: another process may have created a new lock file meanwhile, and then owns the
             // directory.
@@ -62,7 +66,7 @@ pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
 /// The same errors as [`remove`].
 pub fn remove_abandoned() -> Result<Vec<u8>, LocalError> {
     let mut removed = Vec::new();
-    for number in Slot::used() {
+    for number in Slot::used(RUN) {
         if let Some(slot) = Slot::lock(number)? {
             remove(&slot)?;
             removed.push(number);
@@ -79,13 +83,37 @@ pub fn remove_one(number: u8) -> Result<(), LocalError> {
     remove(&Slot::lock(number)?.ok_or(LocalError::Owned(number))?)
 }
 
+/// Removes one cluster with its saved data.
+///
+/// # Errors
+/// As [`remove_one`].
+pub fn delete_data(number: u8) -> Result<(), LocalError> {
+    let slot = Slot::lock(number)?.ok_or(LocalError::Owned(number))?;
+    // The file is missing if the cluster keeps no data.
+    let _ = fs::remove_file(saved_file(number));
+    remove(&slot)
+}
+
+/// Removes all clusters, and the directories that they share. Saved data stays if `keeps_data` is set.
+///
+/// # Errors
+/// As [`remove_one`].
+pub fn remove_all(keeps_data: bool) -> Result<(), LocalError> {
+    for number in [RUN, DATA].into_iter().flat_map(Slot::used) {
+        if keeps_data { remove_one(number)? } else { delete_data(number)? }
+    }
+    // Errors mean that a directory is missing, or has saved data.
+    let _ = (fs::remove_dir_all(RUN), fs::remove_dir(DATA));
+    Ok(())
+}
+
 fn end_daemons(slot: &Slot) {
     let daemons = slot.recorded_processes();
     let living =
         || daemons.iter().filter(|(pid, start)| process::start_ticks(*pid) == Some(*start)).map(|(pid, _)| *pid);
-    living().for_each(|pid| process::signal(pid, "TERM"));
+    living().for_each(|pid| process::signal(pid, Signal::TERM));
     if !wait(GRACE, || living().next().is_none()) {
-        living().for_each(|pid| process::signal(pid, "KILL"));
+        living().for_each(|pid| process::signal(pid, Signal::KILL));
         wait(KILL_TIMEOUT, || living().next().is_none());
     }
 }
@@ -98,7 +126,7 @@ fn end_pods(run: &Path, cgroups: impl Fn() -> Vec<PathBuf>) {
     let contained = || cgroups().iter().flat_map(|dir| members(dir)).collect::<Vec<u32>>();
     wait(KILL_TIMEOUT, || {
         let left: Vec<u32> = supervisors().filter(|pid| *pid != std::process::id()).chain(contained()).collect();
-        left.iter().for_each(|pid| process::signal(*pid, "KILL"));
+        left.iter().for_each(|pid| process::signal(*pid, Signal::KILL));
         left.is_empty()
     });
 }

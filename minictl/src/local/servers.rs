@@ -10,7 +10,7 @@ use super::error::LocalError;
 use super::process;
 
 /// Name and addresses of an API server.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct ServerAddresses {
     /// The daemon's name: `apiserver`, or one of `apiserver-0`, `apiserver-1`, ….
     pub(super) name: String,

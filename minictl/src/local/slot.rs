@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::error::LocalError;
 use super::process::Daemon;
+use super::saved::Saved;
 
 /// Maximum number of clusters on one machine at the same time. The number N of a cluster is part of its addresses:
 /// 172.29.N.0/24 for the nodes, and 10.(100+N).0.0/16 for the pods.
@@ -26,7 +27,7 @@ const KEPT_FILE: &str = "kept";
 /// File in a cluster's directory with its name, if it has one.
 const NAME_FILE: &str = "name";
 /// Directory for logs, the store, and the nodes' images and volumes.
-const DATA: &str = "/var/lib/minipod-local";
+pub(super) const DATA: &str = "/var/lib/minipod-local";
 
 /// A cluster's number, and the lock on it. The lock ends when this value is dropped or the process ends.
 #[derive(Debug)]
@@ -57,9 +58,9 @@ impl Slot {
         Ok(is_same.then_some(Slot { number, _lock: file }))
     }
 
-    /// All numbers that have a directory, in order.
-    pub(super) fn used() -> Vec<u8> {
-        let entries = fs::read_dir(RUN).into_iter().flatten().flatten();
+    /// All numbers that have a directory in [`RUN`] or in [`DATA`], in order.
+    pub(super) fn used(top: &str) -> Vec<u8> {
+        let entries = fs::read_dir(top).into_iter().flatten().flatten();
         let mut numbers: Vec<u8> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
         numbers.sort_unstable();
         numbers
@@ -239,16 +240,35 @@ impl KnownCluster {
     pub fn is_kept(&self) -> bool {
         !self.server.is_empty()
     }
+
+    /// Whether the cluster's data outlives its end.
+    #[must_use]
+    pub fn keeps_data(&self) -> bool {
+        saved_file(self.number).exists()
+    }
 }
 
-/// All clusters of this machine, by number.
+/// All clusters of this machine, by number. This includes those that have ended and keep their data.
 #[must_use]
 pub fn clusters() -> Vec<KnownCluster> {
     let known = |number: u8| {
         let read = |file| fs::read_to_string(Path::new(RUN).join(number.to_string()).join(file)).unwrap_or_default();
         KnownCluster { number, name: read(NAME_FILE), server: read(KEPT_FILE) }
     };
-    Slot::used().into_iter().map(known).collect()
+    let mut all: Vec<KnownCluster> = Slot::used(RUN).into_iter().map(known).collect();
+    for (number, saved) in Slot::used(DATA).into_iter().filter_map(|number| Some((number, Saved::read(number)?))) {
+        match all.iter_mut().find(|known| known.number == number) {
+            Some(known) => known.name = saved.name,
+            None => all.push(KnownCluster { number, name: saved.name, server: String::new() }),
+        }
+    }
+    all.sort_by_key(|known| known.number);
+    all
+}
+
+/// The file that marks the data of a cluster as saved, see [`Saved`].
+pub(super) fn saved_file(number: u8) -> PathBuf {
+    Path::new(DATA).join(number.to_string()).join("saved.json")
 }
 
 /// The clusters that are kept.

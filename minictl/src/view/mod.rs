@@ -11,4 +11,5 @@ pub mod pod_status;
 pub mod table;
 pub mod text;
 pub mod timeline;
+pub mod usage;
 pub mod why;

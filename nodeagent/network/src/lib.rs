@@ -6,6 +6,7 @@
 //! - [`Network`] sets up the node's side and connects pods to it.
 //! - [`Changes`] reports that somebody has changed the node's links, addresses or routes.
 //! - [`files`] makes a pod's `hosts`, `hostname` and `resolv.conf`.
+//! - [`remove_from_machine`] takes the network of a stopped agent away.
 //! - [`Netns`] runs code in another network namespace.
 //!
 //! # Tasks
@@ -43,7 +44,7 @@ pub use error::NetError;
 pub use firewall::ApiForward;
 pub use inspect::Attachment;
 pub use netns::Netns;
-pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome};
+pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, remove_from_machine};
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;
 pub use routes::{NodeRoute, Tunnel};

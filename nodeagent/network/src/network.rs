@@ -434,6 +434,24 @@ impl Network {
     }
 }
 
+/// Removes the packet rules, the routes, the tunnel and the bridge of an agent that does not run. The links of its pods
+/// go away with the pods' namespaces.
+///
+/// # Errors
+/// An error of netlink.
+pub fn remove_from_machine(bridge: &str) -> Result<(), NetError> {
+    check_bridge_name(bridge)?;
+    firewall::disable(bridge);
+    let netlink = &mut Netlink::open().map_err(|error| netlink_error("open", "netlink", error))?;
+    routes::remove_all(netlink)?;
+    for name in [&routes::tunnel_name(bridge), bridge] {
+        if let Some(link) = find_link(netlink, name)? {
+            delete_link(netlink, &link)?;
+        }
+    }
+    Ok(())
+}
+
 impl Drop for Network {
     fn drop(&mut self) {
         self.shared.lock().closed = true;

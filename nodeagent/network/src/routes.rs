@@ -204,12 +204,7 @@ pub(super) fn apply(netlink: &mut Netlink, config: &NetConfig, plan: Plan) -> Re
     }
     let existing = agent_routes(netlink)?;
     for (cidr, path) in existing.iter().filter(|(cidr, _)| !paths.contains_key(cidr)) {
-        match netlink.call(RouteNetlinkMessage::DelRoute(links::agent_route(*cidr)), 0) {
-            Err(error) if !is_errno(&error, Errno::ESRCH) => {
-                return Err(netlink_error("remove route", &format!("{cidr} by {path:?}"), error));
-            }
-            _ => {}
-        }
+        remove_route(netlink, *cidr, path)?;
     }
     let gateway = config.pod_cidr.gateway();
     for (cidr, path) in paths.into_iter().filter(|(cidr, path)| existing.get(cidr) != Some(path)) {
@@ -237,6 +232,20 @@ pub(super) fn apply(netlink: &mut Netlink, config: &NetConfig, plan: Plan) -> Re
     Err(NetError::Unreachable { nodes: unreachable.len(), which: descriptions.collect::<Vec<_>>().join("; ") })
 }
 
+fn remove_route(netlink: &mut Netlink, cidr: Cidr, path: &NodePath) -> Result<(), NetError> {
+    match netlink.call(RouteNetlinkMessage::DelRoute(links::agent_route(cidr)), 0) {
+        Err(error) if !is_errno(&error, Errno::ESRCH) => {
+            Err(netlink_error("remove route", &format!("{cidr} by {path:?}"), error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes all routes that the agent has made.
+pub(super) fn remove_all(netlink: &mut Netlink) -> Result<(), NetError> {
+    agent_routes(netlink)?.iter().try_for_each(|(cidr, path)| remove_route(netlink, *cidr, path))
+}
+
 /// The existing routes that the agent has made.
 fn agent_routes(netlink: &mut Netlink) -> Result<BTreeMap<Cidr, NodePath>, NetError> {
     let messages = netlink.dump(links::all_routes()).map_err(|e| netlink_error("list", "routes", e))?;
@@ -244,13 +253,13 @@ fn agent_routes(netlink: &mut Netlink) -> Result<BTreeMap<Cidr, NodePath>, NetEr
     Ok(messages.into_iter().filter_map(route).filter_map(|route| links::parse_agent_route(&route)).collect())
 }
 
-fn tunnel_name(config: &NetConfig) -> String {
+pub(super) fn tunnel_name(bridge: &str) -> String {
     // A link's name has at most 15 bytes.
-    format!("{}-t", config.bridge.get(..13).unwrap_or(&config.bridge))
+    format!("{}-t", bridge.get(..13).unwrap_or(bridge))
 }
 
 fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<u32, NetError> {
-    let name = tunnel_name(config);
+    let name = tunnel_name(&config.bridge);
     let link = match find_tunnel(netlink, config)? {
         Some(link) => link,
         None => {
@@ -281,7 +290,7 @@ fn disable_reverse_path_filter(tunnel: &str) -> std::io::Result<()> {
 /// # Errors
 /// An error of netlink.
 pub(super) fn find_tunnel(netlink: &mut Netlink, config: &NetConfig) -> Result<Option<Link>, NetError> {
-    let mut existing = find_link(netlink, &tunnel_name(config))?;
+    let mut existing = find_link(netlink, &tunnel_name(&config.bridge))?;
     if let Some(old) = existing.take_if(|link| link.tunnel_port.is_some_and(|port| port != config.tunnel_port)) {
         delete_link(netlink, &old)?;
     }
@@ -290,7 +299,7 @@ pub(super) fn find_tunnel(netlink: &mut Netlink, config: &NetConfig) -> Result<O
 
 /// Removes the tunnel device. The kernel removes its routes with it.
 pub(super) fn remove_tunnel(netlink: &mut Netlink, config: &NetConfig) -> Result<(), NetError> {
-    match find_link(netlink, &tunnel_name(config))? {
+    match find_link(netlink, &tunnel_name(&config.bridge))? {
         Some(link) => delete_link(netlink, &link),
         None => Ok(()),
     }

@@ -302,7 +302,7 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
 }
 
 /// Locks the run directory. Two agents with the same run directory would both start every pod.
-fn lock_dir(run_dir: &Path) -> Result<std::fs::File, AgentError> {
+pub(crate) fn lock_dir(run_dir: &Path) -> Result<std::fs::File, AgentError> {
     let path = run_dir.join("agent.lock");
     let open = std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(&path);
     let file = open.map_err(file_error("create", &path))?;

@@ -9,9 +9,11 @@ use tonic::transport::{Channel, Endpoint};
 
 /// Time limit for opening a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The interval of HTTP/2 pings, and the time limit for each answer. The pings detect a half-open connection or a
-/// stopped server.
-const KEEPALIVE: Duration = Duration::from_secs(4);
+/// The agent sends an HTTP/2 ping after this time of silence, to detect a half-open connection or a stopped server. It
+/// is longer than the 5 s between two heartbeats, so a working session needs no pings.
+const PING_AFTER: Duration = Duration::from_millis(5_500);
+/// Time limit for the answer to a ping.
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects to API servers.
 #[derive(Debug, Clone, Default)]
@@ -54,8 +56,8 @@ fn configure(endpoint: Endpoint) -> Endpoint {
     endpoint
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE)
+        .http2_keep_alive_interval(PING_AFTER)
+        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }

@@ -48,6 +48,43 @@ pub fn memory() -> (u64, u64) {
     (meminfo_bytes("MemTotal"), meminfo_bytes("MemAvailable"))
 }
 
+/// The time that the machine's processors have spent since the boot, in clock ticks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct CpuTimes {
+    /// The number of processors.
+    pub processors: u64,
+    /// The time in which they worked.
+    pub busy: u64,
+    /// All their time.
+    pub all: u64,
+}
+
+impl CpuTimes {
+    /// The present values.
+    #[must_use]
+    pub fn now() -> Self {
+        Self::parse(&read("/proc/stat"))
+    }
+
+    /// Reads /proc/stat. Its first line has these times: user, nice, system, idle, iowait, irq, softirq, steal.
+    fn parse(stat: &str) -> Self {
+        let words = stat.lines().next().unwrap_or_default().split_ascii_whitespace();
+        let times: Vec<u64> = words.skip(1).take(8).filter_map(|word| word.parse().ok()).collect();
+        Self {
+            processors: stat.lines().skip(1).take_while(|line| line.starts_with("cpu")).count() as u64,
+            busy: [0, 1, 2, 5, 6].into_iter().filter_map(|index| times.get(index)).sum(),
+            all: times.iter().sum(),
+        }
+    }
+
+    /// The average use since an earlier time, in millionths of a CPU.
+    #[must_use]
+    pub fn micros_since(self, earlier: Self) -> u64 {
+        let busy = self.busy.saturating_sub(earlier.busy) * self.processors * 1_000_000;
+        busy.checked_div(self.all.saturating_sub(earlier.all)).unwrap_or(0)
+    }
+}
+
 /// Returns the maximum and the present number of processes and threads. The maximum is the lower of the kernel's
 /// `pid_max` and `threads-max`.
 #[must_use]
@@ -133,7 +170,7 @@ fn system_info() -> NodeSystemInfo {
         kernel_version: read("/proc/sys/kernel/osrelease"),
         os_image,
         container_runtime_version: version.to_owned(),
-        kubelet_version: concat!("v", env!("CARGO_PKG_VERSION")).to_owned(),
+        kubelet_version: format!("v{}", minipod_daemon::version::full()),
         operating_system: "linux".to_owned(),
         architecture: match std::env::consts::ARCH {
             "x86_64" => "amd64".to_owned(),
@@ -141,5 +178,18 @@ fn system_info() -> NodeSystemInfo {
             other => other.to_owned(),
         },
         ..NodeSystemInfo::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CpuTimes;
+
+    #[test]
+    fn idle_and_stolen_time_is_no_use() {
+        let times = |first_line: &str| CpuTimes::parse(&format!("cpu  {first_line}\ncpu0 1\ncpu1 1\nintr 5\n"));
+        let earlier = times("10 10 10 10 10 10 10 10 0 0");
+        assert_eq!(times("40 20 30 50 30 15 20 25 99 99").micros_since(earlier), 1_000_000);
+        assert_eq!(earlier.micros_since(earlier), 0);
     }
 }

@@ -20,6 +20,7 @@ use super::tunnel::Tunnel;
 use crate::net::{NetError, Netns, Network};
 use crate::paths::Paths;
 use crate::pod::record;
+use crate::pod::shim::find::running_supervisors;
 use crate::report::chain;
 use crate::volumes::removal::mounts_below;
 
@@ -109,16 +110,10 @@ impl Found {
         Ok(())
     }
 
-    /// A supervisor is in no cgroup of its pod. Its standard error is a file in the pod's run directory, and the kernel
-    /// shows that path even after the file was removed.
     fn add_supervisors(&mut self, paths: &Paths) -> Result<(), FileError> {
-        let parent = resolved(&paths.pods_run())?;
-        for entry in entries(Path::new("/proc"))? {
-            let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-            let Ok(error_log) = fs::read_link(entry.path().join("fd/2")) else { continue };
-            if let Some(uid) = first_below(&parent, &error_log) {
-                self.pod(&uid).supervisors.extend(process(pid));
-            }
+        let running = running_supervisors(&resolved(&paths.pods_run())?);
+        for (pid, uid) in running.map_err(file_error("list", Path::new("/proc")))? {
+            self.pod(&uid).supervisors.extend(process(pid));
         }
         Ok(())
     }

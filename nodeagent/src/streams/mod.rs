@@ -10,6 +10,7 @@ mod limits;
 mod logs;
 mod ports;
 mod tunnel;
+mod usage;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -147,6 +148,7 @@ impl Streams {
             Some(Request::Inspect(_)) => {
                 inspect::send(tunnel, self.paths.clone(), self.cgroup_root.clone(), self.network.now()).await
             }
+            Some(Request::Measure(request)) => usage::send(tunnel, (&self.pods, &self.cgroup_root), &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
             None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))

@@ -19,10 +19,7 @@ pub fn remove_tree(dir: &Path) -> Result<(), VolumeError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         _ => {}
     }
-    for mount in mounts_below(dir)?.iter().rev() {
-        umount2(mount, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)
-            .map_err(|errno| file_error("unmount", mount)(errno.into()))?;
-    }
+    unmount_below(dir)?;
     if let Some(mount) = mounts_below(dir)?.pop() {
         return Err(VolumeError::StillMounted(mount));
     }
@@ -34,6 +31,14 @@ pub fn remove_tree(dir: &Path) -> Result<(), VolumeError> {
         }
         _ => Ok(()),
     }
+}
+
+/// Unmounts everything at or below `dir`.
+pub(crate) fn unmount_below(dir: &Path) -> Result<(), FileError> {
+    mounts_below(dir)?.iter().rev().try_for_each(|mount| {
+        umount2(mount, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)
+            .map_err(|errno| file_error("unmount", mount)(errno.into()))
+    })
 }
 
 /// Mount points at or below `dir`, the innermost last.

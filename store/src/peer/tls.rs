@@ -9,7 +9,7 @@ use minipod_identity::reload::{LoadError, Reloaded};
 use minipod_identity::tls::{self, OwnCertificate};
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -114,7 +114,20 @@ pub enum TlsError {
 
 /// A member's certificate and its authority, read and checked.
 #[derive(Debug, Clone)]
-pub struct PeerTls(Arc<Reloaded<Configs>>);
+pub struct PeerTls(Arc<Source>);
+
+#[derive(Debug)]
+enum Source {
+    Files(Reloaded<Configs>),
+    /// Certificates that [`PeerTls::set`] gives later.
+    Memory(OnceLock<Configs>),
+}
+
+impl std::fmt::Debug for Configs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Configs")
+    }
+}
 
 #[derive(Clone)]
 struct Configs {
@@ -139,9 +152,33 @@ impl PeerTls {
     pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
         let paths = vec![files.cert.clone(), files.key.clone(), files.trusted_ca.clone()];
         match Reloaded::new(paths, |texts| Configs::new(&texts[0], &texts[1], &texts[2])) {
-            Ok(configs) => Ok(Self(Arc::new(configs))),
+            Ok(configs) => Ok(Self(Arc::new(Source::Files(configs)))),
             Err(LoadError::Read { file, cause }) => Err(TlsError::Read { file, source: cause }),
             Err(LoadError::Content(source)) => Err(TlsError::Content { files: Box::new(files.clone()), source }),
+        }
+    }
+
+    /// A configuration without certificates. All its connections fail until [`Self::set`] is called.
+    #[must_use]
+    pub fn unset() -> Self {
+        Self(Arc::new(Source::Memory(OnceLock::new())))
+    }
+
+    /// Gives certificates to a configuration of [`Self::unset`] and to its clones. Only the first call has an effect.
+    ///
+    /// # Errors
+    /// When the texts are no PEM certificates and key.
+    pub fn set(&self, own: &KeyAndCertificate, trusted_ca: &str) -> Result<(), tls::TlsError> {
+        if let Source::Memory(slot) = &*self.0 {
+            let _ = slot.set(Configs::new(&own.certificate, &own.key, trusted_ca)?);
+        }
+        Ok(())
+    }
+
+    fn current(&self) -> Option<Configs> {
+        match &*self.0 {
+            Source::Files(files) => Some(files.current()),
+            Source::Memory(slot) => slot.get().cloned(),
         }
     }
 
@@ -151,13 +188,15 @@ impl PeerTls {
     /// # Errors
     /// When the endpoint cannot be used with TLS.
     pub fn dial(&self, endpoint: Endpoint) -> Result<Endpoint, tonic::transport::Error> {
-        endpoint.tls_config(self.0.current().client)
+        // The default configuration trusts no authority.
+        endpoint.tls_config(self.current().map(|configs| configs.client).unwrap_or_default())
     }
 
     /// The incoming connections whose clients have shown a certificate of the authority. It closes all others.
     pub(crate) fn accept(self, incoming: TcpIncoming) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> {
         let handshakes = incoming.map(move |accepted| {
-            let handshake = accepted.map(|stream| self.0.current().server.accept(stream));
+            let configs = self.current().ok_or_else(|| io::Error::other("this member has no certificate yet"));
+            let handshake = accepted.and_then(|stream| Ok(configs?.server.accept(stream)));
             async move { tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake?).await? }
         });
         handshakes.buffer_unordered(MAX_HANDSHAKES).filter(|done| {

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::process::Command;
 
 use minipod_proto::Resource;
 use minipod_tests::kernel;
@@ -95,7 +94,9 @@ impl Run {
             }
             Strike::KillInKeeper(node, part) => {
                 let keeper = self.baseline.pod(&pods::keeper_of(node));
-                kill(pid_of(keeper.uid(), *part).unwrap_or_else(|| panic!("{} has no {part:?}", keeper.name())));
+                kernel::kill(
+                    pid_of(keeper.uid(), *part).unwrap_or_else(|| panic!("{} has no {part:?}", keeper.name())),
+                );
                 self.baseline.disturbed.insert(keeper.name().to_owned());
             }
         }
@@ -167,8 +168,4 @@ pub fn pid_of(uid: &str, part: Part) -> Option<u32> {
         Part::Sidecar => kernel::containers(uid).remove("side"),
     };
     process.map(|process| process.pid)
-}
-
-pub fn kill(pid: u32) {
-    network::output(Command::new("kill").args(["-KILL", &pid.to_string()]));
 }

@@ -29,15 +29,11 @@ ip route add default via 10.0.0.254
 
 mount --bind "$ROOT" "$ROOT"
 cd "$ROOT"
-mkdir -p proc sys dev run tmp root old usr local var/lib var/tmp var/log
+mkdir -p old
 while read -r from to; do
     mkdir -p ".$to"
     mount --bind -o ro "$from" ".$to"
 done <<<"$SHARED"
-mkdir -p local/bin
-mount --bind local usr/local
-for dir in bin sbin lib lib64; do ln -sfn "usr/$dir" "$dir"; done
-ln -sfn ../run var/run
 
 # The kernel is the host's. So the machine may change only the settings of its own network.
 mount -t proc proc proc

@@ -1,29 +1,32 @@
-//! Machines for the test: each is a real systemd in namespaces and cgroups of its own (`boot.sh`), with a directory as
-//! its disk. A machine sees the host's `/usr` and cannot write to it.
+//! Machines for the test. Each is a clean Debian with a real systemd, in namespaces and cgroups of its own (`boot.sh`).
+//! Its disk is a directory.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use minipod_tests::cluster::{bin_dir, text};
-use minipod_tests::wait::PATIENCE;
+use minipod_tests::cluster::{bin_dir, image, text};
+use minipod_tests::wait::{PATIENCE, blocking as until};
 use tempfile::TempDir;
 
-/// The checkout of the repository on each machine. It has `deploy` and the built programs.
-pub const CHECKOUT: &str = "/root/minipod";
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/install");
 
-/// Repeats `attempt` until it succeeds. Panics with the last error when the time is up.
-pub fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let start = Instant::now();
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(last) => assert!(start.elapsed() < PATIENCE, "waited for {what}; last: {last}"),
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
+/// Lists everything of minipod on a machine: files, cgroups, links, namespaces, routes, packet rules, mounts, processes
+/// and units.
+const REMAINS: &str = "\
+    find / \\( -path /proc -o -path /root -o -path /sys/kernel \\) -prune -o \\
+        \\( -name '*minipod*' -o -name '*minictl*' -o -name mp -o -name 'mp[0-9]' -o -name 'mp[0-9][ns]*' \\) -print
+    ls /sys/class/net | grep -vx 'lo\\|eth0' || true
+    ip route | grep -v '^default\\|^10.0.0.0/24' || true
+    nft list tables
+    grep -h 'minipod\\|/run/mp\\|/run/netns/' /proc/mounts || true
+    cat /proc/[0-9]*/comm 2>/dev/null | grep 'minipod\\|pause\\|sleep\\|httpd' || true
+    systemctl list-units --all --no-legend 'minipod*'";
+
+/// A temporary directory on a disk, because the files of a machine are large.
+pub fn temporary() -> TempDir {
+    tempfile::Builder::new().prefix("test-machine-").tempdir_in("/var/tmp").expect("a directory")
 }
 
 /// A command whose process ends with the thread that starts it, even if the test is killed.
@@ -33,25 +36,37 @@ fn bound_to_thread(program: &str) -> Command {
     command
 }
 
-/// The network 10.0.0.0/24: a bridge in a network namespace that has no link to the host.
-pub struct Network(Child);
+/// The network 10.0.0.0/24, with a registry and other servers (`outside.sh`). It has no link to the host.
+pub struct Network {
+    process: Child,
+    dir: TempDir,
+    /// All machines see the content of this directory in `/root`.
+    downloads: PathBuf,
+}
 
 impl Network {
-    pub fn new() -> Network {
-        let script = "ip link add switch up type bridge && exec sleep infinity";
-        let network = Network(bound_to_thread("unshare").args(["--net", "sh", "-c", script]).spawn().expect("unshare"));
-        until("the bridge, which needs root and iproute2", || {
-            let program = fs::read_to_string(format!("/proc/{}/comm", network.0.id())).unwrap_or_default();
-            if program == "sleep\n" { Ok(()) } else { Err(program) }
+    pub fn new(downloads: &Path) -> Network {
+        let (dir, mut outside) = (temporary(), bound_to_thread("unshare"));
+        outside.args(["--net", "--pid", "--fork", "--kill-child", "bash"]).arg(format!("{HERE}/outside.sh"));
+        outside.env("RELEASE", downloads.join("release")).env("MINIPOD", bin_dir().join("minipod"));
+        let mut process = outside.current_dir(dir.path()).spawn().expect("unshare");
+        until("the servers of outside.sh", || {
+            assert!(process.try_wait().expect("a child").is_none(), "outside.sh needs root and `cargo xtask setup`");
+            dir.path().join("ready").metadata().map_err(|error| error.to_string())
         });
-        network
+        Network { process, dir, downloads: downloads.to_owned() }
+    }
+
+    /// The certificate of the authority behind the registry `images.test`.
+    pub fn authority(&self) -> String {
+        fs::read_to_string(self.dir.path().join("certs/ca.pem")).expect("outside.sh has made it")
     }
 }
 
 impl Drop for Network {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
@@ -62,17 +77,16 @@ pub struct Machine<'a> {
     dir: TempDir,
     /// The parent process of the machine's systemd. `None` while the machine is off.
     power: Option<Child>,
-    /// The directory in which commands run.
-    pub working_dir: &'static str,
 }
 
 impl<'a> Machine<'a> {
     pub fn new(network: &'a Network, name: &str, number: u8) -> Machine<'a> {
-        assert!(Path::new("/lib/systemd/systemd").exists(), "systemd is missing: run `cargo xtask setup`");
-        let dir = tempfile::Builder::new().prefix("minipod-machine-").tempdir_in("/var/tmp").expect("a directory");
-        let mut machine = Machine { network, number, dir, power: None, working_dir: CHECKOUT };
+        let debian = image("busybox").with_file_name("debian");
+        assert!(debian.is_dir(), "{} is missing: run `cargo xtask images`", debian.display());
+        let mut machine = Machine { network, number, dir: temporary(), power: None };
         let mut write_disk = Command::new("bash");
-        let written = write_disk.arg(format!("{HERE}/disk.sh")).env("ROOT", machine.path("/")).env("NAME", name);
+        let written = write_disk.arg(format!("{HERE}/disk.sh")).env("ROOT", machine.dir.path().join("disk"));
+        let written = written.env("DEBIAN", debian).env("NAME", name);
         assert!(written.status().expect("bash").success(), "disk.sh has failed");
         machine.boot();
         machine
@@ -84,24 +98,21 @@ impl<'a> Machine<'a> {
     }
 
     pub fn write(&self, file: &str, content: &str) {
+        fs::create_dir_all(self.path(file).parent().expect("a directory")).expect("a directory");
         fs::write(self.path(file), content).unwrap_or_else(|error| panic!("write {file}: {error}"));
     }
 
     pub fn boot(&mut self) {
         let cgroups = self.cgroups().into_iter().map(|(point, dir)| format!("{point} {}", dir.display()));
-        let shared = [
-            "/usr /usr".to_owned(),
-            "/var/lib/dpkg /var/lib/dpkg".to_owned(),
-            format!("{HERE} /opt/test"),
-            format!("{HERE}/../../../deploy {CHECKOUT}/deploy"),
-            format!("{} {CHECKOUT}/target/any/release", bin_dir().display()),
-        ];
+        let downloads = fs::read_dir(&self.network.downloads).expect("a directory").flatten();
+        let downloads = downloads.map(|dir| format!("{} /root/{}", dir.path().display(), dir.file_name().display()));
+        let shared: Vec<String> = downloads.chain([format!("{HERE} /opt/test")]).collect();
         let log_path = self.dir.path().join("boot.log");
         let log = File::create(&log_path).expect("a log");
         let mut boot = bound_to_thread("bash");
         boot.arg(format!("{HERE}/boot.sh")).stdout(log.try_clone().expect("a log")).stderr(log);
         boot.env("ROOT", self.path("/")).env("NUMBER", self.number.to_string());
-        boot.env("SWITCH", format!("/proc/{}/ns/net", self.network.0.id()));
+        boot.env("SWITCH", format!("/proc/{}/ns/net", self.network.process.id()));
         boot.env("CGROUPS", cgroups.collect::<Vec<_>>().join("\n")).env("SHARED", shared.join("\n"));
         self.power = Some(boot.spawn().expect("setpriv"));
         until("the machine to boot", || {
@@ -130,19 +141,23 @@ impl<'a> Machine<'a> {
         until(script, || self.try_run(script))
     }
 
+    /// Waits until nothing of minipod is left. The kernel needs a moment for links and processes.
+    pub fn until_clean(&self) {
+        until("nothing to be left", || {
+            self.try_run(REMAINS).and_then(|left| if left.is_empty() { Ok(()) } else { Err(left) })
+        });
+    }
+
     pub fn try_run(&self, script: &str) -> Result<String, String> {
         let parent = self.power.as_ref().ok_or("the machine is off")?.id();
         let init = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default();
         // Scripts remove files and reboot. The first line makes sure that they never do so on the host, whose files the
         // machine still sees early in its boot.
-        let guarded = format!(
-            "[ -e /etc/minipod-test-machine ] || exit 99\nset -eo pipefail; . /opt/test/stand-ins.sh; cd {}\n{script}",
-            self.working_dir
-        );
+        let guarded = format!("[ -e /etc/test-machine ] || exit 99\nset -eo pipefail; cd /root\n{script}");
         let mut enter = Command::new("nsenter");
         enter.args(["--target", init.trim(), "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup"]);
         enter.args(["timeout", "170", "bash", "-c", &guarded]).stdin(Stdio::null()).env_clear();
-        enter.env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin").env("HOME", "/root");
+        enter.env("PATH", "/root/cargo/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin").env("HOME", "/root");
         let output = enter.output().expect("nsenter");
         let (out, errors) = (text(&output.stdout), text(&output.stderr));
         if output.status.success() { Ok(out) } else { Err(format!("$ {script}\n{out}{errors}{}", output.status)) }

@@ -15,7 +15,7 @@ const PROGRAMS: [&str; 8] = [
     "minipod-nodeagent ",
     "systemctl ",
     "journalctl ",
-    "firewall-cmd ",
+    "apt-get ",
     "cargo ",
 ];
 
@@ -30,7 +30,7 @@ pub fn block(part: &str) -> &'static str {
 }
 
 /// The commands of a block, without their comments. A block of variables has none.
-pub fn commands_of(block: &str) -> Vec<String> {
+fn commands_of(block: &str) -> Vec<String> {
     let joined = block.replace("\\\n", "");
     let lines = joined.lines().filter(|line| !line.starts_with("MINIPOD_"));
     lines.filter_map(|line| line.split(" #").next()).map(|line| line.trim().to_owned()).collect()
@@ -62,12 +62,9 @@ impl Page {
         machine.run(&self.take(part))
     }
 
-    /// Runs the block that contains `part`. `values` has the words that the reader must replace, with their values.
-    pub fn run_block(&self, machine: &Machine, part: &str, values: &[(&str, &str)]) {
-        for command in commands_of(block(part)) {
-            machine
-                .run(&values.iter().fold(self.take(&command), |command, (word, value)| command.replace(word, value)));
-        }
+    /// As [`Page::run`]. `values` has the words that the reader must replace, with their values.
+    pub fn run_with(&self, machine: &Machine, part: &str, values: &[(&str, &str)]) -> String {
+        machine.run(&values.iter().fold(self.take(part), |command, (word, value)| command.replace(word, value.trim())))
     }
 
     /// The commands that have not run.
@@ -79,6 +76,5 @@ impl Page {
 
 /// Whether a command is the one that has run, or its name, such as `minictl join`.
 fn is_form_of(command: &str, run: &str) -> bool {
-    let run = run.trim_start_matches("./");
-    command.trim_start_matches("./") == run || (command.split(' ').count() == 2 && run.starts_with(command))
+    command == run || (command.split(' ').count() == 2 && run.starts_with(command))
 }

@@ -11,21 +11,9 @@ use std::time::{Duration, Instant};
 use minipod_tests::cluster::{bin_dir, text};
 use minipod_tests::plane::http_get;
 use minipod_tests::port::free_port;
+use minipod_tests::wait::PATIENCE;
+pub use minipod_tests::wait::blocking as until;
 use tempfile::TempDir;
-
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Repeats `attempt` until it succeeds. Panics with the last error when the time is up.
-pub fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(last) if Instant::now() > deadline => panic!("{what} did not happen within {PATIENCE:?}; last: {last}"),
-            Err(_) => std::thread::sleep(Duration::from_millis(50)),
-        }
-    }
-}
 
 /// A process that ends with the test, even if the test fails.
 pub struct Process {

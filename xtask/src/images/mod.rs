@@ -20,13 +20,14 @@ pub fn dir() -> PathBuf {
     run::target().join("images")
 }
 
-/// Builds all images that do not exist yet.
+/// Builds all images that do not exist yet, and the disk of the machines that test the installation.
 ///
 /// # Errors
 /// When a program or package is missing, or a file cannot be written.
 pub fn build_all() -> Result<(), String> {
     build_base()?;
     setup::install(setup::TOMCAT)?;
+    crate::debian_root::build()?;
     tomcat::build()
 }
 
@@ -185,8 +186,9 @@ fn sha256(file: &Path) -> Result<String, String> {
         .ok_or_else(|| format!("sha256sum of {} said nothing", file.display()))
 }
 
-/// OCI's name of this machine's architecture.
-fn oci_arch() -> &'static str {
+/// OCI's and Debian's name of this machine's architecture.
+#[must_use]
+pub fn oci_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -221,10 +223,18 @@ pub fn make_dir(dir: &Path) -> Result<(), String> {
     fs::create_dir_all(dir).map_err(|e| format!("make directory {}: {e}", dir.display()))
 }
 
-fn write(file: &Path, text: &str) -> Result<(), String> {
+/// Writes a file.
+///
+/// # Errors
+/// When it cannot be written.
+pub fn write(file: &Path, text: &str) -> Result<(), String> {
     fs::write(file, text).map_err(|e| format!("write {}: {e}", file.display()))
 }
 
-fn link(target: &str, place: &Path) -> Result<(), String> {
+/// Makes a symbolic link.
+///
+/// # Errors
+/// When it cannot be made.
+pub fn link(target: &str, place: &Path) -> Result<(), String> {
     symlink(target, place).map_err(|e| format!("link {}: {e}", place.display()))
 }

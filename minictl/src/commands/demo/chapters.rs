@@ -1,10 +1,10 @@
 //! The chapters of the demo. Each runs an example and proves what the example shows.
 
-use std::process::Command;
 use std::time::SystemTime;
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Pod, Time};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::processes;
 use super::stage::{Stage, status};
@@ -31,8 +31,8 @@ pub async fn helloworld(stage: &Stage) -> Result<(), CliError> {
         return stage.prove("main has a process", false, &format!("{before:?}"));
     };
     stage.say(&format!("kill -9 {pid}"));
-    let killed = Command::new("kill").args(["-9", &pid.to_string()]).status();
-    stage.prove("main can be killed", killed.as_ref().is_ok_and(|status| status.success()), &format!("{killed:?}"))?;
+    let killed = i32::try_from(pid).ok().and_then(Pid::from_raw).map(|pid| kill_process(pid, Signal::KILL));
+    stage.prove("main can be killed", killed == Some(Ok(())), &format!("{killed:?}"))?;
     let again = |pod: &Pod| status(pod, "main").is_some_and(|main| main.restart_count == 1 && main.ready);
     stage.until("helloworld", "main runs again", again).await?;
     let after = processes::of_pod(pod.uid());

@@ -10,7 +10,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::up::{bin_dir, load_images, until_interrupted, usage};
+use super::up::{archives_in, bin_dir, load_images, until_interrupted, usage};
+use crate::built_in;
 use crate::console::{self, print, print_progress, print_stderr};
 use crate::error::CliError;
 use crate::local::{LocalCluster, NodeOptions, Options};
@@ -27,12 +28,12 @@ pub struct DemoArgs {
     /// The directory with minipod's programs [default: that of minictl].
     #[arg(long, value_name = "DIR")]
     pub bin_dir: Option<PathBuf>,
-    /// The image archives that `cargo xtask images` builds.
-    #[arg(long, value_name = "DIR", default_value = "target/images")]
-    pub images: PathBuf,
-    /// The example manifests.
-    #[arg(long, value_name = "DIR", default_value = "deploy/examples")]
-    pub examples: PathBuf,
+    /// The image archives [default: those of the installation, else target/images].
+    #[arg(long, value_name = "DIR")]
+    pub images: Option<PathBuf>,
+    /// The example manifests [default: those of the installation, else deploy/examples].
+    #[arg(long, value_name = "DIR")]
+    pub examples: Option<PathBuf>,
 }
 
 /// Runs the demo.
@@ -48,13 +49,13 @@ pub async fn run(options: &DemoArgs) -> Result<(), CliError> {
     print_progress!("    up after {:.1} s", start.elapsed().as_secs_f64());
     // Dropping the cluster removes it, also after an error or Ctrl-C.
     match until_interrupted(chapters(&cluster, options)).await {
-        Ok(Ok(())) if options.keep => {
-            let usage = usage(&cluster, true)?;
+        Ok(Ok(images)) if options.keep => {
+            let usage = usage(&cluster, &images)?;
             cluster.keep()?;
             print_progress!("\n==> the cluster stays up. To use it, and to end it:\n");
             print(&usage)
         }
-        Ok(Ok(())) => {
+        Ok(Ok(_)) => {
             print_progress!("\n==> take everything down");
             cluster.stop()?;
             print_progress!("    no process, mount, cgroup, namespace or file of it is left");
@@ -70,13 +71,18 @@ pub async fn run(options: &DemoArgs) -> Result<(), CliError> {
     }
 }
 
-async fn chapters(cluster: &LocalCluster, options: &DemoArgs) -> Result<(), CliError> {
-    let stage = Stage::new(cluster.client().clone(), options.examples.clone(), options.fast);
+/// Runs all examples. Returns the names of the images that it has loaded.
+async fn chapters(cluster: &LocalCluster, options: &DemoArgs) -> Result<Vec<String>, CliError> {
+    let programs = &cluster.options().bin_dir;
+    let examples = options.examples.clone().unwrap_or_else(|| built_in::examples(programs));
+    let archives = options.images.clone().unwrap_or_else(|| built_in::images_dir(programs));
+    let stage = Stage::new(cluster.client().clone(), examples, options.fast);
     print_progress!(
         "\n==> load the images of {} into both nodes: there is no registry in this demo",
-        options.images.display()
+        archives.display()
     );
-    for name in load_images(cluster.client(), &options.images).await? {
+    let images = load_images(cluster.client(), &archives_in(&archives)?).await?;
+    for name in &images {
         print_progress!("    {name}");
     }
     stage.show_nodes().await?;
@@ -84,5 +90,6 @@ async fn chapters(cluster: &LocalCluster, options: &DemoArgs) -> Result<(), CliE
     chapters::co_scheduling(&stage).await?;
     chapters::shared_data(&stage).await?;
     chapters::init_order(&stage).await?;
-    chapters::sidecar(&stage).await
+    chapters::sidecar(&stage).await?;
+    Ok(images)
 }

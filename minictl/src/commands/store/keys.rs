@@ -8,7 +8,7 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use minipod_identity::cluster_keys::{AUTHORITY_CERTIFICATE, AUTHORITY_KEY, BACKUP, SECRETS_KEYS, TOKEN_KEY};
+use minipod_identity::cluster_keys::{self, BACKUP};
 use minipod_identity::private_file;
 
 use crate::connection::{self, ConnectionArgs};
@@ -68,13 +68,7 @@ async fn export(args: &ConnectionArgs, snapshot: &Path) -> Result<String, CliErr
     if !contains(snapshot, files.authority_certificate.trim())? {
         return Err(CliError::usage("the API server belongs to another cluster", "name the right one with --server"));
     }
-    let keys = serde_json::json!({
-        AUTHORITY_CERTIFICATE: files.authority_certificate,
-        AUTHORITY_KEY: files.authority_key,
-        SECRETS_KEYS: files.secrets_keys,
-        TOKEN_KEY: files.token_key,
-    });
-    Ok(format!("{keys:#}\n"))
+    Ok(cluster_keys::backup(&files))
 }
 
 /// Copies `SNAPSHOT.keys` into a restored data directory, or warns that the file is missing.

@@ -79,7 +79,7 @@ async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<()
     let created = connection.client.create_join_token(&request).await?;
     // Only the token goes to standard output, so that scripts can use it.
     print(&format!("{}\n", created.token))?;
-    print_stderr!("on the new machine: {program} --join={}", created.token);
+    print_stderr!("on the new machine: minictl join TOKEN (without systemd: {program} --join=TOKEN)");
     Ok(())
 }
 

@@ -183,6 +183,17 @@ impl Group {
         used.saturating_sub(inactive)
     }
 
+    /// The CPU time that the processes have used, in microseconds. `None` if the cgroup is gone, or nothing counts it.
+    #[must_use]
+    pub fn cpu_used_us(&self) -> Option<u64> {
+        let dir = self.dirs.iter().find(|(controller, _)| self.v2 || *controller == "cpuacct").map(|(_, dir)| dir)?;
+        if self.v2 {
+            let stat = fs::read_to_string(dir.join("cpu.stat")).ok()?;
+            return stat.lines().find_map(|line| line.strip_prefix("usage_usec ")?.parse().ok());
+        }
+        fs::read_to_string(dir.join("cpuacct.usage")).ok()?.trim().parse::<u64>().ok().map(|ns| ns / 1_000)
+    }
+
     /// The number of processes and threads in the cgroup and below it, or 0 if no controller counts them.
     #[must_use]
     pub fn tasks(&self) -> u64 {

@@ -146,6 +146,13 @@ fn is_listed(list: &str, name: &str) -> bool {
     list.lines().filter_map(|line| line.rsplit_once(" (")).any(|(listed, _)| listed == name)
 }
 
+/// Takes the profile for RuntimeDefault out of the kernel, if it is there.
+pub fn unload_default() {
+    // An error means that the kernel has no AppArmor, or does not have the profile.
+    let file = std::fs::File::options().write(true).open(Path::new(POLICY).join(".remove"));
+    let _ = file.and_then(|mut file| file.write_all(DEFAULT_PROFILE.as_bytes()));
+}
+
 /// Loads the profile for RuntimeDefault, and replaces an older version of it.
 fn load() -> Result<(), String> {
     let program = PARSER_DIRS.iter().map(|dir| Path::new(dir).join(PARSER)).find(|path| path.is_file());

@@ -14,6 +14,7 @@
 mod connection;
 mod error;
 mod exec;
+pub mod find;
 mod messages;
 mod spare;
 mod spawn;

@@ -155,7 +155,10 @@ fn start(args: &Args, kind: Kind, index: usize, peer: SocketAddr, members: &str)
     let (client, name) = (free_address()?, format!("m{index}"));
     let mut command = match kind {
         Kind::Store => {
-            let default_program = std::env::current_exe()?.with_file_name("minipod-store");
+            let default_program = match std::env::var_os("MINIPOD_BIN_DIR") {
+                Some(dir) => std::path::Path::new(&dir).join("minipod-store"),
+                None => std::env::current_exe()?.with_file_name("minipod-store"),
+            };
             let mut command = Command::new(args.store.as_ref().unwrap_or(&default_program));
             command.args(["--quota-bytes", "0", "--listen-client", &client.to_string()]);
             command.args(["--listen-peer", &peer.to_string()]).env("RUST_LOG", "warn");

@@ -69,7 +69,7 @@ async fn token() -> Result<(), String> {
     cluster.local.stop().map_err(|error| error.to_string())
 }
 
-/// Measures the time to authorize one request, both for an allowed and for a denied one.
+/// Measures the time to decide on an allowed and on a denied request, and the time of a denial with its explanation.
 fn authorization() {
     const CALLS: u32 = 200_000;
     let cluster = defaults();
@@ -84,12 +84,16 @@ fn authorization() {
     }
     let policy = Policy::new(&objects);
     let user = User::new("user-of-team-7", ["developers", "team-7", "on-call"].map(str::to_owned));
-    for (key, resource) in [("authorize_allowed_us", "pods"), ("authorize_denied_us", "resourcequotas")] {
+    let measure = |key: &str, resource: &str, is_allowed: &dyn Fn(&Request) -> bool| {
         let request = Request { namespace: "team-7", ..Request::new(&user, "delete", resource) };
         let start = Instant::now();
-        (0..CALLS).for_each(|_| drop(black_box(policy.authorize(black_box(&request)))));
+        (0..CALLS).for_each(|_| assert_eq!(is_allowed(black_box(&request)), resource == "pods"));
         figure(key, start.elapsed().as_secs_f64() * 1e6 / f64::from(CALLS));
-    }
+    };
+    let with_reason = |request: &Request| black_box(policy.authorize(request)).is_allowed();
+    measure("authorize_allowed_us", "pods", &with_reason);
+    measure("authorize_denied_us", "resourcequotas", &|request| policy.allows(request));
+    measure("authorize_denied_with_reason_us", "resourcequotas", &with_reason);
 }
 
 /// The side of each run, for `pairs` pairs. The order within a pair alternates, so that no side always runs first.

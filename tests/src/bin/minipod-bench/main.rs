@@ -4,6 +4,7 @@
 
 mod failover;
 mod login;
+mod up;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -63,6 +64,8 @@ enum Bench {
     },
     /// The cost of TLS, of roles and of the token in each pod.
     Login,
+    /// From `minictl up` to the first running pod.
+    Up,
     /// The time to get over the loss of the store's leader, of an API server and of a node.
     Failover(failover::Flags),
 }
@@ -102,6 +105,7 @@ async fn main() -> ExitCode {
             let show = |figures: measure::Figures| figures.iter().for_each(|(key, value)| figure(key, *value));
             ("apiserver", scale::measure::run(nodes.into(), &dir, show).await)
         }
+        Bench::Up => ("up", up::run()),
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),
         Bench::Access => ("access", access().await),

@@ -74,7 +74,7 @@ pub async fn kill_during_init(run: &mut Run) {
         run.strike(&Strike::Kill(node));
     }
     run.journal.note("STRIKE SIGKILL for the second init container");
-    strikes::kill(killed.expect("it waits"));
+    kernel::kill(killed.expect("it waits"));
     run.heal();
     wait::until_true("it to run again", || second().is_some_and(|pid| Some(pid) != killed)).await;
     std::fs::write(run.marks_dir(&pod).join("go"), "").expect("written");
@@ -136,7 +136,7 @@ pub async fn old_supervisor(run: &mut Run) {
     run.settle().await;
 
     run.baseline.disturbed.insert("old".to_owned());
-    strikes::kill(strikes::pid_of(pod.uid(), Part::Sidecar).expect("a sidecar"));
+    kernel::kill(strikes::pid_of(pod.uid(), Part::Sidecar).expect("a sidecar"));
     until_restarted(run, "old", "first second app", [1, 0]).await;
     run.cluster.exec("old", "app", &["true"]).await.expect("a program runs in the pod");
     assert_eq!(strikes::pid_of(pod.uid(), Part::Supervisor), Some(supervisor), "A: the pod's supervisor");

@@ -33,11 +33,20 @@ async fn assert_refuses(server: &Client) {
     }
 }
 
-/// One server, often the leader, reaches no other one. Its nodes go to the majority before their leases end.
+/// One server, often the leader, reaches no other one. Its nodes go to the majority before their leases end. Its
+/// watchers must not stay behind either: they may be schedulers.
 pub async fn cut_minority(run: &mut Run) {
     let server = if run.rng.bool() { run.leader().await } else { run.any_server() };
+    let alone = run.client_of(&server);
+    let mut watch = alone.watch::<Namespace>(&minipod_client::Query::all(), 0).await.expect("a watch");
     run.strike(&Strike::CutFromStore(server.clone()));
-    assert_refuses(&run.client_of(&server)).await;
+    assert_refuses(&alone).await;
+    let end = async {
+        while watch.next().await?.is_some() {}
+        Ok(())
+    };
+    let end = tokio::time::timeout(wait::PATIENCE, end).await;
+    assert!(matches!(end, Ok(Err(ClientError::Unavailable { .. }))), "the watch at {server}: {end:?}");
     for node in run.nodes.clone() {
         run.until_served(&node).await;
     }

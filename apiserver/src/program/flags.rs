@@ -1,0 +1,418 @@
+//! The command line of `minipod-apiserver`, and the configuration that follows from it.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
+
+use clap::Parser;
+use minipod_proto::quantity::Quantity;
+use minipod_store::{
+    members::{Members, host_and_port, parse_members},
+    peer::tls::{TlsError, TlsFiles},
+};
+
+use crate::{
+    auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs},
+    cache::Limits,
+    loops::snapshots::Schedule,
+    nodes::{cidr::ClusterCidr, servers::ServiceArgs},
+    pki,
+    pod_security::Level,
+    serve::{Config, EtcdFlags, JoinFlags, MemberSettings, Replica, SecureListen, StoreAt, StoreListen},
+    storage::{DEFAULT_MAX_OPS, EMBEDDED_MAX_OPS},
+};
+
+/// The API server of a minipod cluster. It keeps the cluster's objects in an etcd or in an embedded store.
+#[derive(Debug, Parser)]
+#[command(name = "minipod-apiserver", version = minipod_daemon::version::full())]
+pub struct Args {
+    /// The store of the cluster's objects: etcd://HOST:PORT[,HOST:PORT…] for an etcd, or embedded for a store inside
+    /// this process, which keeps its data in --data-dir.
+    #[arg(long, env = "MINIPOD_STORE", value_parser = store)]
+    store: StoreArg,
+    #[command(flatten)]
+    etcd: EtcdFlags,
+    #[command(flatten)]
+    pub join: JoinFlags,
+    /// The directory of the embedded store.
+    #[arg(long, env = "MINIPOD_DATA_DIR", default_value = "/var/lib/minipod/store")]
+    data_dir: PathBuf,
+    /// A fixed list of the members of an embedded store: NAME=https://HOST:PORT,… (http:// without certificates). Every
+    /// API server needs the same list. Without it, further API servers come with --join.
+    #[arg(long, env = "MINIPOD_PEERS", value_parser = parse_members, requires = "name")]
+    peers: Option<Members>,
+    /// The name of this API server among the store's members. With --peers it is one of that list [default: the host
+    /// name].
+    #[arg(long, env = "MINIPOD_NAME")]
+    name: Option<String>,
+    /// The address on which this member serves the other members. With --peers, the default is this member's first URL
+    /// there, or all addresses if that URL has a host name. Without --peers, it is port 7660 at the IP address of the
+    /// secure port, and opens only when a second API server joins.
+    #[arg(long, env = "MINIPOD_PEER_LISTEN", value_parser = address)]
+    peer_listen: Option<SocketAddr>,
+    /// PEM file with the certificate that this member shows to the other members. `minipod-store certs` makes this
+    /// file, the key and the CA certificate.
+    #[arg(long, env = "MINIPOD_PEER_CERT_FILE", requires = "peers")]
+    peer_cert_file: Option<PathBuf>,
+    /// PEM file with the key of --peer-cert-file.
+    #[arg(long, env = "MINIPOD_PEER_KEY_FILE", requires = "peers")]
+    peer_key_file: Option<PathBuf>,
+    /// PEM file with the CA certificate. The other members must show certificates of this CA.
+    #[arg(long, env = "MINIPOD_PEER_TRUSTED_CA_FILE", requires = "peers")]
+    peer_trusted_ca_file: Option<PathBuf>,
+    /// The address on which to serve the embedded store to etcd clients, such as etcdctl and `minictl store snapshot`;
+    /// for example 127.0.0.1:2379. Its clients can read and write everything, so any address beyond this machine also
+    /// needs --store-cert-file, --store-key-file and --store-trusted-ca-file.
+    #[arg(long, env = "MINIPOD_STORE_LISTEN", value_parser = address)]
+    store_listen: Option<SocketAddr>,
+    /// PEM file with the certificate that the embedded store shows to its clients.
+    #[arg(long, env = "MINIPOD_STORE_CERT_FILE", requires = "store_listen")]
+    store_cert_file: Option<PathBuf>,
+    /// PEM file with the key of --store-cert-file.
+    #[arg(long, env = "MINIPOD_STORE_KEY_FILE", requires = "store_listen")]
+    store_key_file: Option<PathBuf>,
+    /// PEM file with the CA certificate. The store's clients must show certificates of this CA.
+    #[arg(long, env = "MINIPOD_STORE_TRUSTED_CA_FILE", requires = "store_listen")]
+    store_trusted_ca_file: Option<PathBuf>,
+    /// Largest size of the embedded store, for example 4Gi; 0 for no limit. The store keeps its keys and their history
+    /// in memory. When 95 % of the quota are in use, the API server refuses new objects. When the store is full, it
+    /// refuses all writes.
+    #[arg(long, env = "MINIPOD_STORE_QUOTA", default_value = "2Gi", value_parser = quota)]
+    store_quota: u64,
+    /// Most operations that the store accepts in one transaction (etcd's --max-txn-ops), at least 32. Default: 128 for
+    /// an etcd, 1024 for an embedded store.
+    #[arg(long, env = "MINIPOD_STORE_MAX_TXN_OPS", value_parser = txn_ops)]
+    store_max_txn_ops: Option<usize>,
+    /// The address of the plain port, which speaks no TLS, or off. Without this flag it is 127.0.0.1:7650, where only
+    /// root's processes of this machine outside of pods get in. At an address that you name, everybody who can reach it
+    /// has root rights on every node. Port 0 selects a free port.
+    #[arg(long, env = "MINIPOD_LISTEN", value_parser = port)]
+    listen: Option<Port>,
+    /// The plain port on 127.0.0.1 if there is no --listen. Only root's processes outside of pods get in there.
+    #[arg(long, env = "MINIPOD_LOCAL_PORT", value_name = "PORT", default_value_t = 7650)]
+    local_port: u16,
+    /// The address of the secure port, which speaks TLS and needs a login, or off. Without this flag it is port 6443 at
+    /// the IP address of --listen, or at all addresses without --listen. If that port is in use, the server takes a free
+    /// one.
+    #[arg(long, env = "MINIPOD_SECURE_LISTEN", value_parser = port)]
+    secure_listen: Option<Port>,
+    /// PEM file with the certificate of the cluster's CA. Without this flag, the first API server makes a CA in the
+    /// directory pki of --data-dir, and the others get it from there.
+    #[arg(long, env = "MINIPOD_CA_CERT", requires = "ca_key")]
+    ca_cert: Option<PathBuf>,
+    /// PEM file with the key of --ca-cert.
+    #[arg(long, env = "MINIPOD_CA_KEY", requires = "secrets_key")]
+    ca_key: Option<PathBuf>,
+    /// File with the keys that encrypt Secrets in the store: in each line a number, a space, and 32 bytes in base64.
+    /// Keys of later rotations go into the directory pki of --data-dir.
+    #[arg(long, env = "MINIPOD_SECRETS_KEY", requires = "ca_cert")]
+    secrets_key: Option<PathBuf>,
+    /// PEM file with the key that signs the tokens of service accounts. Without this flag the cluster makes one.
+    #[arg(long, env = "MINIPOD_TOKEN_KEY", requires = "ca_cert")]
+    token_key: Option<PathBuf>,
+    /// More host names and IP addresses for the certificate of the secure port, separated by commas. It has all
+    /// addresses of this machine, its name, and that of --advertise already.
+    #[arg(long, env = "MINIPOD_TLS_SAN", value_delimiter = ',')]
+    tls_san: Vec<String>,
+    /// The address at which clients and other API servers reach this server, if it is not the listen address:
+    /// HOST:PORT.
+    #[arg(long, env = "MINIPOD_ADVERTISE", default_value = "")]
+    advertise: String,
+    /// Write the port of the API to this file when the server listens.
+    #[arg(long, env = "MINIPOD_PORT_FILE")]
+    pub port_file: Option<PathBuf>,
+    /// The address on which to serve /healthz and /metrics. Without this flag they are not served.
+    #[arg(long, env = "MINIPOD_METRICS_LISTEN", value_parser = address)]
+    metrics_listen: Option<SocketAddr>,
+    /// The address range of all pods. Every node gets a part of it, see --node-cidr-mask-size.
+    #[arg(long, env = "MINIPOD_CLUSTER_CIDR", default_value = "10.42.0.0/16")]
+    cluster_cidr: ClusterCidr,
+    /// Prefix length of each node's part of --cluster-cidr. A /24 has addresses for 253 pods. Do not change it during
+    /// the life of the cluster.
+    #[arg(long, env = "MINIPOD_NODE_CIDR_MASK_SIZE", default_value_t = crate::nodes::cidr::NODE_BITS)]
+    node_cidr_mask_size: u32,
+    #[command(flatten)]
+    service: ServiceArgs,
+    /// How long a node may be silent before it counts as not ready: for example 15s, 500ms or 2m.
+    #[arg(long, env = "MINIPOD_NODE_GRACE", default_value = "15s", value_parser = duration)]
+    node_grace: Duration,
+    /// The Pod Security Standard of namespaces without the label pod-security.kubernetes.io/enforce: privileged, baseline
+    /// or restricted.
+    #[arg(long, env = "MINIPOD_POD_SECURITY", default_value = "privileged")]
+    pod_security: Level,
+    #[command(flatten)]
+    audit: AuditArgs,
+    #[command(flatten)]
+    oidc: OidcArgs,
+    /// How long the store keeps its history, so that clients can continue lists and watches. 0: this server does not
+    /// compact the store, and somebody else has to.
+    #[arg(long, env = "MINIPOD_KEEP_HISTORY", default_value = "5m", value_parser = duration)]
+    keep_history: Duration,
+    /// Save a snapshot of the store and the cluster's keys at this interval, for example 12h. Without this flag the
+    /// server saves none.
+    #[arg(long, env = "MINIPOD_SNAPSHOT_EVERY", value_name = "TIME", value_parser = interval)]
+    snapshot_every: Option<Duration>,
+    /// How many of these snapshots the server keeps. It deletes the oldest ones.
+    #[arg(long, env = "MINIPOD_SNAPSHOT_KEEP", value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+    snapshot_keep: u16,
+    /// The directory for these snapshots, best on another disk [default: snapshots in --data-dir].
+    #[arg(long, env = "MINIPOD_SNAPSHOT_DIR", value_name = "DIR")]
+    snapshot_dir: Option<PathBuf>,
+}
+
+impl Args {
+    /// The server's configuration.
+    pub fn config(&self) -> Result<Config, FlagsError> {
+        if self.node_grace < Duration::from_millis(100) {
+            return Err(FlagsError::Grace);
+        }
+        let store = self.store_at()?;
+        Ok(Config {
+            etcd: self.etcd.load(&store).map_err(FlagsError::Other)?,
+            store,
+            store_listen: self.store_listen()?,
+            store_quota_bytes: self.store_quota,
+            max_txn_ops: self.store_max_txn_ops.unwrap_or(match self.store {
+                StoreArg::Etcd(_) => DEFAULT_MAX_OPS,
+                StoreArg::Embedded => EMBEDDED_MAX_OPS,
+            }),
+            listen: self.plain(),
+            secure: self.secure(),
+            pki: self.pki(),
+            advertise: self.advertise.clone(),
+            metrics_listen: self.metrics_listen,
+            cluster_cidr: self.cluster_cidr.with_node_bits(self.node_cidr_mask_size).map_err(FlagsError::Other)?,
+            service_address: self.service.address(self.cluster_cidr).map_err(FlagsError::Other)?,
+            node_grace: self.node_grace,
+            keep_history: Some(self.keep_history).filter(|keep| !keep.is_zero()),
+            audit: self.audit.clone(),
+            oidc: self.oidc.clone(),
+            pod_security: self.pod_security,
+            member: MemberSettings { name: self.name.clone(), listen: self.peer_listen },
+            snapshots: self.snapshots(),
+            limits: Limits::default(),
+        })
+    }
+
+    fn snapshots(&self) -> Option<Schedule> {
+        let dir = self.snapshot_dir.clone().unwrap_or_else(|| self.data_dir.join("snapshots"));
+        self.snapshot_every.map(|every| Schedule { every, keep: self.snapshot_keep.into(), dir })
+    }
+
+    /// The plain port, and who gets in there.
+    fn plain(&self) -> Option<(SocketAddr, PlainRule)> {
+        match self.listen {
+            None => Some(((Ipv4Addr::LOCALHOST, self.local_port).into(), PlainRule::LocalRoot)),
+            Some(Port::At(address)) => Some((address, PlainRule::Everybody)),
+            Some(Port::Off) => None,
+        }
+    }
+
+    fn secure(&self) -> Option<SecureListen> {
+        let default_ip = match self.listen {
+            Some(Port::At(address)) => address.ip(),
+            None | Some(Port::Off) => IpAddr::from([0, 0, 0, 0]),
+        };
+        match self.secure_listen {
+            None => Some(SecureListen { address: SocketAddr::new(default_ip, DEFAULT_SECURE_PORT), or_any_port: true }),
+            Some(Port::At(address)) => Some(SecureListen { address, or_any_port: false }),
+            Some(Port::Off) => None,
+        }
+    }
+
+    fn pki(&self) -> pki::Settings {
+        let given = match (&self.ca_cert, &self.ca_key, &self.secrets_key) {
+            (Some(certificate), Some(key), Some(secrets)) => Some(pki::Given {
+                authority_certificate: certificate.clone(),
+                authority_key: key.clone(),
+                secrets_keys: secrets.clone(),
+                token_key: self.token_key.clone(),
+            }),
+            _ => None,
+        };
+        pki::Settings { dir: self.data_dir.join("pki"), given, names: self.tls_san.clone() }
+    }
+
+    fn store_at(&self) -> Result<StoreAt, FlagsError> {
+        match (&self.store, &self.peers) {
+            (StoreArg::Etcd(_), Some(_)) => Err(FlagsError::PeersOfEtcd),
+            (StoreArg::Etcd(addresses), None) => Ok(StoreAt::Etcd(addresses.clone())),
+            (StoreArg::Embedded, None) => Ok(StoreAt::Embedded(self.data_dir.clone())),
+            (StoreArg::Embedded, Some(members)) => {
+                let name = self.name.clone().unwrap_or_default();
+                let listen = match self.peer_listen {
+                    Some(listen) => listen,
+                    None => listen_of(members, &name)?,
+                };
+                let tls = TlsFiles::from_flags(
+                    self.peer_cert_file.clone(),
+                    self.peer_key_file.clone(),
+                    self.peer_trusted_ca_file.clone(),
+                )?;
+                let (dir, members) = (self.data_dir.clone(), members.clone());
+                Ok(StoreAt::Replica(Replica { dir, name, members, listen, tls }))
+            }
+        }
+    }
+
+    fn store_listen(&self) -> Result<Option<StoreListen>, FlagsError> {
+        let flags = ["--store-cert-file", "--store-key-file", "--store-trusted-ca-file"];
+        let files = TlsFiles::from_three(
+            flags,
+            self.store_cert_file.clone(),
+            self.store_key_file.clone(),
+            self.store_trusted_ca_file.clone(),
+        )?;
+        match (self.store_listen, &self.store) {
+            (Some(address), StoreArg::Embedded) => Ok(Some(StoreListen { address, tls: files })),
+            (Some(_), StoreArg::Etcd(_)) => Err(FlagsError::ListenOfEtcd),
+            (None, _) => Ok(None),
+        }
+    }
+}
+
+/// The address on which a member serves the others, from its first URL.
+fn listen_of(members: &Members, name: &str) -> Result<SocketAddr, FlagsError> {
+    let known = || members.keys().cloned().collect::<Vec<_>>().join(", ");
+    let unknown = || FlagsError::Name { name: name.to_owned(), known: known() };
+    let url = members.get(name).and_then(|urls| urls.first()).ok_or_else(unknown)?;
+    let (host, port) = host_and_port(url).ok_or_else(unknown)?;
+    Ok(SocketAddr::new(host.parse().unwrap_or(IpAddr::from([0, 0, 0, 0])), port))
+}
+
+/// The default port of the secure port, as in Kubernetes.
+const DEFAULT_SECURE_PORT: u16 = 6443;
+
+/// The address of a port that can be off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Port {
+    At(SocketAddr),
+    Off,
+}
+
+fn port(text: &str) -> Result<Port, String> {
+    if text == "off" { Ok(Port::Off) } else { address(text).map(Port::At) }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum StoreArg {
+    Etcd(Vec<String>),
+    Embedded,
+}
+
+fn store(text: &str) -> Result<StoreArg, String> {
+    if text == "embedded" {
+        return Ok(StoreArg::Embedded);
+    }
+    let wrong =
+        || format!("{text:?} is no store; write it like embedded, etcd://127.0.0.1:2379 or etcd://a:2379,b:2379");
+    let hosts = text.strip_prefix("etcd://").ok_or_else(wrong)?;
+    let good = |host: &str| {
+        host.rsplit_once(':')
+            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0))
+    };
+    let hosts: Vec<String> = hosts.trim_end_matches('/').split(',').map(str::to_owned).collect();
+    if hosts.iter().all(|host| good(host)) { Ok(StoreArg::Etcd(hosts)) } else { Err(wrong()) }
+}
+
+/// Parses an address. For `api-1:7650` and `:7650`, which other programs accept, clap's own error would only be
+/// "invalid socket address syntax".
+fn address(text: &str) -> Result<SocketAddr, String> {
+    text.parse().map_err(|_| {
+        format!("{text:?} is no address of numbers with a port; write it like 10.0.0.1:7650, or 0.0.0.0:7650 for all of this machine")
+    })
+}
+
+fn quota(text: &str) -> Result<u64, String> {
+    let wrong = || format!("{text:?} is no size; write it like 512Mi, 2Gi or 8Gi, 0 for no limit");
+    let quantity: Quantity = text.parse().map_err(|_| wrong())?;
+    let bytes = u64::try_from(quantity.value_ceil()).map_err(|_| wrong())?;
+    // A smaller quota is too small for a cluster's own objects. It is probably a mistake, such as 2 for 2Gi.
+    if bytes != 0 && bytes < 16 << 20 { Err(format!("{text:?}: at least 16Mi is needed")) } else { Ok(bytes) }
+}
+
+fn txn_ops(text: &str) -> Result<usize, String> {
+    let count: usize =
+        text.parse().map_err(|_| format!("{text:?} is no number of operations; etcd's default is 128"))?;
+    // The transaction of one binding has keys for the pod, the node's ledger, the announced rules, up to 16 conflict
+    // keys, and the pod's volume claims.
+    if count < 32 { Err(format!("{text}: at least 32 are needed")) } else { Ok(count) }
+}
+
+/// The name of a snapshot has its time in seconds, so there can be at most one in a second.
+fn interval(text: &str) -> Result<Duration, String> {
+    let every = duration(text)?;
+    if every < Duration::from_secs(1) { Err(format!("{text:?}: at least 1s is needed")) } else { Ok(every) }
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    let wrong = || format!("{text:?} is no duration; write it like 15s, 500ms, 2m or 1h");
+    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(split);
+    let number: u64 = number.parse().map_err(|_| wrong())?;
+    let milliseconds = match unit {
+        "ms" => Some(number),
+        "s" => number.checked_mul(1_000),
+        "m" => number.checked_mul(60_000),
+        "h" => number.checked_mul(3_600_000),
+        "" if number == 0 => Some(0),
+        _ => None,
+    };
+    milliseconds.map(Duration::from_millis).ok_or_else(wrong)
+}
+
+/// Flags that do not fit together.
+#[derive(Debug, thiserror::Error)]
+pub enum FlagsError {
+    #[error("{0}")]
+    Other(String),
+    #[error("--node-grace: at least 100ms is needed to tell silence from a slow network")]
+    Grace,
+    #[error("--peers: they are the members of --store=embedded; an etcd knows its own")]
+    PeersOfEtcd,
+    #[error("--store-listen: it serves --store=embedded; an etcd serves its clients itself")]
+    ListenOfEtcd,
+    #[error("--name {name}: --peers has no such member, only {known}")]
+    Name { name: String, known: String },
+    #[error("{0}")]
+    Tls(#[from] TlsError),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_serves_at_its_first_address() {
+        let members = parse_members("a=https://10.0.0.1:7,b=https://host:8,c=https://[::1]:9").expect("members");
+        for (name, listen) in [("a", "10.0.0.1:7"), ("b", "0.0.0.0:8"), ("c", "[::1]:9")] {
+            assert_eq!(listen_of(&members, name).expect("known").to_string(), listen);
+        }
+        let said = listen_of(&members, "d").expect_err("unknown").to_string();
+        assert_eq!(said, "--name d: --peers has no such member, only a, b, c");
+    }
+
+    #[test]
+    fn stores_and_durations() {
+        assert_eq!(store("etcd://a:1,b:2"), Ok(StoreArg::Etcd(vec!["a:1".to_owned(), "b:2".to_owned()])));
+        assert_eq!(store("embedded"), Ok(StoreArg::Embedded));
+        for bad in ["", "a:1", "etcd://", "etcd://a", "etcd://a:0", "etcd://a:1,", "etcd://:1", "http://a:1"] {
+            assert!(store(bad).is_err(), "{bad}");
+        }
+        assert_eq!(address("[::1]:7650"), Ok(SocketAddr::from(([0, 0, 0, 0, 0, 0, 0, 1], 7650))));
+        for bad in ["", ":7650", "7650", "api-1:7650", "10.0.0.1"] {
+            assert!(address(bad).is_err(), "{bad}");
+        }
+        assert_eq!((quota("2Gi"), quota("0"), quota("16Mi")), (Ok(2 << 30), Ok(0), Ok(16 << 20)));
+        for bad in ["", "2", "-1", "x", "1e30", "15Mi"] {
+            assert!(quota(bad).is_err(), "{bad}");
+        }
+        assert_eq!(duration("15s"), Ok(Duration::from_secs(15)));
+        assert_eq!(duration("0"), Ok(Duration::ZERO));
+        for bad in ["", "s", "15", "-1s", "1.5s", "1d", "99999999999999999999s", "18446744073709551615h"] {
+            assert!(duration(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The program `minipod-apiserver`: reads the flags and runs the server.
+
+mod flags;
+
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use clap::Parser;
+use flags::{Args, FlagsError};
+use minipod_daemon::{
+    shutdown::Shutdown,
+    telemetry::{self, TelemetryError},
+};
+
+use crate::serve::{self, ServeError, StartError};
+
+#[derive(Debug, thiserror::Error)]
+enum MainError {
+    #[error("set up logging: {0}")]
+    Telemetry(#[from] TelemetryError),
+    #[error(transparent)]
+    Flags(#[from] FlagsError),
+    #[error("--join: {0}")]
+    Join(Box<dyn std::error::Error + Send + Sync>),
+    #[error("set up the runtime or its signals: {0}")]
+    Runtime(#[from] std::io::Error),
+    #[error(transparent)]
+    Start(#[from] StartError),
+    #[error(transparent)]
+    Serve(#[from] ServeError),
+    #[error("write --port-file {path}: {source}", path = path.display())]
+    PortFile { path: PathBuf, source: std::io::Error },
+}
+
+/// The definition of the command line.
+#[must_use]
+pub fn command() -> clap::Command {
+    <Args as clap::CommandFactory>::command()
+}
+
+/// Runs the server with this command line, until a signal ends it.
+#[must_use]
+pub fn main(words: Vec<OsString>) -> ExitCode {
+    match run(Args::parse_from(words)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("minipod-apiserver: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(args: Args) -> Result<(), MainError> {
+    minipod_daemon::panics::end_process();
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    // The connection to a collector of traces needs the runtime.
+    runtime.block_on(async { telemetry::init() })?;
+    minipod_daemon::open_file_limit::raise_open_files();
+    runtime.block_on(serve(args))
+}
+
+async fn serve(args: Args) -> Result<(), MainError> {
+    let shutdown = Shutdown::on_signals()?;
+    let config = args.config()?;
+    tokio::select! {
+        joined = args.join.join_cluster(&config) => joined.map_err(MainError::Join)?,
+        () = shutdown.asked() => return Ok(()),
+    }
+    let running = serve::start(config, shutdown).await?;
+    println!("minipod-apiserver listens on {}", running.address);
+    if let Some(secure) = running.secure {
+        // Scripts read the address from the standard output, so that has only one line.
+        eprintln!("minipod-apiserver has its secure port at https://{secure}");
+    }
+    if let Some(path) = args.port_file {
+        write_port(&path, running.address.port()).map_err(|source| MainError::PortFile { path, source })?;
+    }
+    // The task always returns a result: a panic aborts the process, and nobody cancels the task.
+    let outcome = running.ended.await.unwrap_or(Ok(()));
+    telemetry::flush();
+    Ok(outcome?)
+}
+
+/// Writes the file by a rename, so that a reader that waits for it never sees half of it.
+fn write_port(path: &Path, port: u16) -> std::io::Result<()> {
+    let beside = path.with_extension("new");
+    std::fs::write(&beside, format!("{port}\n"))?;
+    std::fs::rename(&beside, path)
+}

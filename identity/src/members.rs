@@ -1,0 +1,63 @@
+//! Makes the certificates with which API servers recognise each other as members of the embedded store.
+//!
+//! The store accepts every certificate of its authority. So that authority must not be the cluster's CA, which also
+//! signs for nodes and users. Its key is derived from the CA's key: every API server can compute it, and no further
+//! secret has to be passed on or saved.
+
+use std::time::SystemTime;
+
+use rcgen::KeyPair;
+use ring::hmac;
+
+use crate::authority::{Authority, AuthorityError, KeyAndCertificate, Subject, YEAR};
+
+/// The name of the members' authority, and the label of the derivation. Servers of all versions must agree on it.
+const AUTHORITY: &str = "minipod joined members";
+/// A private key of Ed25519 in PKCS #8 is these bytes and 32 secret ones (RFC 8410).
+const ED25519_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+/// A member makes its certificate when its process starts, and never saves or renews it.
+const LIFETIME_YEARS: u32 = 20;
+
+/// The certificates of one member.
+pub struct MemberCertificates {
+    /// The member's own certificate.
+    pub own: KeyAndCertificate,
+    /// The certificate of the members' authority, as PEM.
+    pub authority: String,
+}
+
+/// Issues the certificate of a member that others reach at `host`. `cluster_key` is the PEM key of the cluster's CA.
+///
+/// # Errors
+/// When the key or the host is invalid.
+pub fn issue(cluster_key: &str, host: &str, now: SystemTime) -> Result<MemberCertificates, AuthorityError> {
+    let secret = KeyPair::from_pem(cluster_key).map_err(AuthorityError::Files)?.serialize_der();
+    let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), AUTHORITY.as_bytes());
+    let key = KeyPair::try_from([&ED25519_PREFIX, seed.as_ref()].concat()).map_err(AuthorityError::Files)?;
+    let authority = Authority::with_key(AUTHORITY, key, now)?;
+    let (name, hosts) = (host.to_owned(), vec![host.to_owned()]);
+    let own = authority.issue(&Subject { name, group: String::new(), hosts, lifetime: YEAR * LIFETIME_YEARS }, now)?;
+    Ok(MemberCertificates { own, authority: authority.certificate().to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use x509_parser::pem::parse_x509_pem;
+
+    use super::*;
+
+    fn public_key(certificate: &str) -> Vec<u8> {
+        let (_, pem) = parse_x509_pem(certificate.as_bytes()).expect("PEM");
+        pem.parse_x509().expect("a certificate").public_key().raw.to_vec()
+    }
+
+    #[test]
+    fn the_members_of_one_cluster_have_one_authority_of_their_own() {
+        let now = SystemTime::now();
+        let [ours, theirs] = [(); 2].map(|()| Authority::create(now).expect("a CA"));
+        let key = |cluster: &Authority, host| public_key(&issue(&cluster.key(), host, now).expect("issued").authority);
+        assert_eq!(key(&ours, "10.0.0.1"), key(&ours, "b.example"));
+        assert_ne!(key(&ours, "10.0.0.1"), key(&theirs, "10.0.0.1"));
+        assert_ne!(key(&ours, "10.0.0.1"), public_key(ours.certificate()));
+    }
+}

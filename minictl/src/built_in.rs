@@ -1,0 +1,28 @@
+//! Finds the images and example manifests that come with minipod: in an installation, or in a checkout.
+
+use std::path::{Path, PathBuf};
+
+/// The images that need no registry.
+const IMAGES: [&str; 2] = ["busybox.oci.tar", "toolbox.oci.tar"];
+
+/// A directory that an installation has in `share/minipod` beside `bin`. In a checkout it is `in_checkout`, which is
+/// relative to the working directory. `programs` is the directory of the programs.
+fn find(programs: &Path, name: &str, in_checkout: &str) -> PathBuf {
+    let installed = programs.with_file_name("share").join("minipod").join(name);
+    if installed.is_dir() { installed } else { in_checkout.into() }
+}
+
+/// The directory of the image archives.
+pub fn images_dir(programs: &Path) -> PathBuf {
+    find(programs, "images", "target/images")
+}
+
+/// The archives of the images that are there. `cargo install` brings none.
+pub fn images(programs: &Path) -> Vec<PathBuf> {
+    IMAGES.map(|name| images_dir(programs).join(name)).into_iter().filter(|archive| archive.is_file()).collect()
+}
+
+/// The directory of the example manifests.
+pub fn examples(programs: &Path) -> PathBuf {
+    find(programs, "examples", "deploy/examples")
+}

@@ -1,0 +1,181 @@
+//! Answers a shell that asks how to complete a word. clap_complete knows commands, flags and files. This module adds
+//! kinds, objects, containers, nodes and contexts. It asks the cluster that the unfinished command line names.
+
+use std::ffi::{OsStr, OsString};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Command, FromArgMatches};
+use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate};
+use minipod_client::Query;
+use minipod_proto::Kind;
+use minipod_proto::v1::Pod;
+
+use crate::commands::completion::VARIABLE;
+use crate::connection::config_file::ConfigFile;
+use crate::connection::{self, Connection, ConnectionArgs};
+use crate::{local, targets};
+
+/// The user waits for the answer, so a cluster that is slower than this gives no names.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The values that an argument takes.
+#[derive(Debug, Clone, Copy)]
+enum Values {
+    Kinds,
+    /// A kind and then names, or `KIND/NAME`.
+    Targets,
+    Names(Kind),
+    Containers,
+    Contexts,
+    LocalClusters,
+}
+
+/// The values of an argument, by its id and by the name of its top command.
+fn values_of(command: &str, id: &str) -> Option<Values> {
+    Some(match (command, id) {
+        ("up", _) => return None,
+        (_, "targets" | "about") | ("label" | "annotate", "words") => Values::Targets,
+        (_, "pod" | "pods") => Values::Names(Kind::Pod),
+        (_, "node" | "nodes") => Values::Names(Kind::Node),
+        (_, "namespace") => Values::Names(Kind::Namespace),
+        (_, "container") | ("logs", "named") | ("debug", "target") => Values::Containers,
+        (_, "context") | ("config", "name") => Values::Contexts,
+        ("auth", "resource") => Values::Kinds,
+        ("down", "clusters") => Values::LocalClusters,
+        _ => return None,
+    })
+}
+
+/// Prints the completions if a shell has asked for them. Returns whether it has.
+pub(super) fn answer_shell(definition: fn() -> Command, words: &[OsString]) -> bool {
+    if std::env::var_os(VARIABLE).is_none() {
+        return false;
+    }
+    let words = join_flags(words);
+    // The words are: minictl, --, and the user's line. Most shells name the word at the cursor; fish sends it last.
+    let line = words.get(2..).unwrap_or_default();
+    let cursor = std::env::var("_CLAP_COMPLETE_INDEX").ok().and_then(|index| index.parse().ok());
+    let typed = Arc::new(Typed::read(definition(), line, cursor.unwrap_or(line.len().saturating_sub(1))));
+    let command = || with_completers(definition(), "", &typed);
+    let asked = CompleteEnv::with_factory(command).var(VARIABLE);
+    // An error means that nothing fits. A message would only disturb the user's line.
+    asked.try_complete(words.clone(), std::env::current_dir().ok().as_deref()).unwrap_or(true)
+}
+
+/// bash splits `--flag=value` into three words. This makes `--flag=value --flag value` of them, which means the same and
+/// keeps the number of the word at the cursor.
+fn join_flags(words: &[OsString]) -> Vec<OsString> {
+    let mut words = words.to_vec();
+    for at in 2..words.len() {
+        if words[at - 1] == "=" && words[at - 2].to_string_lossy().starts_with("--") {
+            let flag = words[at - 2].clone();
+            words[at - 2] = [flag.as_os_str(), &words[at]].join(OsStr::new("="));
+            words[at - 1] = flag;
+        }
+    }
+    words
+}
+
+fn with_completers(command: Command, top: &str, typed: &Arc<Typed>) -> Command {
+    let command = command.mut_args(|argument| {
+        let Some(values) = values_of(top, argument.get_id().as_str()) else { return argument };
+        let typed = Arc::clone(typed);
+        argument.add(ArgValueCompleter::new(move |start: &OsStr| {
+            let start = start.to_string_lossy();
+            let mut found = typed.values(values, &start).unwrap_or_default();
+            // The shell puts a candidate into the command line as it is, and the name of a role can have any character.
+            let is_plain = |word: &str| word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/@".contains(c));
+            found.retain(|word| word.starts_with(&*start) && is_plain(word));
+            found.into_iter().map(CompletionCandidate::new).collect()
+        }))
+    });
+    command.mut_subcommands(|sub| {
+        let top = if top.is_empty() { sub.get_name() } else { top }.to_owned();
+        with_completers(sub, &top, typed)
+    })
+}
+
+/// What the other words of the line say.
+#[derive(Debug, Default)]
+struct Typed {
+    connection: ConnectionArgs,
+    /// The kinds and names of a command such as `get`.
+    targets: Vec<String>,
+    pod: Option<String>,
+}
+
+impl Typed {
+    fn read(command: Command, line: &[OsString], cursor: usize) -> Typed {
+        // A flag before the cursor may lack its value yet.
+        let is_open_flag = |at: usize, word: &OsStr| {
+            at + 1 == cursor && word.to_str().is_some_and(|word| word.starts_with('-') && !word.contains('='))
+        };
+        let others = line.iter().enumerate().filter(|(at, word)| *at != cursor && !is_open_flag(*at, word));
+        let parsed =
+            command.ignore_errors(true).args_override_self(true).try_get_matches_from(others.map(|(_, word)| word));
+        let Ok(matches) = parsed else { return Typed::default() };
+        let last =
+            std::iter::successors(Some(&matches), |above| Some(above.subcommand()?.1)).last().unwrap_or(&matches);
+        let texts = |id| last.try_get_many::<String>(id).ok().flatten().into_iter().flatten().cloned();
+        Typed {
+            connection: ConnectionArgs::from_arg_matches(&matches).unwrap_or_default(),
+            targets: texts("targets").chain(texts("words")).collect(),
+            pod: texts("pod").next(),
+        }
+    }
+
+    /// The possible values. `start` is the part of the word that the user has typed.
+    fn values(&self, values: Values, start: &str) -> Option<Vec<String>> {
+        let kind_of = |word: &str| Some(targets::parse(&[word.to_owned()]).ok()?.first()?.kind);
+        match values {
+            Values::Kinds => Some(Kind::ALL.iter().map(|kind| kind.plural().to_owned()).collect()),
+            Values::Targets => match (start.split_once('/'), self.targets.first().filter(|word| !word.contains('/'))) {
+                (Some((kind, _)), _) => {
+                    Some(self.names(kind_of(kind)?)?.iter().map(|name| format!("{kind}/{name}")).collect())
+                }
+                (None, Some(kind)) => Some(
+                    self.names(kind_of(kind)?)?.into_iter().filter(|name| !self.targets[1..].contains(name)).collect(),
+                ),
+                (None, None) => self.values(Values::Kinds, start),
+            },
+            Values::Names(_) if start.contains('/') => self.values(Values::Targets, start),
+            Values::Names(kind) => self.names(kind),
+            Values::Containers => {
+                let name = targets::pod_name(self.pod.as_deref()?).ok()?;
+                let pod: Pod = self.ask(async |cluster| cluster.client.get(&cluster.namespace, name).await.ok())?;
+                let added = pod.spec().ephemeral_containers.iter().map(|container| container.name.clone());
+                Some(pod.spec().all_containers().map(|container| container.name.clone()).chain(added).collect())
+            }
+            Values::Contexts => {
+                let file = ConfigFile::load(self.connection.config.as_deref()).ok()?;
+                Some(file.contexts.into_iter().map(|context| context.name).collect())
+            }
+            Values::LocalClusters => {
+                let handle = |known: local::KnownCluster| {
+                    if known.name.is_empty() { known.number.to_string() } else { known.name }
+                };
+                Some(local::clusters().into_iter().map(handle).collect())
+            }
+        }
+    }
+
+    fn names(&self, kind: Kind) -> Option<Vec<String>> {
+        let list = self.ask(async |cluster| {
+            let query = if kind.namespaced() { Query::namespace(&cluster.namespace) } else { Query::all() };
+            cluster.client.list_objects(kind, &query).await.ok()
+        });
+        Some(list?.items.iter().map(|object| object.meta().name.clone()).collect())
+    }
+
+    fn ask<T>(&self, question: impl AsyncFnOnce(&Connection) -> Option<T>) -> Option<T> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+        let answer = runtime.block_on(async {
+            let cluster = connection::open(&self.connection).ok()?;
+            tokio::time::timeout(TIMEOUT, question(&cluster)).await.ok()?
+        });
+        // A thread may still wait for the answer of a nameserver.
+        runtime.shutdown_background();
+        answer
+    }
+}

@@ -1,0 +1,61 @@
+//! Adds to the help what clap cannot take from the definitions: groups of commands, examples and exit codes.
+
+use clap::Command;
+
+const EXAMPLES: &str = include_str!("examples.txt");
+
+/// The title of each group in the list of commands, and its commands.
+const GROUPS: [(&str, &str); 8] = [
+    ("Try minipod on this machine", "up down demo"),
+    ("Create and change objects", "apply run create edit patch label annotate replace resize delete"),
+    ("Look at objects", "get describe events top wait"),
+    ("Find a fault", "why timeline fit check"),
+    ("Work in containers", "logs exec attach cp port-forward debug"),
+    ("Manage nodes", "node cordon uncordon drain evict image"),
+    ("Manage the cluster", "init token join uninstall auth secrets store"),
+    ("Set up minictl", "config completion version"),
+];
+
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  Success.
+  1  The command has failed. The error says why.
+  2  The command line is wrong.
+  exec, attach, run and debug end with the exit code of the container's program.
+
+`minictl COMMAND --help` shows the options of a command, and examples.";
+
+/// The examples of a command and of its subcommands: the purpose of each, and its command line. `path` is the command's
+/// name, such as `top pods`.
+pub(super) fn examples_of(path: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let start = format!("{} ", format!("minictl {path}").trim_end());
+    let examples =
+        EXAMPLES.lines().filter_map(|line| line.split_once("  # ")).map(|(words, why)| (why, words.trim_end()));
+    examples.filter(move |(_, words)| format!("{words} ").starts_with(&start))
+}
+
+/// Puts the examples at the end of each command's help, and the exit codes at the end of minictl's own.
+pub(super) fn with_examples(root: Command) -> Command {
+    fn add(command: Command, above: &str) -> Command {
+        let path = format!("{above} {}", command.get_name()).trim_start().to_owned();
+        let examples: Vec<String> = examples_of(&path).map(|(why, words)| format!("  # {why}\n  {words}")).collect();
+        command.after_help(format!("Examples:\n{}", examples.join("\n\n"))).mut_subcommands(|sub| add(sub, &path))
+    }
+    root.after_help(EXIT_CODES).mut_subcommands(|command| add(command, ""))
+}
+
+/// Replaces the list of all commands by a list for each group.
+pub(super) fn with_groups(root: Command) -> Command {
+    let title_style = *root.get_styles().get_header();
+    let mut lists = String::new();
+    for (title, names) in GROUPS {
+        // A command with only these subcommands lets clap align the list, and wrap it at the terminal's width.
+        let about = |name| root.find_subcommand(name).and_then(Command::get_about).cloned().unwrap_or_default();
+        let entries = names.split(' ').map(|name| Command::new(name).about(about(name)));
+        let mut group =
+            Command::new("group").disable_help_subcommand(true).subcommands(entries).help_template("{subcommands}");
+        lists += &format!("{title_style}{title}:{title_style:#}\n{}\n", group.render_help().ansi());
+    }
+    let options = format!("{title_style}Options of all commands:{title_style:#}\n{{options}}");
+    root.help_template(format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{lists}{options}{{after-help}}"))
+}

@@ -1,0 +1,114 @@
+//! `top`: shows how much CPU and memory pods or nodes use now.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use minipod_proto::Kind;
+use minipod_proto::v1::UsageRequest;
+
+use crate::connection::Connection;
+use crate::console::{print, print_stderr};
+use crate::containers::terminal;
+use crate::error::CliError;
+use crate::targets;
+use crate::view::text;
+use crate::view::usage::{self, Layout, Order};
+
+/// The pause between two measurements of `--watch`. A measurement itself takes half a second.
+const PAUSE: Duration = Duration::from_millis(1_500);
+/// Moves a terminal's cursor to the top left corner, and erases the screen from there.
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+
+#[derive(Debug, Subcommand)]
+pub enum TopCommand {
+    /// Show the use of running pods: CPU over half a second, and the memory that the kernel cannot free at once.
+    #[command(visible_aliases = ["pod", "po"])]
+    Pods {
+        /// Only this pod.
+        #[arg(conflicts_with_all = ["selector", "all_namespaces"])]
+        pod: Option<String>,
+        /// In all namespaces.
+        #[arg(short = 'A', long)]
+        all_namespaces: bool,
+        /// Show a line for each container.
+        #[arg(long)]
+        containers: bool,
+        #[command(flatten)]
+        options: TopArgs,
+    },
+    /// Show the use of whole machines, with programs outside of pods, and its share of what the machine has.
+    #[command(visible_aliases = ["node", "no"])]
+    Nodes {
+        /// Only this node.
+        #[arg(conflicts_with = "selector")]
+        node: Option<String>,
+        #[command(flatten)]
+        options: TopArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct TopArgs {
+    /// Label selector, such as app=web.
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    selector: Option<String>,
+    /// The order of the lines. cpu and memory put the largest first.
+    #[arg(long, value_enum, default_value = "name")]
+    sort_by: Order,
+    /// Measure again every two seconds, until Ctrl-C.
+    #[arg(short, long)]
+    watch: bool,
+    /// Leave out the line with the titles.
+    #[arg(long)]
+    no_headers: bool,
+}
+
+/// Prints the table once, or again and again.
+pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), CliError> {
+    let (kind, namespace, name, options, layout) = match command {
+        TopCommand::Pods { pod, all_namespaces, containers, options } => {
+            let layout = Layout::Pods { has_namespaces: *all_namespaces, has_containers: *containers };
+            let name = pod.as_deref().map(targets::pod_name).transpose()?;
+            (Kind::Pod, connection.scope(*all_namespaces), name, options, layout)
+        }
+        TopCommand::Nodes { node, options } => (Kind::Node, "", node.as_deref(), options, Layout::Nodes),
+    };
+    let request = UsageRequest {
+        namespace: namespace.to_owned(),
+        name: name.unwrap_or_default().to_owned(),
+        label_selector: options.selector.clone().unwrap_or_default(),
+    };
+    let is_redrawn = options.watch && std::io::stdout().is_terminal();
+    loop {
+        let report = connection.client.usage(kind, request.clone()).await?;
+        let table = usage::table(&report, layout, options.sort_by);
+        let mut shown = if table.is_empty() { String::new() } else { table.render(!options.no_headers) };
+        if is_redrawn {
+            // Further lines would push the first ones, which matter most, off the screen.
+            let height = usize::try_from(terminal::size().rows).ok().filter(|rows| *rows > 2).unwrap_or(usize::MAX);
+            shown = std::iter::once(CLEAR_SCREEN).chain(shown.split_inclusive('\n').take(height - 2)).collect();
+        }
+        print(&shown)?;
+        let silent: Vec<_> = report.nodes.iter().filter(|node| !node.problem.is_empty()).collect();
+        if let Some(first) = silent.first() {
+            let more = if silent.len() > 1 { format!(", and {} more nodes", silent.len() - 1) } else { String::new() };
+            print_stderr!(
+                "warning: no figures of node {} ({}){more}",
+                text::line(&first.node),
+                text::line(&first.problem)
+            );
+        } else if table.is_empty() {
+            print_stderr!("{}", if kind == Kind::Pod { "no container runs in these pods" } else { "nothing found" });
+        }
+        if !options.watch {
+            let all = report.nodes.len();
+            return if all > 0 && silent.len() == all {
+                Err(CliError::PartlyFailed { failed: all, all })
+            } else {
+                Ok(())
+            };
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,107 @@
+//! `uninstall`: removes minipod from this machine: services, pods, network, data and programs.
+
+use std::fs;
+use std::io::{ErrorKind, IsTerminal};
+use std::path::Path;
+use std::process::Command;
+
+use clap::Args;
+
+use super::up::bin_dir;
+use crate::console::{confirm, print, print_stderr};
+use crate::error::CliError;
+use crate::local;
+use crate::services::options::{self, OptionsFile};
+use crate::services::{self, DATA_DIR, Service};
+
+/// The archive has this list of its own files and directories, with paths below the directory that it is unpacked in.
+const FILE_LIST: &str = "share/minipod/files";
+
+#[derive(Debug, Args)]
+pub struct UninstallArgs {
+    /// Do not ask.
+    #[arg(short, long)]
+    yes: bool,
+    /// Keep the store, the images, the volumes and the options, for a later installation.
+    #[arg(long)]
+    keep_data: bool,
+    /// Keep the programs, so that the machine can join a cluster again.
+    #[arg(long)]
+    keep_programs: bool,
+}
+
+/// Asks the user, and removes everything. After a failure, a second run continues.
+pub fn run(options: &UninstallArgs) -> Result<(), CliError> {
+    services::require_root()?;
+    if !options.yes {
+        ask(options)?;
+    }
+    Service::ALL.into_iter().filter(|service| service.is_installed()).try_for_each(Service::stop)?;
+    local::remove_all(options.keep_data)?;
+    let programs = bin_dir(None)?;
+    let (agent, arguments) = local::find_daemon(&programs, "minipod-nodeagent")?;
+    let mut reset = Command::new(agent);
+    reset.args(arguments).args(OptionsFile::read(Service::Agent)?.flags());
+    local::run(reset.arg(if options.keep_data { "--reset=pods" } else { "--reset=all" }), "remove the pods")?;
+    if !options.keep_data {
+        let elsewhere = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_DATA_DIR");
+        if let Some(dir) = elsewhere.filter(|dir| !Path::new(dir).starts_with(DATA_DIR)) {
+            print_stderr!("note: the store in {dir} stays, because you chose that directory");
+        }
+        [DATA_DIR, options::DIR].into_iter().try_for_each(|dir| remove_dir(Path::new(dir)))?;
+    }
+    print(if options.keep_data { "services and pods are removed\n" } else { "services, pods and data are removed\n" })?;
+    if options.keep_programs { Ok(()) } else { remove_programs(&programs, options.keep_data) }
+}
+
+fn ask(options: &UninstallArgs) -> Result<(), CliError> {
+    print_stderr!("This stops minipod's services, and kills all pods of this machine.");
+    if !options.keep_data {
+        print_stderr!("It deletes {DATA_DIR} and {}, with the data of all volume claims here.", options::DIR);
+    }
+    if Path::new(DATA_DIR).join("store").exists() {
+        print_stderr!(
+            "This machine has an API server. If it is the only one, its store is the whole cluster. If there are \
+             others, first run there: minictl store member remove NAME"
+        );
+    }
+    if !std::io::stdin().is_terminal() {
+        return Err(CliError::usage("nothing was removed, because minictl cannot ask you", "add --yes"));
+    }
+    if confirm("Go on? [y/N]") { Ok(()) } else { Err(CliError::usage("nothing was removed", "answer y to go on")) }
+}
+
+fn remove_dir(dir: &Path) -> Result<(), CliError> {
+    match fs::remove_dir_all(dir) {
+        // A directory that is a mount point stays, without its content.
+        Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ResourceBusy) => {
+            Err(CliError::file("remove", dir)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes the programs in the way in which they came: as a Debian package, from the archive, or by cargo.
+fn remove_programs(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
+    let prefix = programs.parent().unwrap_or(programs);
+    let owner = services::output(Command::new("dpkg-query").arg("--search").arg(programs.join("minipod")));
+    let of_cargo = fs::read_to_string(prefix.join(".crates.toml")).unwrap_or_default();
+    if owner.starts_with("minipod:") {
+        let action = if keeps_data { "--remove" } else { "--purge" };
+        local::run(Command::new("dpkg").args([action, "minipod"]), &format!("dpkg {action} minipod"))?;
+    } else if let Ok(list) = fs::read_to_string(prefix.join(FILE_LIST)) {
+        for path in list.lines().map(|line| prefix.join(line)) {
+            // A directory stays if it has files of others.
+            let _ = fs::remove_dir(&path);
+            if path.symlink_metadata().is_ok_and(|found| !found.is_dir()) {
+                fs::remove_file(&path).map_err(CliError::file("remove", &path))?;
+            }
+        }
+        services::reload()?;
+    } else if of_cargo.contains("\"minipod ") {
+        return print("to remove the programs too: cargo uninstall minipod\n");
+    } else {
+        return print(&format!("the programs in {} stay, because no package has brought them\n", programs.display()));
+    }
+    print("the programs are removed\n")
+}

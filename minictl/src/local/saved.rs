@@ -1,0 +1,35 @@
+//! Marks the data of a cluster that outlives the cluster's end and a reboot. The mark is a file in the cluster's data
+//! directory. It reserves the cluster's number, because the stored nodes and pods have addresses with that number.
+
+use std::fs;
+
+use serde::{Deserialize, Serialize};
+
+use super::error::LocalError;
+use super::servers::ServerAddresses;
+use super::slot::saved_file;
+
+/// What the next start of the cluster must know.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Saved {
+    /// The cluster's name.
+    pub(super) name: String,
+    /// The flags that made the cluster, see [`super::Options::shape`].
+    pub(super) shape: String,
+    /// The API servers. The members of the store know each other by these addresses.
+    pub(super) servers: Vec<ServerAddresses>,
+}
+
+impl Saved {
+    /// The mark of the cluster with this number, if it has one.
+    pub(super) fn read(number: u8) -> Option<Saved> {
+        serde_json::from_slice(&fs::read(saved_file(number)).ok()?).ok()
+    }
+
+    pub(super) fn write(&self, number: u8) -> Result<(), LocalError> {
+        let path = saved_file(number);
+        let write =
+            || minipod_identity::private_file::replace(&path, &path.with_extension("new"), &serde_json::to_vec(self)?);
+        write().map_err(LocalError::file("write", &path))
+    }
+}

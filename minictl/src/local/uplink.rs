@@ -1,0 +1,158 @@
+//! Lets the nodes of a cluster on this machine reach what the machine reaches, such as registries.
+//!
+//! The machine forwards the nodes' packets under its own address (masquerade), and accepts only answers for them.
+//! Forwarding stays on after the cluster's end, because other programs may rely on it by then.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+use std::process::Command;
+
+use super::error::LocalError;
+use super::process;
+use super::slot::Slot;
+
+const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
+/// The file in the cluster's run directory with the packet rules. It exists only if the cluster may have some.
+const RULES_FILE: &str = "uplink.nft";
+
+/// Where the nodes send their questions for names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Nameservers {
+    /// To the nameservers of the machine's `/etc/resolv.conf`.
+    Same,
+    /// To this address. The machine's nameservers are on its loopback interface, which the nodes do not share.
+    Instead {
+        address: Ipv4Addr,
+        /// The other lines of the machine's `/etc/resolv.conf`.
+        options: String,
+    },
+}
+
+impl Nameservers {
+    /// `gateway` is this machine's address in the nodes' network.
+    pub(super) fn of_machine(gateway: Ipv4Addr) -> Nameservers {
+        let read = |path| fs::read_to_string(path).unwrap_or_default();
+        Nameservers::choose(&read("/etc/resolv.conf"), &read("/run/systemd/resolve/resolv.conf"), gateway)
+    }
+
+    /// `of_resolved` has the servers that systemd-resolved asks. Other local servers may also listen at `gateway`.
+    fn choose(own: &str, of_resolved: &str, gateway: Ipv4Addr) -> Nameservers {
+        let address = |line: &str| line.trim().strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
+        let reachable = |text: &str| {
+            text.lines().filter_map(address).find_map(|address| match address {
+                IpAddr::V4(address) if !address.is_loopback() => Some(address),
+                _ => None,
+            })
+        };
+        if reachable(own).is_some() {
+            return Nameservers::Same;
+        }
+        let options = own.lines().filter(|line| address(line).is_none()).flat_map(|line| [line, "\n"]).collect();
+        Nameservers::Instead { address: reachable(of_resolved).unwrap_or(gateway), options }
+    }
+
+    /// The `resolv.conf` for pods, if the machine's own is of no use to them.
+    pub(super) fn for_pods(&self) -> Option<String> {
+        let Nameservers::Instead { address, options } = self else { return None };
+        Some(format!("{options}nameserver {address}\n"))
+    }
+}
+
+/// Connects the first `nodes` namespaces of a cluster to the machine's networks.
+pub(super) fn create(slot: &Slot, nodes: usize, nameservers: &Nameservers) -> Result<(), LocalError> {
+    let nft = process::find("nft").ok_or(LocalError::NotInstalled("nft", "nftables"))?;
+    let (table, link, file) = (table(slot), slot.host_link(), slot.run().join(RULES_FILE));
+    let rules = format!(
+        "table ip {table} {{
+            chain postrouting {{
+                type nat hook postrouting priority srcnat; policy accept;
+                ip saddr 172.29.{}.0/24 oifname != \"{link}\" masquerade
+            }}
+            chain forward {{
+                type filter hook forward priority filter; policy accept;
+                oifname \"{link}\" iifname != \"{link}\" ct state new drop
+            }}
+        }}\n",
+        slot.number()
+    );
+    fs::write(&file, rules).map_err(LocalError::file("write", &file))?;
+    process::run(Command::new(&nft).arg("--file").arg(&file), "nft")?;
+    if fs::read_to_string(IP_FORWARD).is_ok_and(|value| value.trim() != "1") {
+        fs::write(IP_FORWARD, "1").map_err(LocalError::file("write", IP_FORWARD))?;
+    }
+    // Docker and ufw drop forwarded packets by default, and a packet must pass the rules of all programs.
+    if forward_chain().lines().any(|line| line == "-P FORWARD DROP") {
+        accepting_rules(slot).iter().try_for_each(|rule| iptables(rule))?;
+    }
+    let Nameservers::Instead { address, .. } = nameservers else { return Ok(()) };
+    (0..nodes).try_for_each(|index| {
+        // The agent reads the machine's /etc/resolv.conf, so its questions to 127.0.0.0/8 must go elsewhere.
+        let script = "echo 1 >/proc/sys/net/ipv4/conf/eth0/route_localnet && exec \"$@\"";
+        let rules = format!(
+            "add table ip names; \
+             add chain ip names output {{ type nat hook output priority -100; }}; \
+             add chain ip names postrouting {{ type nat hook postrouting priority 100; }}; \
+             add rule ip names output ip daddr 127.0.0.0/8 meta l4proto {{ tcp, udp }} th dport 53 dnat to {address}; \
+             add rule ip names postrouting ip saddr 127.0.0.0/8 oifname eth0 masquerade"
+        );
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net={}", slot.netns_path(index).display())).args(["sh", "-c", script, "sh"]);
+        process::run(command.arg(&nft).arg(rules), "nft in a node")
+    })
+}
+
+/// Removes the cluster's packet rules from the machine.
+pub(super) fn remove(slot: &Slot) -> Result<(), LocalError> {
+    let Some(nft) = process::find("nft").filter(|_| slot.run().join(RULES_FILE).exists()) else { return Ok(()) };
+    let chain = forward_chain();
+    for rule in accepting_rules(slot).iter().filter(|rule| chain.lines().any(|line| line == *rule)) {
+        iptables(&rule.replacen("-A", "-D", 1))?;
+    }
+    // The first command keeps the second one from failing if the table is missing.
+    process::run(Command::new(nft).arg(format!("add table ip {0}; delete table ip {0}", table(slot))), "nft")
+}
+
+fn table(slot: &Slot) -> String {
+    format!("minipod_uplink_{}", slot.number())
+}
+
+/// The rules for the machine's own chain FORWARD, as `iptables -S` prints them.
+fn accepting_rules(slot: &Slot) -> [String; 2] {
+    ["-i", "-o"].map(|side| format!("-A FORWARD {side} {} -j ACCEPT", slot.host_link()))
+}
+
+/// The machine's own chain FORWARD. Empty if the machine has no iptables.
+fn forward_chain() -> String {
+    let listed = process::find("iptables")
+        .and_then(|program| Command::new(program).args(["-w", "5", "-S", "FORWARD"]).output().ok());
+    listed.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+}
+
+fn iptables(rule: &str) -> Result<(), LocalError> {
+    let program = process::find("iptables").ok_or(LocalError::NotInstalled("iptables", "iptables"))?;
+    process::run(Command::new(program).args(["-w", "5"]).args(rule.split(' ')), &format!("iptables {rule}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_get_a_nameserver_that_they_reach() {
+        for (own, of_resolved, for_pods) in [
+            ("nameserver 127.0.0.1\nnameserver 192.0.2.1\n", "", None),
+            (
+                "nameserver 127.0.0.53\nsearch lan\n",
+                "nameserver 2001:db8::1\nnameserver 192.0.2.7 # x",
+                Some("search lan\nnameserver 192.0.2.7\n"),
+            ),
+            ("nameserver ::1\r\n", "", Some("nameserver 172.29.0.1\n")),
+        ] {
+            assert_eq!(
+                Nameservers::choose(own, of_resolved, Ipv4Addr::new(172, 29, 0, 1)).for_pods().as_deref(),
+                for_pods,
+                "{own}"
+            );
+        }
+    }
+}

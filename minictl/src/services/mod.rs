@@ -1,0 +1,120 @@
+//! minipod's daemons as systemd services of this machine, for `init`, `join` and `uninstall`. The units are in
+//! `deploy/systemd`. Each reads its options from a file in `/etc/minipod`, see [`options`].
+
+pub mod options;
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::error::CliError;
+use crate::local;
+use crate::view::text;
+
+/// The default directory of all data.
+pub const DATA_DIR: &str = "/var/lib/minipod";
+/// This directory exists while systemd is the machine's first process (sd_booted(3)).
+const SYSTEMD: &str = "/run/systemd/system";
+/// How long a service may take until it works.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(50);
+/// The number of lines of a service's log that an error shows.
+const LOG_LINES: &str = "--lines=5";
+
+/// A daemon with a unit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Service {
+    Agent,
+    Scheduler,
+    ApiServer,
+}
+
+impl Service {
+    /// All services, in the order in which they stop.
+    pub const ALL: [Service; 3] = [Service::Agent, Service::Scheduler, Service::ApiServer];
+
+    /// The daemon's name, without `minipod-`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Service::Agent => "nodeagent",
+            Service::Scheduler => "scheduler",
+            Service::ApiServer => "apiserver",
+        }
+    }
+
+    fn unit(self) -> String {
+        format!("minipod-{}.service", self.name())
+    }
+
+    /// Whether systemd runs and has the unit.
+    pub fn is_installed(self) -> bool {
+        Path::new(SYSTEMD).is_dir() && systemctl(&["cat", &self.unit()]).is_ok()
+    }
+
+    /// Fails unless minictl can start the service.
+    pub fn require(self) -> Result<(), CliError> {
+        require_root()?;
+        if self.is_installed() {
+            return Ok(());
+        }
+        Err(CliError::usage(
+            format!("this machine has no systemd with the unit {}", self.unit()),
+            "install minipod's package (docs/install.md); `minictl up` starts a cluster without services",
+        ))
+    }
+
+    /// Starts the service now and at each boot. A running one restarts, so that it reads its options again.
+    pub fn start(self) -> Result<(), CliError> {
+        systemctl(&["enable", &self.unit()])?;
+        systemctl(&["restart", &self.unit()])
+    }
+
+    /// Stops the service, and keeps it from starting at a boot.
+    pub fn stop(self) -> Result<(), CliError> {
+        systemctl(&["disable", "--now", &self.unit()])?;
+        // This fails if the unit has not failed.
+        let _ = systemctl(&["reset-failed", &self.unit()]);
+        Ok(())
+    }
+
+    /// Repeats `check` until it succeeds. Gives up early when the service's process keeps ending, and shows its log.
+    pub async fn wait<T>(self, mut check: impl AsyncFnMut() -> Result<T, String>) -> Result<T, CliError> {
+        let begun = Instant::now();
+        loop {
+            let problem = match check().await {
+                Ok(value) => return Ok(value),
+                Err(problem) => problem,
+            };
+            let restarts =
+                output(Command::new("systemctl").args(["show", "--value", "--property=NRestarts", &self.unit()]));
+            if begun.elapsed() > START_TIMEOUT || restarts.trim().parse().is_ok_and(|count: u32| count >= 2) {
+                let log = output(Command::new("journalctl").args(["--output=cat", LOG_LINES, "--unit", &self.unit()]));
+                let log = text::block(log.trim_end()).into_owned();
+                return Err(CliError::Service { unit: self.unit(), problem, log });
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Fails unless minictl runs as root.
+pub fn require_root() -> Result<(), CliError> {
+    if rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    Err(CliError::usage("this command changes the machine's services, which needs root", "run it with sudo"))
+}
+
+/// Makes systemd read its units again, if it runs.
+pub fn reload() -> Result<(), CliError> {
+    if Path::new(SYSTEMD).is_dir() { systemctl(&["daemon-reload"]) } else { Ok(()) }
+}
+
+fn systemctl(arguments: &[&str]) -> Result<(), CliError> {
+    Ok(local::run(Command::new("systemctl").args(arguments), &format!("systemctl {}", arguments.join(" ")))?)
+}
+
+/// The standard output of a command; empty if it does not start.
+pub fn output(command: &mut Command) -> String {
+    command.output().map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+}

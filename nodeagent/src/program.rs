@@ -1,0 +1,150 @@
+//! The agent's process. It locks its directories, takes over the pods that are running, and connects to the API server.
+//! When it ends, the containers run on. Only the signal PWR, which announces the machine's shutdown, ends them too.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::agent::{Agent, AgentError};
+use crate::api::dialer::Dialer;
+use crate::config::Config;
+use crate::pod::failpoints;
+use crate::{report, reset};
+use minipod_client::Servers;
+use minipod_client::daemon::{DaemonLogin, at_servers};
+use minipod_daemon::shutdown::Shutdown;
+use minipod_daemon::{http, telemetry};
+use minipod_podshim::cgroup::Cgroups;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// How long an exiting agent waits for running operations on pods, such as the start of a container. The next agent
+/// repeats the unfinished ones.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The definition of the command line.
+#[must_use]
+pub fn command() -> clap::Command {
+    <Config as clap::CommandFactory>::command()
+}
+
+/// Runs the agent with this command line, until a signal ends it.
+#[must_use]
+pub fn main(words: Vec<OsString>) -> ExitCode {
+    minipod_daemon::memory::limit_arenas();
+    let (config, has_servers) = Config::read(words);
+    if let Some(extent) = config.reset {
+        return end(reset::run(&config, extent));
+    }
+    let _failpoints = failpoints::arm();
+    // Two threads are enough: the pods' tasks mostly wait, and blocking calls have threads of their own.
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_keep_alive(Duration::from_secs(2))
+        .enable_all()
+        .build();
+    let outcome = match runtime {
+        Ok(runtime) => {
+            let outcome = runtime.block_on(run(config, has_servers));
+            runtime.shutdown_timeout(DRAIN_TIMEOUT);
+            outcome
+        }
+        Err(error) => Err(format!("start the runtime: {error}")),
+    };
+    end(outcome)
+}
+
+fn end(outcome: Result<(), String>) -> ExitCode {
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(problem) => {
+            eprintln!("minipod-nodeagent: {problem}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
+    minipod_daemon::panics::end_process();
+    telemetry::init().map_err(|error| report::chain(&error))?;
+    if !nix::unistd::geteuid().is_root() {
+        return Err("this needs root: it makes namespaces, mounts and cgroups".to_owned());
+    }
+    if let Err(error) = Cgroups::mount_own_hierarchy() {
+        tracing::warn!(error = report::chain(&error), "pods may not start with this container's cgroups");
+    }
+    let shutdown = Shutdown::on_signals().map_err(|error| format!("take signals: {error}"))?;
+    let mut power_off = signal(SignalKind::from_raw(libc::SIGPWR)).map_err(|error| format!("take signals: {error}"))?;
+    let periods = config.shutdown_periods()?;
+    let login = tokio::select! {
+        login = log_in(&config) => login?,
+        () = shutdown.asked() => return Ok(()),
+    };
+    if let Some(login) = login.as_ref().filter(|_| !has_servers) {
+        config.server = Servers::new(login.servers.iter().map(String::as_str)).map_err(|error| error.to_string())?;
+    }
+    let dialer = Dialer { credentials: login.as_ref().map(|login| login.credentials.clone()) };
+    let agent = Arc::new(Agent::new(&config, dialer).map_err(|error| report::chain(&error))?);
+    if let Some(login) = login {
+        let agent = agent.clone();
+        tokio::spawn(async move { login.keep_renewed_at(|| agent.known_servers()).await });
+    }
+    serve_metrics(&agent, &config, shutdown.clone()).await.map_err(|error| report::chain(&error))?;
+    agent.enforce_allocatable(&config);
+    agent.network.open_saved().await;
+    let housekeeper = agent.housekeeper();
+    let adopted = agent.adopt_pods();
+    tracing::info!(node = agent.node.name, adopted, "the agent is up");
+    let mut is_shut_down = false;
+    let until_end = async {
+        tokio::select! {
+            biased;
+            // A first TERM does not interrupt the shutdown of the pods. A second one ends the process.
+            _ = power_off.recv() => {
+                agent.shut_down(periods).await;
+                is_shut_down = true;
+            }
+            () = shutdown.asked() => {}
+        }
+    };
+    tokio::select! {
+        // Never returns.
+        () = agent.keep_session() => {}
+        // Returns only when the runtime shuts down.
+        () = housekeeper.run() => {}
+        // Never returns.
+        () = agent.keep_spare() => {}
+        // Never returns.
+        () = agent.network.keep_repaired() => {}
+        // Never returns.
+        () = agent.network.keep_probing() => {}
+        () = until_end => {}
+    }
+    let pods = agent.drain(DRAIN_TIMEOUT).await;
+    if is_shut_down {
+        tracing::info!(pods, "the agent ends; its pods wait for its next start");
+    } else {
+        tracing::info!(pods, "the agent ends; its pods run on");
+    }
+    telemetry::flush();
+    Ok(())
+}
+
+/// Loads the node's credentials for the API servers. With a new token in `--join`, the node first joins the cluster to
+/// get them.
+async fn log_in(config: &Config) -> Result<Option<DaemonLogin>, String> {
+    let hostname = nix::unistd::gethostname().map_err(|error| format!("read the host name: {error}"))?;
+    let (path, name) = (config.login_path(), config.node_name(&hostname.to_string_lossy()));
+    let token = config.join.as_ref().map(|token| at_servers(token, Some(&config.server)));
+    DaemonLogin::open(&path, token.as_ref(), &name).await.map_err(|error| report::chain(&error))
+}
+
+/// Serves metrics and health. The agent is healthy when it can run pods and report their state.
+async fn serve_metrics(agent: &Arc<Agent>, config: &Config, shutdown: Shutdown) -> Result<(), AgentError> {
+    let registry = agent.metrics.registry.clone();
+    let health = agent.clone();
+    let health = move || health.health();
+    let listen = config.metrics_listen;
+    let served = http::serve(listen, registry, Arc::new(health), shutdown).await;
+    served.map(drop).map_err(|error| AgentError::Metrics(format!("{listen}: {error}")))
+}

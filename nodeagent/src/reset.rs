@@ -1,0 +1,71 @@
+//! `--reset`: removes from the machine what an agent has made there. It needs no API server, and the agent must not run.
+
+use std::error::Error;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use minipod_podshim::cgroup::Cgroups;
+use minipod_podshim::file_error::file_error;
+use minipod_podshim::process::Pidfd;
+
+use crate::agent::lock_dir;
+use crate::config::{Config, ResetExtent};
+use crate::paths::Paths;
+use crate::pod::shim::find::running_supervisors;
+use crate::volumes::removal::{remove_tree, unmount_below};
+use crate::{apparmor, net, report};
+
+type Outcome = Result<(), Box<dyn Error>>;
+
+/// Removes the pods, and with [`ResetExtent::All`] also the agent's files.
+pub fn run(config: &Config, extent: ResetExtent) -> Result<(), String> {
+    if !nix::unistd::geteuid().is_root() {
+        return Err("--reset needs root: it kills the pods, and removes their mounts and cgroups".to_owned());
+    }
+    reset(config, extent).map_err(|error| format!("--reset: {}", report::chain(&*error)))
+}
+
+fn reset(config: &Config, extent: ResetExtent) -> Outcome {
+    let paths = Paths::new(&config.run_dir, &config.data_dir);
+    // The lock fails if an agent runs.
+    let _lock = config.run_dir.is_dir().then(|| lock_dir(&config.run_dir)).transpose()?;
+    kill_pods(&paths, &config.cgroup_root)?;
+    net::remove_from_machine(&config.bridge)?;
+    apparmor::unload_default();
+    unmount_below(&paths.pods_data())?;
+    remove(&config.run_dir, &paths.in_run_dir())?;
+    if extent == ResetExtent::All {
+        remove(&config.data_dir, &paths.in_data_dir())?;
+    }
+    Ok(())
+}
+
+fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
+    // The supervisors go first, so that none of them starts a process meanwhile.
+    if let Ok(pods) = paths.pods_run().canonicalize() {
+        for (pid, _) in running_supervisors(&pods)? {
+            // An error means that the process has ended already.
+            let _ = Pidfd::open(pid).and_then(|supervisor| supervisor.signal(libc::SIGKILL));
+        }
+    }
+    // An empty name would stand for the cgroup of the whole machine.
+    if Path::new(cgroup_root).file_name().is_none() {
+        return Err(format!("--cgroup-root: {cgroup_root:?}, want the name of the pods' cgroup").into());
+    }
+    let all_pods = Cgroups::detect()?.root(cgroup_root);
+    all_pods.kill_until_empty()?;
+    Ok(all_pods.remove_when_empty()?)
+}
+
+/// Removes the agent's entries of a directory. The directory may have other files too, and stays in that case.
+fn remove(dir: &Path, entries: &[PathBuf]) -> Outcome {
+    for entry in entries {
+        match entry.symlink_metadata() {
+            Ok(found) if found.is_dir() => remove_tree(entry)?,
+            Ok(_) => fs::remove_file(entry).map_err(file_error("remove", entry))?,
+            Err(_) => {}
+        }
+    }
+    let _ = fs::remove_dir(dir);
+    Ok(())
+}

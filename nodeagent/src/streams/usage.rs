@@ -1,0 +1,63 @@
+//! Measures the use of CPU and memory for `minictl top`. The agent does this only on request, so it costs nothing at
+//! rest.
+
+use std::time::{Duration, Instant};
+
+use minipod_podshim::cgroup::{Cgroups, Group};
+use minipod_proto::Resource;
+use minipod_proto::v1::tunnel_frame::Frame;
+use minipod_proto::v1::{Amounts, ContainerUsage, MeasureRequest, NodeUsage};
+use tonic::Status;
+
+use super::tunnel::Tunnel;
+use crate::manifest::Uid;
+use crate::node::machine::{self, CpuTimes};
+use crate::pod::state::PodStates;
+use crate::report::chain;
+
+/// The use of CPU is the average over this time. It contains five periods of a CPU limit.
+const WINDOW: Duration = Duration::from_millis(500);
+
+/// Measures the machine and the running containers of the requested pods, and sends the result.
+pub(super) async fn send(
+    tunnel: &Tunnel,
+    (pods, cgroup_root): (&PodStates, &str),
+    request: &MeasureRequest,
+) -> Result<(), Status> {
+    let cgroups = Cgroups::detect().map_err(|error| Status::internal(chain(&error)))?;
+    let mut containers = Vec::new();
+    for uid in request.pod_uids.iter().filter_map(|uid| Uid::parse(uid)) {
+        let Some(state) = pods.get(&uid) else { continue };
+        for (name, run) in state.runs.iter().filter(|(_, run)| run.running) {
+            let (namespace, pod) = (state.pod.namespace().to_owned(), state.pod.name().to_owned());
+            let group = cgroups.pod(cgroup_root, &uid.0).child(&format!("{name}.{}", run.attempt));
+            containers.push((ContainerUsage { namespace, pod, container: name.clone(), used: None }, group));
+        }
+    }
+    let usage = tokio::task::spawn_blocking(move || measure(containers)).await;
+    tunnel.send(Frame::Usage(usage.map_err(|_| Status::unavailable("the node's agent is ending"))?)).await
+}
+
+fn measure(containers: Vec<(ContainerUsage, Group)>) -> NodeUsage {
+    let machine_before = CpuTimes::now();
+    let before: Vec<_> = containers.iter().map(|(_, group)| (group.cpu_used_us(), Instant::now())).collect();
+    std::thread::sleep(WINDOW);
+    let measured = containers.into_iter().zip(before).filter_map(|((container, group), (used_before_us, then))| {
+        // A container that has ended meanwhile has no cgroup any more.
+        let used_us = group.cpu_used_us()?.checked_sub(used_before_us?)?;
+        let cpu_micros = (used_us as f64 / then.elapsed().as_secs_f64()) as u64;
+        Some(ContainerUsage {
+            used: Some(Amounts { cpu_micros, memory_bytes: group.working_set_bytes() }),
+            ..container
+        })
+    });
+    let containers = measured.collect();
+    let (times, (memory_bytes, available_bytes)) = (CpuTimes::now(), machine::memory());
+    let cpu_micros = times.micros_since(machine_before);
+    NodeUsage {
+        used: Some(Amounts { cpu_micros, memory_bytes: memory_bytes.saturating_sub(available_bytes) }),
+        capacity: Some(Amounts { cpu_micros: times.processors * 1_000_000, memory_bytes }),
+        containers,
+        ..NodeUsage::default()
+    }
+}

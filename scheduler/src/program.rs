@@ -1,0 +1,142 @@
+//! The program `minipod-scheduler`: reads the flags, logs in, and assigns pods to nodes.
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use crate::plan::{Profile, Settings};
+use crate::run::{self, LoopHealth};
+use crate::sim::{self, cli::Sim};
+use clap::Parser;
+use minipod_client::daemon::{DaemonLogin, at_servers};
+use minipod_client::{Client, Options, Servers};
+use minipod_daemon::metrics::Registry;
+use minipod_daemon::shutdown::Shutdown;
+use minipod_daemon::{http, telemetry};
+use minipod_identity::join::JoinToken;
+
+/// Assigns pods to nodes. Several schedulers may run at the same time: the API server checks every binding in a
+/// transaction. RUST_LOG filters the log (for example info, or warn,minipod_scheduler=debug). MINIPOD_LOG_FORMAT=json
+/// writes it as JSON.
+#[derive(Debug, Parser)]
+#[command(name = "minipod-scheduler", version = minipod_daemon::version::full(), about, args_conflicts_with_subcommands = true)]
+struct Flags {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Addresses of API servers, https://HOST:PORT or http://HOST:PORT, separated by commas. If one does not answer, the
+    /// scheduler uses the next. [default: those of --kubeconfig, or else http://127.0.0.1:7650]
+    #[arg(long, env = "MINIPOD_SERVER")]
+    server: Option<Servers>,
+    /// The token of `minictl token create --for=scheduler`, with which the scheduler joins the cluster. It needs it only
+    /// once, and then has a login in --kubeconfig.
+    #[arg(long, env = "MINIPOD_JOIN", hide_env_values = true, value_name = "TOKEN", requires = "kubeconfig")]
+    join: Option<JoinToken>,
+    /// Kubeconfig file with the scheduler's login. The scheduler renews the certificate in it.
+    #[arg(long, env = "MINIPOD_KUBECONFIG", value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// The scheduler takes care of pods with this schedulerName.
+    #[arg(long, env = "MINIPOD_SCHEDULER_NAME", default_value = "default-scheduler")]
+    name: String,
+    /// spread prefers emptier nodes, pack prefers fuller ones.
+    #[arg(long, env = "MINIPOD_SCHEDULER_PROFILE", default_value = "spread")]
+    profile: Profile,
+    /// Schedules only one shard of the pods, INDEX/COUNT (from 0), so that several schedulers with one name share the
+    /// work. All pods of a group are in one shard.
+    #[arg(long, env = "MINIPOD_SCHEDULER_SHARD", default_value = "0/1", value_parser = shard)]
+    shard: (u32, u32),
+    /// Holds nodes for a pod or group that has waited this many seconds, so that a stream of small pods does not starve
+    /// it. This helps only among pods that end by themselves. Among pods that run for ever, give the pod a priority
+    /// that preempts.
+    #[arg(long, env = "MINIPOD_SCHEDULER_HOLD_AFTER", default_value = "30", value_parser = clap::value_parser!(u32).range(1..=86_400))]
+    hold_after_seconds: u32,
+    /// Address for /healthz and /metrics.
+    #[arg(long, env = "MINIPOD_SCHEDULER_METRICS_LISTEN")]
+    metrics_listen: Option<SocketAddr>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    Sim(Sim),
+}
+
+fn shard(text: &str) -> Result<(u32, u32), String> {
+    let wrong = || format!("{text:?} is no shard: want INDEX/COUNT with INDEX below COUNT, such as 0/4");
+    let (index, count) = text.split_once('/').ok_or_else(wrong)?;
+    let (index, count) = index.parse().ok().zip(count.parse().ok()).ok_or_else(wrong)?;
+    if index < count { Ok((index, count)) } else { Err(wrong()) }
+}
+
+/// The definition of the command line.
+#[must_use]
+pub fn command() -> clap::Command {
+    <Flags as clap::CommandFactory>::command()
+}
+
+/// Runs the program with this command line.
+#[must_use]
+pub fn main(words: Vec<OsString>) -> ExitCode {
+    let mut flags = Flags::parse_from(words);
+    if let Some(Command::Sim(sim)) = flags.command.take() {
+        return end(sim::cli::run(sim));
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let done = match runtime {
+        Ok(runtime) => runtime.block_on(serve(flags)),
+        Err(error) => Err(format!("start the runtime: {error}")),
+    };
+    end(done)
+}
+
+fn end(done: Result<(), String>) -> ExitCode {
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(problem) => {
+            eprintln!("minipod-scheduler: {problem}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// The API servers, and the scheduler's login if it has one. Starts the task that renews the login.
+async fn log_in(flags: &Flags) -> Result<Options, String> {
+    let named = flags.server.clone().map(Options::from);
+    let Some(path) = &flags.kubeconfig else { return Ok(named.unwrap_or_default()) };
+    let token = flags.join.as_ref().map(|token| at_servers(token, flags.server.as_ref()));
+    let login = DaemonLogin::open(path, token.as_ref(), &flags.name).await.map_err(|error| error.to_string())?;
+    let login =
+        login.ok_or_else(|| format!("--kubeconfig {}: there is no such file; give a --join token", path.display()))?;
+    let options = named.unwrap_or_else(|| Options { servers: login.servers.clone(), ..Options::default() });
+    let options = Options { credentials: Some(login.credentials.clone()), ..options };
+    tokio::spawn(async move { login.keep_renewed().await });
+    Ok(options)
+}
+
+async fn serve(flags: Flags) -> Result<(), String> {
+    minipod_daemon::panics::end_process();
+    telemetry::init().map_err(|error| error.to_string())?;
+    let shutdown = Shutdown::on_signals().map_err(|error| format!("listen to signals: {error}"))?;
+    let options = tokio::select! {
+        options = log_in(&flags) => options?,
+        () = shutdown.asked() => return Ok(()),
+    };
+    let client = Client::new(&options).map_err(|error| error.to_string())?;
+    let (registry, loop_health) = (Arc::new(Registry::default()), Arc::new(LoopHealth::default()));
+    if let Some(address) = flags.metrics_listen {
+        let health = Arc::clone(&loop_health);
+        http::serve(address, Arc::clone(&registry), Arc::new(move || health.check()), shutdown.clone())
+            .await
+            .map_err(|error| format!("listen on {address} for /healthz and /metrics: {error}"))?;
+    }
+    let settings = Settings {
+        name: flags.name,
+        shard: flags.shard,
+        profile: flags.profile,
+        hold_after_ms: i64::from(flags.hold_after_seconds) * 1000,
+    };
+    tracing::info!(name = %settings.name, server = client.servers(), "scheduling");
+    run::run(client, settings, &registry, loop_health, shutdown).await;
+    telemetry::flush();
+    Ok(())
+}

@@ -1,0 +1,162 @@
+//! A cluster of two machines, from the Debian package: installation, first pod, upgrade, reboots and removal.
+
+use std::fs;
+
+use crate::machine::{Machine, Network};
+use crate::page::{self, Page};
+use crate::switch_off;
+
+/// The nodes have no other registry. They share their disk with the host, so a full disk must not end their pods.
+const AGENT_OPTIONS: &str = "MINIPOD_FLAGS=\"--registry-mirror=docker.io=http://10.0.0.254:5000 \
+    --eviction-hard=memory.available<50Mi --image-gc-high-threshold=100\"\n";
+
+pub fn run(page: &Page, network: &Network) {
+    let (mut one, mut two) = (Machine::new(network, "one", 1), Machine::new(network, "two", 2));
+    install(page, &one, &two);
+    run_the_first_pod(page, &one, &two);
+    look_around(page, &one);
+    upgrade(page, &one, &two);
+    reboot_a_node(&one, &mut two);
+    remove_a_node(page, &one, &two);
+    reboot_the_api_server(&mut one);
+    page.run(&one, "apt-get purge");
+    one.until_clean();
+}
+
+fn install(page: &Page, one: &Machine, two: &Machine) {
+    for machine in [one, two] {
+        machine.write("/etc/minipod/nodeagent.env", AGENT_OPTIONS);
+    }
+    let said = page.run(one, "install.sh --init");
+    assert!(said.contains("node one is ready") && said.contains("minictl token create"), "{said}");
+    assert!(page.run(one, "minictl init").contains("node one is ready"), "a second run does no harm");
+
+    two.run(
+        "cp release/install.sh .; mkdir damaged; cp release/{SHA256SUMS,*.deb} damaged; echo >>$(ls damaged/*.deb)",
+    );
+    let refusal = two.try_run("sh install.sh --from damaged").expect_err("the checksum differs");
+    assert!(refusal.contains("nothing was installed"), "{refusal}");
+    let token = page.run(one, "minictl token create");
+    let said = page.run_with(two, "--from URL", &[("URL", "http://10.0.0.254:8000"), ("TOKEN", &token)]);
+    assert!(said.contains("node two is ready"), "{said}");
+    let refusal = two.try_run("minictl init").expect_err("it is a node");
+    assert!(refusal.contains("is a node of a cluster already"), "{refusal}");
+    page.run_with(two, "minictl join", &[("TOKEN", &one.run("minictl token create"))]);
+    let token = one.run("minictl token create --for=scheduler");
+    two.run(&format!("minictl join {token}"));
+    two.until("journalctl -u minipod-scheduler | grep 'the cluster is known'");
+}
+
+/// The machine `two` also stands for the user's own computer.
+fn run_the_first_pod(page: &Page, one: &Machine, two: &Machine) {
+    fs::copy(one.path("/var/lib/minipod/store/pki/admin.conf"), two.path("/root/admin.conf")).expect("a login");
+    page.run(two, "config set-context");
+    for machine in [one, two] {
+        let nodes = page.run(machine, "get nodes -o wide");
+        assert!(nodes.contains("10.0.0.1") && nodes.contains("10.0.0.2"), "{nodes}");
+    }
+    // The pod runs on another machine than the user's minictl.
+    one.run("minictl cordon two");
+    page.run(one, "minictl run web");
+    page.run(one, "minictl wait pod/web");
+    one.run("minictl uncordon two");
+    let forward = page.take("port-forward");
+    let fetch = "until exec 3<>/dev/tcp/127.0.0.1/8080; do kill -0 $!; sleep 0.1; done; \
+        printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3; tail -n 1 <&3; kill $!";
+    assert_eq!(two.run(&format!("{forward} >&2 & {fetch}")), "welcome\n");
+
+    // This command of docs/using.md needs a registry, which the cluster of manual.rs does not have.
+    let pull = "minictl image pull nginx";
+    assert!(include_str!("../../../docs/using.md").contains(pull));
+    one.run(pull);
+    one.run(
+        "minictl apply -f /opt/test/pods.yaml; minictl wait pod/stayer pod/mover --for=condition=Ready --timeout=2m",
+    );
+}
+
+/// The commands of the sections about options, problems and an etcd.
+fn look_around(page: &Page, one: &Machine) {
+    let help = page.run(one, "minipod-apiserver --help");
+    for line in page::block("MINIPOD_STORE=etcd").lines() {
+        let variable = line.split('=').next().expect("a name");
+        assert!(help.contains(&format!("{variable}=")), "the API server has no variable {variable}");
+    }
+    page.run(one, "minipod-scheduler --help");
+    page.run(one, "minipod-nodeagent --help");
+    assert!(page.run(one, "journalctl -u minipod-nodeagent").contains("the agent is up"));
+    assert!(page.run(one, "journalctl -u minipod-apiserver").contains("session"));
+    one.run(&page.take("describe node").replace("NAME", "two"));
+    one.run(&page.take("minictl why POD").replace("POD", "web"));
+    page.run(one, "secrets rotate-key");
+}
+
+/// An upgrade to the next package, a stop and a crash of the agent leave each container as it is, with its limits.
+fn upgrade(page: &Page, one: &Machine, two: &Machine) {
+    two.until("grep -q start /var/tmp/stayer");
+    let containers = "for process in $(grep -lsa '^sleep.1d\\|^httpd' /proc/[0-9]*/cmdline); do \
+        echo $process; cat ${process%/*}/cgroup; done";
+    let agent = "systemctl show --value --property=MainPID minipod-nodeagent";
+    let before = [one, two].map(|machine| (machine.run(containers), machine.run(agent)));
+    assert!(before.iter().all(|(containers, _)| containers.contains("/minipod/")), "{before:?}");
+
+    page.run(one, "store snapshot");
+    one.run("test -s backup.db -a -s backup.db.keys");
+    for (machine, (_, old_agent)) in [one, two].into_iter().zip(&before) {
+        page.run(machine, "new-release");
+        assert_eq!(machine.run("dpkg-query --show --showformat='${Version}' minipod"), crate::NEXT_VERSION);
+        assert_ne!(machine.run(agent), *old_agent, "the new agent runs");
+    }
+    one.until("minictl exec stayer -- sleep 0");
+    assert!(page.run(one, "minictl version").contains("node two: v"));
+    page.run(two, "systemctl restart minipod-nodeagent");
+    two.run("systemctl stop minipod-nodeagent; systemctl start minipod-nodeagent");
+    one.until("minictl exec stayer -- sleep 0");
+    two.run("systemctl kill --kill-whom=main --signal=KILL minipod-nodeagent");
+    one.until("minictl exec stayer -- sleep 0 && minictl exec web -- sleep 0");
+    assert_eq!([one, two].map(|machine| machine.run(containers)), before.map(|(containers, _)| containers));
+    assert_eq!(two.run("cat /var/tmp/stayer"), "start\n");
+}
+
+fn last_end(one: &Machine, pod: &str) -> String {
+    let app = ".status.containerStatuses[0]";
+    one.run(&format!(
+        "minictl get pod {pod} -o 'jsonpath={{{app}.lastState.terminated.reason}} {{{app}.restartCount}}'"
+    ))
+}
+
+fn reboot_a_node(one: &Machine, two: &mut Machine) {
+    one.run("minictl wait pod/mover --for=condition=Ready --timeout=2m");
+    switch_off(two, "reboot");
+    assert_eq!(fs::read_to_string(two.path("/var/tmp/stayer")).expect("notes"), "start\npreStop\nTERM\n");
+    let why = one.run("minictl why stayer");
+    assert!(why.contains("has shut down") && why.contains("the pod waits for its node"), "{why}");
+    one.until("minictl why mover | grep 'Moved: node two shuts down'");
+    one.until("minictl get pod mover -o wide | grep 'Running.* one'");
+
+    two.boot();
+    one.run("minictl wait pod/stayer --for=condition=Ready --timeout=2m");
+    assert_eq!(last_end(one, "stayer").trim(), "NodeShutdown 1");
+}
+
+fn remove_a_node(page: &Page, one: &Machine, two: &Machine) {
+    // `drain` refuses a pod with an emptyDir volume.
+    one.run("minictl delete pod stayer; minictl cordon one; minictl run last --image=nginx");
+    one.run("minictl wait pod/last --for=condition=Ready --timeout=2m");
+    page.run_with(one, "minictl drain", &[("NODE", "two")]);
+    page.run_with(one, "delete node", &[("NODE", "two")]);
+    let refusal = two.try_run("minictl uninstall").expect_err("nobody can answer");
+    assert!(refusal.contains("add --yes"), "{refusal}");
+    page.run(two, "minictl uninstall");
+    two.until_clean();
+}
+
+/// The API server must stop after the agent of its machine. Otherwise it would not learn how the pods have ended.
+fn reboot_the_api_server(one: &mut Machine) {
+    one.run("minictl apply -f - <<<\"$(sed 's/nodeName: two/nodeName: one/; /^---/,$d' /opt/test/pods.yaml)\"");
+    one.run("minictl wait pod/stayer --for=condition=Ready --timeout=2m");
+    one.until("grep -q start /var/tmp/stayer");
+    switch_off(one, "poweroff");
+    one.boot();
+    one.until("minictl wait pod/stayer --for=condition=Ready --timeout=2m");
+    assert_eq!(last_end(one, "stayer").trim(), "NodeShutdown 1");
+}

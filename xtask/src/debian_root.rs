@@ -1,0 +1,42 @@
+//! Makes a clean Debian 12 with debootstrap, for the machines on which the tests install minipod.
+
+use crate::{images, run, setup};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+const SUITE: &str = "bookworm";
+
+/// Makes `target/images/debian`, unless it exists. It has Debian's required packages and systemd.
+///
+/// The machines reach no package archive. So apt's cache in it has the packages that minipod's package depends on, and
+/// they are not installed.
+///
+/// # Errors
+/// When this machine's package archive cannot be reached.
+pub fn build() -> Result<(), String> {
+    let (root, draft) = (images::dir().join("debian"), images::dir().join("debian.new"));
+    if root.is_dir() {
+        return Ok(());
+    }
+    setup::install(setup::DEBOOTSTRAP)?;
+    run::step("make a clean Debian with debootstrap");
+    let _ = fs::remove_dir_all(&draft);
+    images::make_dir(&draft)?;
+    // debootstrap mounts /proc and /sys in the new root. In a namespace, these mounts end even if it is killed.
+    let mut bootstrap = Command::new("unshare");
+    bootstrap.args(["--mount", "debootstrap", "--variant=minbase", "--include=systemd,systemd-sysv", SUITE]);
+    run::output(bootstrap.arg(&draft).arg(setup::debian_archive()?))?;
+    let control = run::read(&run::root().join("deploy/package/control"))?;
+    let depends = control.lines().find_map(|line| line.strip_prefix("Depends: ")).unwrap_or_default();
+    apt(&draft, &["clean"])?;
+    apt(&draft, &["update"])?;
+    let download = ["install", "--yes", "--download-only", "--no-install-recommends"];
+    apt(&draft, &download.into_iter().chain(depends.split(", ")).collect::<Vec<_>>())?;
+    fs::rename(&draft, &root).map_err(|e| format!("move {}: {e}", draft.display()))
+}
+
+fn apt(root: &Path, arguments: &[&str]) -> Result<(), String> {
+    run::output(Command::new("chroot").arg(root).args(["apt-get", "-o", "Acquire::Languages=none"]).args(arguments))
+        .map(drop)
+}

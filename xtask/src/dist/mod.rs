@@ -1,0 +1,172 @@
+//! `cargo xtask dist`: makes the files of a release from one build, for this machine's architecture.
+//!
+//! [`tree`] lays out the installed files, which the archive and the Debian package share. [`sbom`] lists the software
+//! in them. `deploy/package` has the scripts.
+
+mod sbom;
+mod tree;
+
+use crate::{images, run, setup};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The programs of a release.
+pub const PROGRAMS: [&str; 3] = ["minipod", "minipod-podshim", "minipod-pause"];
+/// A release must not take more than this on a machine, in bytes.
+const MAX_INSTALLED_BYTES: u64 = 60_000_000;
+
+/// The command line of `dist`.
+#[derive(Debug, Default)]
+struct Request {
+    /// Pack the programs of this directory instead of a release build, quickly and without debug symbols.
+    programs: Option<PathBuf>,
+    to: Option<PathBuf>,
+    version: Option<String>,
+}
+
+fn parse(arguments: &[&str]) -> Result<Request, String> {
+    let mut request = Request::default();
+    for pair in arguments.chunks(2) {
+        match pair {
+            ["--programs", dir] => request.programs = Some(dir.into()),
+            ["--to", dir] => request.to = Some(dir.into()),
+            ["--version", version] if is_version(version) => request.version = Some((*version).to_owned()),
+            _ => return Err(format!("dist {}: want [--to DIR] [--version 1.2.3] [--programs DIR]", pair.join(" "))),
+        }
+    }
+    Ok(request)
+}
+
+fn is_version(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_digit())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || ".+~".contains(c))
+}
+
+/// Builds and packs.
+///
+/// # Errors
+/// When a program is missing, the build fails, or the result is too large.
+pub fn run(arguments: &[&str]) -> Result<(), String> {
+    let request = parse(arguments)?;
+    setup::install(setup::BASE)?;
+    if request.programs.is_none() {
+        build_release(&[])?;
+    }
+    images::build_base()?;
+    let to = request.to.unwrap_or_else(|| run::target().join("dist"));
+    let to = std::path::absolute(&to).map_err(|e| format!("--to {}: {e}", to.display()))?;
+    let work = to.join("work");
+    let version = request.version.map_or_else(version_of_commit, Ok)?;
+    let is_quick = request.programs.is_some();
+    let release = Release { programs: request.programs.unwrap_or_else(run::release_dir), version, to, work, is_quick };
+    // An earlier run may have left the directory.
+    let _ = fs::remove_dir_all(&release.work);
+    let packed = release.pack();
+    let _ = fs::remove_dir_all(&release.work);
+    packed
+}
+
+/// Builds the programs of a release, and `more`.
+///
+/// # Errors
+/// When the build fails.
+pub fn build_release(more: &[&str]) -> Result<(), String> {
+    run::step("build for release");
+    // With fewer packages than the workspace, cargo would choose other features for the dependencies.
+    let programs = PROGRAMS.iter().chain(more).flat_map(|name| ["--bin", name]);
+    run::command(run::cargo_command().args(["build", "--release", "--locked", "--workspace"]).args(programs))
+}
+
+/// Makes a directory in which the programs of a release build have all their names, as in an installation.
+///
+/// # Errors
+/// When a file cannot be written.
+pub fn install_programs(prefix: &Path) -> Result<PathBuf, String> {
+    let _ = fs::remove_dir_all(prefix);
+    tree::programs(&run::release_dir(), prefix, None)?;
+    tree::examples(prefix)?;
+    Ok(prefix.join("bin"))
+}
+
+/// The workspace's version with the time of the last commit, so that apt takes a later commit for an upgrade.
+fn version_of_commit() -> Result<String, String> {
+    let mut git = Command::new("git");
+    git.args(["log", "-1", "--date=format-local:%Y%m%d%H%M%S", "--format=%cd.%h"])
+        .env("TZ", "UTC")
+        .current_dir(run::root());
+    let commit = run::output(&mut git).map_err(|e| format!("{e}without git, name the version with --version"))?;
+    Ok(format!("{}+{}", env!("CARGO_PKG_VERSION"), commit.trim()))
+}
+
+struct Release {
+    /// The directory with the built programs.
+    programs: PathBuf,
+    version: String,
+    to: PathBuf,
+    /// A temporary directory.
+    work: PathBuf,
+    /// Whether the files are for a test: hardly compressed, without debug symbols, and of any size.
+    is_quick: bool,
+}
+
+impl Release {
+    fn pack(&self) -> Result<(), String> {
+        let name = format!("minipod_{}_{}", self.version, images::oci_arch());
+        run::step(&format!("pack {name}"));
+        let (prefix, symbols) = (self.work.join(&name), self.work.join(format!("{name}_debug")));
+        tree::programs(&self.programs, &prefix, (!self.is_quick).then_some(&symbols))?;
+        tree::examples(&prefix)?;
+        tree::manuals(&prefix)?;
+        let sbom = sbom::cyclone_dx(&self.version)?;
+        tree::documents(&prefix, &sbom)?;
+        let bytes = tree::bytes(&prefix)?;
+        if bytes > MAX_INSTALLED_BYTES && !self.is_quick {
+            return Err(format!("an installation would have {bytes} bytes, and the limit is {MAX_INSTALLED_BYTES}"));
+        }
+        let mut files = vec![self.debian_package(&prefix, &name, bytes)?];
+        tree::for_archive(&prefix)?;
+        files.push(self.archive(&prefix)?);
+        if !self.is_quick {
+            files.push(self.archive(&symbols)?);
+        }
+        files.extend([format!("{name}.cdx.json"), "install.sh".to_owned()]);
+        images::write(&self.to.join(format!("{name}.cdx.json")), &sbom)?;
+        images::copy(&run::root().join("deploy/package/install.sh"), &self.to.join("install.sh"))?;
+        let sums = run::output(Command::new("sha256sum").args(&files).current_dir(&self.to))?;
+        images::write(&self.to.join("SHA256SUMS"), &sums)?;
+        println!("{sums}{} has these files; an installation takes {:.1} MB", self.to.display(), bytes as f64 / 1e6);
+        Ok(())
+    }
+
+    /// Packs a directory, with its own name as the top one. Returns the name of the file.
+    fn archive(&self, dir: &Path) -> Result<String, String> {
+        let top = dir.file_name().unwrap_or_default().to_string_lossy();
+        let (file, level) = (format!("{top}.tar.gz"), if self.is_quick { 1 } else { 6 });
+        let mut tar = Command::new("tar");
+        tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+w,go-w,a+rX"]);
+        tar.arg(format!("--use-compress-program=gzip -n -{level}")).arg("--file").arg(self.to.join(&file));
+        run::output(tar.arg("--directory").arg(&self.work).arg(&*top))?;
+        Ok(file)
+    }
+
+    /// Returns the name of the file.
+    fn debian_package(&self, prefix: &Path, name: &str, bytes: u64) -> Result<String, String> {
+        let (root, scripts) = (self.work.join("package"), run::root().join("deploy/package"));
+        for script in ["postinst", "prerm", "postrm"] {
+            images::copy(&scripts.join(script), &root.join("DEBIAN").join(script))?;
+        }
+        run::output(Command::new("cp").args(["--archive", "--link"]).arg(prefix).arg(root.join("usr")))?;
+        tree::units(&root.join("usr"), "/usr/bin")?;
+        let control = run::read(&scripts.join("control"))?.replace("@VERSION@", &self.version);
+        let control =
+            control.replace("@ARCHITECTURE@", images::oci_arch()).replace("@KIB@", &(bytes >> 10).to_string());
+        images::write(&root.join("DEBIAN/control"), &control)?;
+        // The modes must not depend on the umask of this process.
+        run::output(Command::new("chmod").args(["-R", "u+w,go-w,a+rX"]).arg(&root))?;
+        let (file, compression) = (format!("{name}.deb"), if self.is_quick { "-Znone" } else { "-Zxz" });
+        let mut build = Command::new("dpkg-deb");
+        run::output(build.args(["--root-owner-group", compression, "--build"]).arg(&root).arg(self.to.join(&file)))?;
+        Ok(file)
+    }
+}

@@ -1,0 +1,61 @@
+//! Lists the software in a release, as a bill of materials (SBOM) in the format CycloneDX 1.5.
+
+use crate::run;
+use std::collections::BTreeSet;
+use std::process::Command;
+
+/// The Debian packages whose files are in a release: glibc in the programs, and the content of the images.
+pub const DEBIAN_PACKAGES: [&str; 5] = ["libc6", "busybox-static", "netcat-openbsd", "libbsd0", "libmd0"];
+
+/// The JSON text of the list.
+pub fn cyclone_dx(version: &str) -> Result<String, String> {
+    let mut tree = run::cargo_command();
+    tree.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}|{l}|"]);
+    let crates = run::output(tree.args(["--package=minipod-program", "--package=minipod-podshim"]))?;
+    let lock = run::read(&run::root().join("Cargo.lock"))?;
+    let mut components: BTreeSet<String> = crates.lines().filter_map(|line| of_crate(line, &lock)).collect();
+
+    let mut query = Command::new("dpkg-query");
+    query.args(["--show", "--showformat=${Package} ${Version}\n"]).args(DEBIAN_PACKAGES);
+    for (name, version) in run::output(&mut query)?.lines().filter_map(|line| line.split_once(' ')) {
+        components.insert(component(name, version, "deb/debian", ""));
+    }
+    let compiler = run::output(Command::new("rustc").arg("--version"))?;
+    components.insert(component("rust-std", compiler.split(' ').nth(1).unwrap_or_default(), "generic", ""));
+
+    let components = components.into_iter().collect::<Vec<_>>().join(",\n    ");
+    Ok(format!(
+        r#"{{
+  "bomFormat": "CycloneDX",
+  "specVersion": "1.5",
+  "version": 1,
+  "metadata": {{"component": {{"type": "application", "name": "minipod", "version": "{version}"}}}},
+  "components": [
+    {components}
+  ]
+}}
+"#
+    ))
+}
+
+/// The component for a line of `cargo tree`, such as `bytes v1.0.0|MIT|`. `None` for minipod's own crates, which have no
+/// checksum in `lock`.
+fn of_crate(line: &str, lock: &str) -> Option<String> {
+    let (package, rest) = line.split_once('|')?;
+    let (name, version) = package.split_once(" v")?;
+    let (_, entry) = lock.split_once(&format!("\nname = \"{name}\"\nversion = \"{version}\"\n"))?;
+    let checksum = entry.split("\n\n").next()?.split_once("checksum = \"")?.1.split('"').next()?;
+    let mut more = format!(r#", "hashes": [{{"alg": "SHA-256", "content": "{checksum}"}}]"#);
+    // Old crates write a slash for OR.
+    let licence = rest.split('|').next()?.replace(" / ", "/").replace('/', " OR ");
+    if !licence.is_empty() {
+        more += &format!(r#", "licenses": [{{"expression": {licence:?}}}]"#);
+    }
+    Some(component(name, version, "cargo", &more))
+}
+
+/// `origin` is the beginning of the package's URL (purl), and `more` has further JSON fields.
+fn component(name: &str, version: &str, origin: &str, more: &str) -> String {
+    let url = format!("pkg:{origin}/{name}@{}", version.replace('+', "%2B"));
+    format!(r#"{{"type": "library", "name": "{name}", "version": "{version}", "purl": "{url}"{more}}}"#)
+}

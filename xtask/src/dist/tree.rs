@@ -1,0 +1,113 @@
+//! Lays out the files of an installation below a prefix, which becomes `/usr` or `/usr/local`.
+
+use super::PROGRAMS;
+use crate::{images, run};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The other names of the program `minipod`.
+const LINKS: [&str; 5] = ["minictl", "minipod-apiserver", "minipod-scheduler", "minipod-nodeagent", "minipod-store"];
+/// Each shell, and the place below `share` where it looks for completions.
+const COMPLETIONS: [(&str, &str); 3] = [
+    ("bash", "bash-completion/completions/minictl"),
+    ("zsh", "zsh/vendor-completions/_minictl"),
+    ("fish", "fish/vendor_completions.d/minictl.fish"),
+];
+/// This example needs Tomcat's image, which is larger than all the rest together.
+const LEFT_OUT: &str = "tomcat-war.yaml";
+
+/// Copies the programs without their debug symbols, and makes the links. The symbols go into `symbols` if it is given.
+pub fn programs(built: &Path, prefix: &Path, symbols: Option<&Path>) -> Result<(), String> {
+    let bin = prefix.join("bin");
+    images::make_dir(&bin)?;
+    for name in PROGRAMS {
+        let mut strip = Command::new("objcopy");
+        if let Some(dir) = symbols {
+            let file = dir.join(format!("{name}.debug"));
+            images::make_dir(dir)?;
+            run::output(Command::new("objcopy").arg("--only-keep-debug").arg(built.join(name)).arg(&file))?;
+            // gdb then finds the file beside the program.
+            strip.arg("--add-gnu-debuglink").arg(file);
+        }
+        run::output(strip.arg("--strip-all").arg(built.join(name)).arg(bin.join(name)))?;
+        if run::output(Command::new("readelf").arg("--dynamic").arg(bin.join(name)))?.contains("NEEDED") {
+            return Err(format!("{name} is not static: unset RUSTFLAGS, which hides those of .cargo/config.toml"));
+        }
+    }
+    LINKS.iter().try_for_each(|name| images::link("minipod", &bin.join(name)))
+}
+
+/// Copies the images and manifests of `minictl up` and `minictl demo`.
+pub fn examples(prefix: &Path) -> Result<(), String> {
+    let archives = ["busybox.oci.tar", "toolbox.oci.tar"].map(|name| images::dir().join(name));
+    copy_into(archives, &prefix.join("share/minipod/images"))?;
+    let manifests = run::entries(&run::root().join("deploy/examples"))?;
+    copy_into(manifests.into_iter().filter(|file| !file.ends_with(LEFT_OUT)), &prefix.join("share/minipod/examples"))
+}
+
+/// Lets the programs write their manual pages and completion scripts.
+pub fn manuals(prefix: &Path) -> Result<(), String> {
+    let (program, pages) = (prefix.join("bin/minipod"), prefix.join("share/man/man1"));
+    images::make_dir(&pages)?;
+    run::output(Command::new(&program).arg("manual-pages").arg(&pages))?;
+    run::output(Command::new("gzip").args(["-9", "--no-name"]).args(run::entries(&pages)?))?;
+    for (shell, place) in COMPLETIONS {
+        let file = prefix.join("share").join(place);
+        images::make_dir(file.parent().unwrap_or(prefix))?;
+        images::write(&file, &run::output(Command::new(&program).args(["completion", shell]))?)?;
+    }
+    Ok(())
+}
+
+/// Copies the licences, the list of changes and the list of the software.
+pub fn documents(prefix: &Path, sbom: &str) -> Result<(), String> {
+    let dir = prefix.join("share/doc/minipod");
+    images::copy(&run::root().join("LICENSE"), &dir.join("copyright"))?;
+    images::copy(&run::root().join("CHANGELOG.md"), &dir.join("CHANGELOG.md"))?;
+    for package in super::sbom::DEBIAN_PACKAGES {
+        images::copy(
+            &Path::new("/usr/share/doc").join(package).join("copyright"),
+            &dir.join(format!("copyright.{package}")),
+        )?;
+    }
+    images::write(&dir.join("sbom.cdx.json"), sbom)
+}
+
+/// Writes the systemd units for programs in `bin`.
+pub fn units(prefix: &Path, bin: &str) -> Result<(), String> {
+    let dir = prefix.join("lib/systemd/system");
+    images::make_dir(&dir)?;
+    for unit in run::entries(&run::root().join("deploy/systemd"))? {
+        images::write(
+            &dir.join(unit.file_name().unwrap_or_default()),
+            &run::read(&unit)?.replace("/usr/local/bin", bin),
+        )?;
+    }
+    Ok(())
+}
+
+/// Adds what only the archive has: its units, the script for an upgrade, and the list for `minictl uninstall`.
+pub fn for_archive(prefix: &Path) -> Result<(), String> {
+    units(prefix, "/usr/local/bin")?;
+    // Below /usr/local, zsh looks in another directory.
+    let zsh = prefix.join("share/zsh");
+    std::fs::rename(zsh.join("vendor-completions"), zsh.join("site-functions"))
+        .map_err(|e| format!("rename in {}: {e}", zsh.display()))?;
+    images::copy(&run::root().join("deploy/package/postinst"), &prefix.join("share/minipod/restart-services"))?;
+    let list = prefix.join("share/minipod/files");
+    images::write(&list, "")?;
+    // Each directory follows its content. Directories such as `bin` and `share/man` belong to the system.
+    let mut find = Command::new("find");
+    find.args([".", "-depth", "-mindepth", "2", "!", "-path", "./share/man", "-printf", "%P\n"]);
+    images::write(&list, &run::output(find.current_dir(prefix))?)
+}
+
+/// The space that the files take on a disk.
+pub fn bytes(prefix: &Path) -> Result<u64, String> {
+    let listed = run::output(Command::new("du").args(["--summarize", "--block-size=1"]).arg(prefix))?;
+    listed.split('\t').next().and_then(|bytes| bytes.parse().ok()).ok_or_else(|| format!("du has printed {listed:?}"))
+}
+
+fn copy_into(files: impl IntoIterator<Item = PathBuf>, dir: &Path) -> Result<(), String> {
+    files.into_iter().try_for_each(|file| images::copy(&file, &dir.join(file.file_name().unwrap_or_default())))
+}
