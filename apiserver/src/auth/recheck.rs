@@ -4,7 +4,7 @@
 
 use std::{
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, LazyLock},
     task::{Context, Poll},
     time::Duration,
 };
@@ -12,13 +12,22 @@ use std::{
 use bytes::Bytes;
 use http_body::Frame;
 use minipod_identity::{Certificate, User, token::Bound};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::{Status, body::Body, codegen::http::HeaderMap};
 
 use super::{Access, table::Right};
 
 /// Pause between two checks of a call.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// The checks of all calls happen at multiples of this time, so that the server wakes up once for many of them.
+const GRID_NS: u128 = 100_000_000;
+
+/// The time of a call's next check.
+fn next_check() -> Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let (origin, due) = (*ORIGIN, Instant::now() + INTERVAL);
+    due - Duration::from_nanos((due.duration_since(origin).as_nanos() % GRID_NS) as u64)
+}
 
 /// The facts because of which the guard has admitted a call, and which can change during the call.
 #[derive(Default)]
@@ -59,7 +68,7 @@ impl Recheck {
     }
 
     fn follow(&self, body: Body, last_frame: fn(Status) -> Result<Frame<Bytes>, Status>) -> Body {
-        Body::new(CheckedBody { body, recheck: self.clone(), next_check: Box::pin(sleep(INTERVAL)), last_frame })
+        Body::new(CheckedBody { body, recheck: self.clone(), next_check: Box::pin(sleep_until(next_check())), last_frame })
     }
 }
 
@@ -77,7 +86,7 @@ impl http_body::Body for CheckedBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         while self.next_check.as_mut().poll(context).is_ready() {
-            self.next_check.as_mut().reset(Instant::now() + INTERVAL);
+            self.next_check.as_mut().reset(next_check());
             let Recheck(access, grounds) = &self.recheck;
             if let Err(refusal) = grounds.check(access) {
                 self.body = Body::empty();

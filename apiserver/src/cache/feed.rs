@@ -10,9 +10,12 @@ use minipod_daemon::{backoff::Backoff, shutdown::Shutdown};
 use super::Cache;
 use crate::storage::{PREFIX, Storage, StoreError};
 
-/// After its start, the server lists the store as it was this many revisions ago, and gets the changes since then as
-/// events. So it knows these changes, and clients can resume the watches that they had before the restart.
+/// After its start, the server lists the store as it was up to this many revisions ago, and gets the changes since then
+/// as events. So it knows these changes, and clients can resume the watches that they had before the restart.
 const LOOK_BACK: i64 = 8_192;
+/// The server looks back only so far that this many keys have changed since. One revision of a busy cluster has
+/// hundreds of changes, and the history has no room for many more.
+const LOOK_BACK_KEYS: usize = 8_192;
 
 /// How often watchers get a bookmark, an event that only reports the present revision.
 const BOOKMARK: Duration = Duration::from_secs(10);
@@ -92,7 +95,7 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
     let now = storage.revision().await?;
     // Only the first list reads an old revision. A later list follows a gap in the changes, which an older revision
     // would not close.
-    let start = if cache.revision() == 0 { (now - LOOK_BACK).max(1) } else { now };
+    let start = if cache.revision() == 0 { first_revision(now, storage.last_writes(PREFIX).await?) } else { now };
     let read = storage.all(PREFIX, start).await;
     let (items, revision) = match read {
         Err(StoreError::Compacted { .. }) => storage.all(PREFIX, now).await?,
@@ -101,6 +104,13 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
     tracing::info!(items = items.len(), revision, "the store is listed");
     cache.replace(items, revision);
     Ok(())
+}
+
+/// The revision of the first list. `last_writes` has the revision of each key's last write.
+fn first_revision(now: i64, mut last_writes: Vec<i64>) -> i64 {
+    let older = last_writes.len().checked_sub(LOOK_BACK_KEYS + 1);
+    let newest_left_out = older.map_or(1, |position| *last_writes.select_nth_unstable(position).1);
+    newest_left_out.max(now - LOOK_BACK).min(now)
 }
 
 /// Applies the store's changes to the cache. Returns `Ok` when a change affects a locked Secret and needs a new list.
@@ -123,5 +133,19 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
             return Ok(());
         }
         cache.apply(batch.events, batch.revision);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_list_looks_back_by_revisions_and_by_keys() {
+        assert_eq!(first_revision(9, vec![3, 9]), 1);
+        assert_eq!(first_revision(20_000, vec![3, 19_999]), 20_000 - LOOK_BACK);
+        let thousand_a_revision = (1..=100).flat_map(|revision| [revision; 1_000]).collect();
+        assert_eq!(first_revision(100, thousand_a_revision), 92);
+        assert_eq!(first_revision(5, vec![6; 10_000]), 5, "the keys were written after `now` was read");
     }
 }

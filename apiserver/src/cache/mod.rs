@@ -58,7 +58,7 @@ pub struct ReplicaSeen {
     /// The address at which clients reach it.
     pub address: String,
     /// Nodes whose sessions it holds.
-    pub nodes: Vec<String>,
+    pub nodes: Arc<[String]>,
     /// The address at which other API servers call it; empty for a server of version 0.1.0.
     pub relay: String,
     /// The secret that other API servers must send with their calls to it.

@@ -296,9 +296,14 @@ impl KindState {
 
     fn remove(&mut self, id: u64) {
         let Some(watcher) = self.watchers.remove(&id) else { return };
-        self.index_of(&watcher.filter).remove(&id);
-        self.by_node.retain(|_, ids| !ids.is_empty());
-        self.by_namespace.retain(|_, ids| !ids.is_empty());
+        let ids = self.index_of(&watcher.filter);
+        ids.remove(&id);
+        if ids.is_empty() {
+            match watcher.filter.node() {
+                Some(node) => self.by_node.remove(node),
+                None => self.by_namespace.remove(&watcher.filter.namespace),
+            };
+        }
     }
 
     /// Ids of the watchers that a change may concern, each once.
@@ -404,7 +409,7 @@ impl State {
         state.index_of(&filter).insert(id);
         let start = revision.max(from);
         let watcher =
-            Watcher { filter: filter.clone(), from: start, delivered: start, queue: sender, end: Arc::clone(&end) };
+            Watcher { filter: filter.clone(), from: start, delivered: start, queue: sender, end: Arc::clone(&end), wants_bookmarks: true };
         state.watchers.insert(id, watcher);
         Ok(Subscription { cache: Arc::clone(cache), kind, id, filter, backlog, past, queue, end, revision })
     }
@@ -413,12 +418,18 @@ impl State {
         self.kinds[kind as usize].remove(id);
     }
 
+    pub fn stop_bookmarks(&mut self, kind: Kind, id: u64) {
+        if let Some(watcher) = self.kinds[kind as usize].watchers.get_mut(&id) {
+            watcher.wants_bookmarks = false;
+        }
+    }
+
     /// Sends a bookmark to each watcher whose queue has space.
     pub fn bookmark(&mut self) {
         let revision = self.revision;
         for state in &mut self.kinds {
             state.recent.tick(revision);
-            for watcher in state.watchers.values_mut().filter(|watcher| watcher.from <= revision) {
+            for watcher in state.watchers.values_mut().filter(|watcher| watcher.wants_bookmarks && watcher.from <= revision) {
                 let bookmark = Delivery { kind: Type::Bookmark, entry: None, revision };
                 // A full queue needs no bookmark, because its events have revisions too.
                 if watcher.queue.try_send(vec![bookmark]).is_ok() {
@@ -613,7 +624,7 @@ impl State {
             Record::Ledger(node, None) => drop(self.ledgers.remove(&node)),
             Record::Replica(id, Some(summary)) => {
                 let ReplicaSummary { address, nodes, relay, key, secure } = summary;
-                let seen = ReplicaSeen { address, nodes, relay, key, secure, at: Instant::now(), revision };
+                let seen = ReplicaSeen { address, nodes: nodes.into(), relay, key, secure, at: Instant::now(), revision };
                 drop(self.replicas.insert(id, seen));
             }
             Record::Replica(id, None) => drop(self.replicas.remove(&id)),

@@ -149,6 +149,7 @@ pub(super) struct Watcher {
     pub delivered: i64,
     pub queue: mpsc::Sender<Vec<Delivery>>,
     pub end: Arc<Mutex<Option<Cut>>>,
+    pub wants_bookmarks: bool,
 }
 
 impl Watcher {
@@ -190,6 +191,13 @@ pub struct Subscription {
 }
 
 impl Subscription {
+    /// Spares a reader that never resumes the regular bookmarks. Each of them would wake its task.
+    #[must_use]
+    pub fn without_bookmarks(self) -> Subscription {
+        self.cache.write().stop_bookmarks(self.kind, self.id);
+        self
+    }
+
     /// The next events; those of one transaction come together. Cancel safe.
     ///
     /// # Errors

@@ -19,7 +19,7 @@ use prost::Message;
 
 use super::lost::Remover;
 use crate::{
-    cache::Filter,
+    entry::Entry,
     error::ApiError,
     events::Recorder,
     keys,
@@ -33,6 +33,10 @@ use crate::{
 
 /// The summary of another server is deleted when that server has missed this many writes of it.
 const SUMMARY_INTERVALS: u32 = 20;
+
+/// The search for what deleted nodes have left goes through all nodes several times. So it pauses for this time for
+/// each node, and needs a bounded share of the CPU in any cluster.
+const TIDY_PAUSE_PER_NODE: Duration = Duration::from_millis(2);
 
 /// Longest pause after a failed attempt to write a summary.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -95,6 +99,7 @@ impl Watcher<'_> {
         let mut remover = Remover::new(registry, sessions, self.recorder, grace);
         // When the feed from the store broke; `None` while it runs.
         let mut broken_since = None::<Instant>;
+        let mut tidied = Instant::now();
         loop {
             let waiting = Instant::now();
             // Cancel safe: a tick that is not consumed comes again.
@@ -115,26 +120,37 @@ impl Watcher<'_> {
             if broken_since.take().is_some() || waiting.elapsed() > every + grace / 2 {
                 sessions.reset_contacts();
             }
-            sessions.end_revoked();
             for gone in sessions.tell_servers() {
                 let own = &sessions.identity().secure;
                 let message = format!("the API server at {gone} has stopped or is silent, as seen from {own}");
                 tracing::warn!(server = gone, "another API server has stopped or is silent");
                 self.recorder.of_cluster(("Warning", "APIServerGone", message));
             }
-            if let Err(error) = self.mark_silent().await {
+            let nodes = registry.cache.all(Kind::Node);
+            if tidied.elapsed() >= TIDY_PAUSE_PER_NODE * u32::try_from(nodes.len()).unwrap_or(u32::MAX) {
+                tidied = Instant::now();
+                if let Err(error) = self.forget_deleted().await.and(remover.empty_deleted().await) {
+                    tracing::warn!(%error, "what a deleted node has left cannot be removed yet");
+                }
+            }
+            if let Err(error) = self.mark_silent(&nodes).await {
                 tracing::warn!(%error, "a silent node cannot be marked yet");
             }
             remover.check().await;
         }
     }
 
-    async fn mark_silent(&self) -> Result<(), ApiError> {
-        let Watcher { registry, sessions, grace, .. } = *self;
-        let (nodes, _) = registry.cache.list(Kind::Node, &Filter::everything(Kind::Node)?);
+    /// Tells the agents of deleted nodes, and forgets the contacts and sessions of these nodes.
+    async fn forget_deleted(&self) -> Result<(), ApiError> {
+        let Watcher { registry, sessions, .. } = *self;
+        sessions.end_revoked();
         sessions.forget(|name| registry.cache.get(Kind::Node, name).is_some());
         sessions.tell_deleted(|name| registry.cache.get(Kind::Node, name).is_none(), ORPHAN_GRACE);
-        forget_sessions(registry, sessions).await?;
+        forget_sessions(registry, sessions).await
+    }
+
+    async fn mark_silent(&self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
+        let Watcher { registry, sessions, grace, .. } = *self;
         let now = Instant::now();
         for entry in nodes {
             // The usual case: the node is not silent.

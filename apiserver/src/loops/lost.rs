@@ -45,10 +45,10 @@ impl<'a> Remover<'a> {
         Remover { registry, sessions, recorder, grace, deleted: HashMap::new(), blocked_nodes: HashSet::new() }
     }
 
-    /// Moves or deletes all pods that must leave their nodes now. The next call retries after a failure.
+    /// Moves or deletes all pods that must leave existing nodes now. The next call retries after a failure.
     pub(super) async fn check(&mut self) {
         let nodes = self.registry.cache.all(Kind::Node);
-        let outcomes = [self.empty_lost(&nodes).await, self.empty_tainted(&nodes).await, self.empty_deleted().await];
+        let outcomes = [self.empty_lost(&nodes).await, self.empty_tainted(&nodes).await];
         for error in outcomes.into_iter().filter_map(Result::err) {
             tracing::warn!(%error, "a pod cannot be taken from its node yet");
         }
@@ -137,7 +137,7 @@ impl<'a> Remover<'a> {
 
     /// Moves or removes the pods of nodes that were deleted some time ago, and then deletes the nodes' leases. No agent
     /// will report the end of these pods.
-    async fn empty_deleted(&mut self) -> Result<(), ApiError> {
+    pub(super) async fn empty_deleted(&mut self) -> Result<(), ApiError> {
         let Registry { cache, storage, .. } = self.registry;
         let mut deleted = cache.nodes_with_pods();
         deleted.retain(|node| cache.get(Kind::Node, node).is_none());

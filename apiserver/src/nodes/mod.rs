@@ -215,7 +215,10 @@ impl Sessions {
     pub(crate) fn silence(&self, node: &str, now: Instant) -> Duration {
         let elsewhere = self.cache.contact_elsewhere(node, &self.identity.id);
         let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
-        let last = contacts.entry(node.to_owned()).or_insert(now);
+        let last = match contacts.get_mut(node) {
+            Some(last) => last,
+            None => contacts.entry(node.to_owned()).or_insert(now),
+        };
         // The contact is kept, because the other server's next summary leaves out a node whose session has ended. The
         // node would then seem silent at once, for example while its agent restarts.
         *last = elsewhere.map_or(*last, |at| at.max(*last));

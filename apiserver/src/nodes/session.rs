@@ -115,7 +115,7 @@ pub async fn open(
         return Err(ApiError::Precondition(format!("node {node} is not registered; call Register first")));
     }
     let filter = Filter::parse(Kind::Pod, "", "", &format!("spec.nodeName={node}"))?;
-    let pods = shared.registry.cache.subscribe(Kind::Pod, filter, 0)?;
+    let pods = shared.registry.cache.subscribe(Kind::Pod, filter, 0)?.without_bookmarks();
     let guard = shared.sessions.write_record(&shared.registry.storage, &node).await?;
     let slot = shared.sessions.open(&node, guard.revision, revoked_before_us)?;
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
@@ -431,7 +431,7 @@ impl Session<'_> {
     async fn write_report(&self, key: &str, report: &PodStatusReport) -> Result<(), ApiError> {
         let registry = &self.shared.registry;
         if let Some(status) = &report.status {
-            let written = registry.modify_while(Kind::Pod, key, Some(self.guard), |object| {
+            let written = registry.modify_without_result(Kind::Pod, key, Some(self.guard), |object| {
                 let mut pod = self.reported_pod(object, report)?.clone();
                 pod.status = Some(merge_report(&pod, status.clone()));
                 let new = Object::from(pod);
@@ -451,12 +451,12 @@ impl Session<'_> {
         }
         // The agent reports the end of a pod only once, so this decision must not rest on a cache that lacks the pod's
         // deletion mark. `modify_while` ensures that: before it accepts `Keep`, it checks the pod in the store.
-        let removed = registry.modify_while(Kind::Pod, key, Some(self.guard), |object| {
+        let removed = registry.modify_without_result(Kind::Pod, key, Some(self.guard), |object| {
             let pod = self.reported_pod(object, report)?;
             let free = pod.is_terminating() && object.meta().finalizers.is_empty();
             Ok(if free { Verdict::Remove } else { Verdict::Keep })
         });
-        removed.await.map(drop)
+        removed.await
     }
 
     /// The pod of the report, if it still exists and is bound to this node.

@@ -94,8 +94,42 @@ impl Registry {
         kind: Kind,
         key: &str,
         guard: Option<&Guard>,
-        mut decide: F,
+        decide: F,
     ) -> Result<Written, ApiError>
+    where
+        F: FnMut(&Object) -> Result<Verdict, ApiError>,
+    {
+        let written = self.attempt_changes(kind, key, guard, decide, true).await?;
+        written.ok_or_else(|| ApiError::Unavailable(format!("{kind} {key} was written, but cannot be shown")))
+    }
+
+    /// As [`Registry::modify_while`], for a caller that does not need the object afterwards. No decoded copy of it
+    /// then waits for the store, which matters when thousands of nodes report at once.
+    ///
+    /// # Errors
+    /// As [`Registry::modify`].
+    pub(crate) async fn modify_without_result<F>(
+        &self,
+        kind: Kind,
+        key: &str,
+        guard: Option<&Guard>,
+        decide: F,
+    ) -> Result<(), ApiError>
+    where
+        F: FnMut(&Object) -> Result<Verdict, ApiError>,
+    {
+        self.attempt_changes(kind, key, guard, decide, false).await.map(drop)
+    }
+
+    /// Decides and writes until a write succeeds. Returns the result if `wants_result` is set.
+    async fn attempt_changes<F>(
+        &self,
+        kind: Kind,
+        key: &str,
+        guard: Option<&Guard>,
+        mut decide: F,
+        wants_result: bool,
+    ) -> Result<Option<Written>, ApiError>
     where
         F: FnMut(&Object) -> Result<Verdict, ApiError>,
     {
@@ -118,20 +152,27 @@ impl Registry {
                 Ok(Verdict::Keep) | Err(_) if present.cached => continue,
                 verdict => verdict?,
             };
-            let new = match verdict {
+            let mut new = match verdict {
                 Verdict::Keep => {
-                    return Ok(Written { object: entry.object.clone(), revision: entry.revision, gone: false });
+                    let kept = || Written { object: entry.object.clone(), revision: entry.revision, gone: false };
+                    return Ok(wants_result.then(kept));
                 }
-                Verdict::Put(object) => Some(*object),
+                Verdict::Put(object) => Some(object),
                 Verdict::Remove => None,
             };
-            let written = self.write(kind, key, Some(entry), new.as_ref(), guard.cloned(), ledger_hint.take()).await?;
-            match written {
+            // Without this, `encode` would copy the object.
+            new.iter_mut().filter_map(|new| new.meta_mut()).for_each(|meta| meta.resource_version.clear());
+            let transaction =
+                self.transaction(kind, key, Some(entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await?;
+            let gone = new.is_none();
+            let result = new.or_else(|| wants_result.then(|| Box::new(entry.object.clone()))).filter(|_| wants_result);
+            drop(present);
+            match transaction.run(self).await? {
                 Outcome::Done { revision } => {
-                    let gone = new.is_none();
-                    let mut object = new.unwrap_or_else(|| entry.object.clone());
-                    stamp(&mut object, revision);
-                    return Ok(Written { object, revision, gone });
+                    return Ok(result.map(|mut object| {
+                        stamp(&mut object, revision);
+                        Written { object: *object, revision, gone }
+                    }));
                 }
                 Outcome::Lost { present } => {
                     self.conflicts.increment();

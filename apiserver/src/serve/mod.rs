@@ -95,7 +95,7 @@ struct Parts {
 pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
     config.pki.names.push(config.service_address.to_string());
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
-    let ports = Ports::bind(&config).await?;
+    let ports = Ports::bind(&config)?;
     let (audit, provider) = (AuditLog::open(&config.audit)?, Provider::new(&config.oidc)?);
     let metrics = Arc::new(Metrics::default());
     let cache = Cache::new(config.limits, &metrics);

@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr};
 
 use minipod_daemon::shutdown::Shutdown;
 use minipod_identity::tls;
-use tokio::{net::TcpListener, sync::mpsc};
+use tokio::{net::{TcpListener, TcpSocket}, sync::mpsc};
 
 use super::{Config, SecureListen, StartError};
 use crate::{
@@ -29,16 +29,16 @@ impl Ports {
     ///
     /// # Errors
     /// When a port is in use, or the configuration has none.
-    pub async fn bind(config: &Config) -> Result<Ports, StartError> {
+    pub fn bind(config: &Config) -> Result<Ports, StartError> {
         if config.listen.is_none() && config.secure.is_none() {
             return Err(StartError::NoPort);
         }
         let plain = match config.listen {
-            Some((address, rule)) => Some((bind(address).await?, rule)),
+            Some((address, rule)) => Some((bind(address)?, rule)),
             None => None,
         };
         let secure = match config.secure {
-            Some(wanted) => Some(bind_secure(wanted).await?),
+            Some(wanted) => Some(bind_secure(wanted)?),
             None => None,
         };
         let address = |listener: &TcpListener| listener.local_addr().ok();
@@ -76,14 +76,24 @@ impl Ports {
     }
 }
 
-async fn bind(address: SocketAddr) -> Result<TcpListener, StartError> {
-    TcpListener::bind(address).await.map_err(|source| StartError::Listen { address, source })
+/// Maximum number of connections that wait to be accepted. All nodes connect while a server starts, and one that finds
+/// no place loses seconds. The kernel's `net.core.somaxconn` may lower the number.
+const BACKLOG: u32 = 8_192;
+
+fn bind(address: SocketAddr) -> Result<TcpListener, StartError> {
+    let listen = || {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    };
+    listen().map_err(|source| StartError::Listen { address, source })
 }
 
-async fn bind_secure(wanted: SecureListen) -> Result<TcpListener, StartError> {
-    match bind(wanted.address).await {
+fn bind_secure(wanted: SecureListen) -> Result<TcpListener, StartError> {
+    match bind(wanted.address) {
         Err(StartError::Listen { source, .. }) if wanted.or_any_port && source.kind() == io::ErrorKind::AddrInUse => {
-            let listener = bind(SocketAddr::new(wanted.address.ip(), 0)).await?;
+            let listener = bind(SocketAddr::new(wanted.address.ip(), 0))?;
             let taken = wanted.address.port();
             tracing::warn!(taken, address = ?listener.local_addr().ok(), "the secure port is another one; name one with --secure-listen");
             Ok(listener)

@@ -165,6 +165,17 @@ impl Storage {
         Ok(answer.header().map_or(0, |header| header.revision()))
     }
 
+    /// The revision of the last write of each key with this prefix.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn last_writes(&self, prefix: &'static str) -> Result<Vec<i64>, StoreError> {
+        let get = self.endpoints.keys("list", Request::Read, |mut kv| async move {
+            kv.get(prefix, Some(GetOptions::new().with_prefix().with_keys_only())).await
+        });
+        Ok(get.await?.kvs().iter().map(etcd_client::KeyValue::mod_revision).collect())
+    }
+
     /// Reads items of the range `from..end` at a revision (0: the present one).
     ///
     /// # Errors

@@ -42,6 +42,15 @@ impl Dialer {
     /// # Errors
     /// See [`DialError`].
     pub async fn connect(&self, server: &str) -> Result<Channel, DialError> {
+        self.connect_within(server, CONNECT_TIMEOUT).await
+    }
+
+    /// As [`Dialer::connect`], with another time limit for opening the connection.
+    ///
+    /// # Errors
+    /// See [`DialError`].
+    pub async fn connect_within(&self, server: &str, limit: Duration) -> Result<Channel, DialError> {
+        let configure = |endpoint| configure(endpoint).connect_timeout(limit);
         if server.starts_with("https://") {
             let credentials = self.credentials.clone().unwrap_or_else(|| Credentials::none(Trust::System));
             return credentials.channel(server, configure).map_err(DialError::Login);
@@ -54,7 +63,6 @@ impl Dialer {
 
 fn configure(endpoint: Endpoint) -> Endpoint {
     endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(PING_AFTER)
         .keep_alive_timeout(PING_TIMEOUT)

@@ -7,8 +7,14 @@ use std::time::Duration;
 use minipod_client::Servers;
 use minipod_daemon::backoff::Backoff;
 
+use super::dialer::CONNECT_TIMEOUT;
+
 /// First and longest wait before the agent tries the API servers again.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+/// Time limit for an answer of the only API server. After its restart, thousands of nodes come at once. An agent that
+/// gave up early would only add another TLS handshake to the server's work.
+const ONLY_SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Decides which API server is next, and how long to wait before that.
 #[derive(Debug)]
@@ -57,6 +63,11 @@ impl Rotation {
 
     pub(super) fn current(&self) -> &str {
         &self.servers[self.index]
+    }
+
+    /// How long the agent waits for each answer while a session begins.
+    pub(super) fn answer_timeout(&self) -> Duration {
+        if self.servers.len() == 1 { ONLY_SERVER_TIMEOUT } else { CONNECT_TIMEOUT }
     }
 
     /// Whether all other servers have failed since the last long session or the last pause.

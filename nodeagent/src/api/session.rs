@@ -15,12 +15,12 @@ use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::nodes_client::NodesClient;
 use minipod_proto::v1::{AgentHello, AgentMessage, Heartbeat, RegisterRequest, RegisterResponse, ServerMessage};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use super::cluster::Membership;
-use super::dialer::{CONNECT_TIMEOUT, DialError, Dialer};
+use super::dialer::{DialError, Dialer};
 use super::leases::Leases;
 use super::outbox::Outbox;
 use super::rotation::Rotation;
@@ -147,7 +147,7 @@ impl Sessions {
         let mut last_error = String::new();
         loop {
             let (began, server) = (Instant::now(), rotation.current().to_owned());
-            let Err(error) = self.session(handler, &server, rotation.is_last()).await;
+            let Err(error) = self.session(handler, &rotation).await;
             handler.connected(false);
             self.tokens.use_session(None);
             // The addresses in `known` are TLS ports, so only an agent with credentials can use them.
@@ -184,19 +184,15 @@ impl Sessions {
         NodesClient::new(channel).register(handler.registration()).await.is_ok()
     }
 
-    /// Runs one session, from connecting to its end. `is_last`: all other servers have failed, so the agent stays with
-    /// this one even if it belongs to another cluster.
-    async fn session(
-        &self,
-        handler: &impl SessionHandler,
-        server: &str,
-        is_last: bool,
-    ) -> Result<Infallible, SessionError> {
-        let channel = self.dialer.connect(server).await?;
+    /// Runs one session with the present server of `rotation`, from connecting to its end. If all other servers have
+    /// failed, the agent stays with this one even if it belongs to another cluster.
+    async fn session(&self, handler: &impl SessionHandler, rotation: &Rotation) -> Result<Infallible, SessionError> {
+        let (server, limit) = (rotation.current(), rotation.answer_timeout());
+        let channel = self.dialer.connect_within(server, limit).await?;
         let mut client = NodesClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let registered = self.register(handler, server, &mut client).await?;
+        let registered = self.register(handler, server, &mut client, limit).await?;
         let is_other_cluster = self.cluster.is_connected_to_other_cluster();
-        if is_other_cluster && !is_last {
+        if is_other_cluster && !rotation.is_last() {
             return Err(SessionError::OtherCluster);
         }
         let heartbeat_ms = u64::try_from(registered.heartbeat_interval_ms).unwrap_or(0).clamp(100, 60_000);
@@ -211,9 +207,9 @@ impl Sessions {
         // The channel is new, so it has room.
         let _ = sender.send(wrap(Message::Hello(hello))).await;
         let open = client.session(ReceiverStream::new(receiver));
-        let response = timeout(CONNECT_TIMEOUT, open)
+        let response = timeout(limit, open)
             .await
-            .map_err(|_| SessionError::Silent(CONNECT_TIMEOUT.as_millis()))?
+            .map_err(|_| SessionError::Silent(limit.as_millis()))?
             .map_err(call("open session"))?;
         handler.connected(true);
         let incoming = response.into_inner();
@@ -236,10 +232,11 @@ impl Sessions {
         handler: &impl SessionHandler,
         server: &str,
         client: &mut NodesClient<Channel>,
+        limit: Duration,
     ) -> Result<RegisterResponse, SessionError> {
-        let registered = timeout(CONNECT_TIMEOUT, client.register(handler.registration()))
+        let registered = timeout(limit, client.register(handler.registration()))
             .await
-            .map_err(|_| SessionError::Silent(CONNECT_TIMEOUT.as_millis()))?
+            .map_err(|_| SessionError::Silent(limit.as_millis()))?
             .map_err(call("register node"))?
             .into_inner();
         // An API server of another cluster assigns another pod CIDR. The node keeps its pods, and so it also keeps its
@@ -259,8 +256,7 @@ impl Sessions {
         sender: mpsc::Sender<AgentMessage>,
         heartbeat_ms: u64,
     ) -> Result<Infallible, SessionError> {
-        let mut heartbeats = interval(Duration::from_millis(heartbeat_ms));
-        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut heartbeats = super::heartbeats::every(Duration::from_millis(heartbeat_ms));
         let patience = Duration::from_millis(heartbeat_ms * 3).max(Duration::from_secs(3));
         let mut last_heard = Instant::now();
         let mut sequence = 0;

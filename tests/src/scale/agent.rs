@@ -16,10 +16,10 @@ use minipod_proto::v1::{
 };
 use prost::Message as _;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-use super::dialer::{CONNECT_TIMEOUT, Dialer};
+use super::dialer::Dialer;
 use super::objects;
 use super::rotation::Rotation;
 use crate::e2e::board::Board;
@@ -115,7 +115,7 @@ impl Agent {
         let mut rotation = Rotation::new(&servers, &node_name(self.index));
         loop {
             let began = Instant::now();
-            let Err(error) = self.session(rotation.current(), &mut restarts).await;
+            let Err(error) = self.session(&rotation, &mut restarts).await;
             if self.index == 0 {
                 eprintln!("    {} has no session: {error}", node_name(self.index));
             }
@@ -125,14 +125,15 @@ impl Agent {
 
     async fn session(
         &mut self,
-        server: &str,
+        rotation: &Rotation,
         restarts: &mut mpsc::UnboundedReceiver<i32>,
     ) -> Result<Infallible, Failure> {
-        let channel = Dialer { credentials: self.target.credentials() }.connect(server).await?;
+        let (server, limit) = (rotation.current(), rotation.answer_timeout());
+        let channel = Dialer { credentials: self.target.credentials() }.connect_within(server, limit).await?;
         let (node, agent_id) = (Some(objects::node(self.index)), format!("{:032x}", self.index));
         let request = RegisterRequest { node, agent_id, ..RegisterRequest::default() }.encode_to_vec();
         let register = wire::unary(channel.clone(), "/minipod.v1.Nodes/Register", request.into());
-        let registered: PartialRegisterResponse = timeout(CONNECT_TIMEOUT, register).await??;
+        let registered: PartialRegisterResponse = timeout(limit, register).await??;
         let (sender, receiver) = mpsc::unbounded_channel();
         let hello = AgentHello {
             node: node_name(self.index),
@@ -143,15 +144,14 @@ impl Agent {
         send(&sender, Message::Hello(hello));
         let outgoing = UnboundedReceiverStream::new(receiver);
         let open = wire::streams::<PartialServerMessage>(channel.clone(), "/minipod.v1.Nodes/Session", outgoing);
-        let mut incoming = timeout(CONNECT_TIMEOUT, open).await??;
+        let mut incoming = timeout(limit, open).await??;
         for slot in 0..self.pods.len() {
             if self.pods[slot].unacknowledged.is_some() {
                 self.report(slot, &sender);
             }
         }
         let every = Duration::from_millis(u64::try_from(registered.heartbeat_interval_ms)?.max(100));
-        let mut heartbeats = interval(every);
-        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut heartbeats = super::heartbeats::every(every);
         let (mut sequence, mut has_routes) = (0, false);
         loop {
             // All arms are cancel safe.
