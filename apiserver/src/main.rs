@@ -1,6 +1,9 @@
 //! The program `minipod-apiserver`. The program `minipod` runs the same code.
 #![forbid(unsafe_code)]
 
+#[global_allocator]
+static ALLOCATOR: minipod_daemon::memory::Allocator = minipod_daemon::memory::Allocator;
+
 fn main() -> std::process::ExitCode {
     minipod_apiserver::program::main(std::env::args_os().collect())
 }

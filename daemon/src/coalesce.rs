@@ -17,6 +17,8 @@ use tonic::transport::server::Connected;
 const FULL_BYTES: usize = 64 << 10;
 /// Size to which an empty buffer shrinks, in bytes. It saves memory, because most connections are idle.
 const KEEP_BYTES: usize = 16 << 10;
+/// After a write of less than this, such as a heartbeat, the buffer shrinks to this size.
+const IDLE_BYTES: usize = 64;
 
 /// A connection that collects writes until the next flush.
 #[derive(Debug)]
@@ -44,8 +46,9 @@ impl<T: AsyncWrite + Unpin> Coalesced<T> {
                 written => self.written += written,
             }
         }
+        let keep = if self.buffer.len() < IDLE_BYTES { IDLE_BYTES } else { KEEP_BYTES };
         self.buffer.clear();
-        self.buffer.shrink_to(KEEP_BYTES);
+        self.buffer.shrink_to(keep);
         (self.written, self.has_yielded) = (0, false);
         Poll::Ready(Ok(()))
     }

@@ -7,6 +7,9 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
+#[global_allocator]
+static ALLOCATOR: minipod_daemon::memory::Allocator = minipod_daemon::memory::Allocator;
+
 /// A program within this one.
 struct Part {
     /// The name of its link.

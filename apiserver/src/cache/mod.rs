@@ -52,6 +52,9 @@ use crate::{
 /// How long a reader waits for the cache to reach the store's revision. Normally the cache has it already.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
+/// From this number of objects on, the server uses the allocator that is faster for many objects.
+const MANY_OBJECTS: usize = 2_000;
+
 /// The last summary of an API server, see [`ReplicaSummary`].
 #[derive(Debug, Clone)]
 pub struct ReplicaSeen {
@@ -405,6 +408,7 @@ impl Cache {
     /// Replaces the content by that of a list. The changes in between are unknown, so all watches end and their clients
     /// have to list again.
     fn replace(&self, mut items: Vec<Item>, revision: i64) {
+        choose_allocator(items.len());
         let locked = Locked::take_from(&mut items);
         let decoded = state::decode_items(items);
         self.pending_writes.clear();
@@ -429,7 +433,10 @@ impl Cache {
         }
         // Decoding is the expensive part, so it happens before the lock is taken.
         let decoded = state::decode_events(events, &self.pending_writes);
-        let cut = self.write().apply(decoded, revision);
+        let mut state = self.write();
+        let cut = state.apply(decoded, revision);
+        choose_allocator(state.kind(Kind::Pod).objects.len() + state.kind(Kind::Node).objects.len());
+        drop(state);
         self.metrics.cut.add(cut);
         self.metrics.revision.set(revision);
         self.revision.send_if_modified(|known| {
@@ -437,6 +444,12 @@ impl Cache {
             *known = revision.max(*known);
             newer
         });
+    }
+}
+
+fn choose_allocator(objects: usize) {
+    if objects >= MANY_OBJECTS {
+        minipod_daemon::memory::expect_many_objects();
     }
 }
 
