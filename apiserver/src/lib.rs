@@ -16,14 +16,15 @@
 //! ```
 //!
 //! [`serve`] starts a server: it opens the store, starts the tasks in [`loops`] and in [`cache::feed`], and serves the
-//! gRPC API in [`services`]. Each watch and each session has a task of its own. A tunnel and a relay have one for each
-//! direction.
+//! gRPC API in [`services`] and Kubernetes' API in [`kubernetes`]. Each watch and each session has a task of its own. A
+//! tunnel and a relay have one for each direction.
 //!
 //! A module uses only modules of lower lines, so no two of them use each other:
 //!
 //! ```text
 //!  program
 //!  serve
+//!  kubernetes
 //!  services  loops
 //!  cluster_keys
 //!  members  auth
@@ -32,7 +33,7 @@
 //!  registry  wire
 //!  cache
 //!  rules
-//!  entry  keys  space
+//!  entry  keys  space  rest
 //!  error  notes
 //!  storage  ledger  events  pki  plain_door  pod_security
 //!  keyring  planted
@@ -48,6 +49,7 @@ pub mod error;
 pub mod events;
 pub mod keyring;
 pub mod keys;
+pub mod kubernetes;
 pub mod ledger;
 pub mod loops;
 pub mod members;
@@ -61,6 +63,7 @@ mod planted;
 pub mod pod_security;
 pub mod program;
 pub mod registry;
+pub mod rest;
 pub mod rules;
 pub mod serve;
 pub mod services;

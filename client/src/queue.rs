@@ -388,8 +388,8 @@ mod tests {
     async fn a_worker_sleeps_until_the_key_is_due() {
         let queue = WorkQueue::new(Duration::from_millis(1), Duration::from_millis(10));
         queue.add_after("late", Duration::from_secs(60));
-        queue.add_after("soon", Duration::from_millis(20));
         let start = Instant::now();
+        queue.add_after("soon", Duration::from_millis(20));
         let job = queue.next().await;
         assert_eq!(*job.key(), "soon");
         assert!(start.elapsed() >= Duration::from_millis(20));

@@ -14,6 +14,9 @@ use std::process::Command;
 const FLOORS: &[(&str, u32)] = &[
     ("minipod-proto", 0),
     ("minipod-daemon", 0),
+    ("minipod-spdy", 0),
+    ("minipod-columns", 1),
+    ("minipod-kube-schema", 1),
     ("minipod-identity", 1),
     ("minipod-store", 2),
     ("minipod-transfer", 1),

@@ -10,6 +10,7 @@ mod docker;
 mod fuzz;
 mod images;
 mod install_test;
+mod judge;
 mod lanes;
 mod programs;
 mod run;
@@ -33,10 +34,11 @@ usage: cargo xtask COMMAND
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
                          (--programs DIR: pack these programs instead, for tests)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
+  judge                   run new clients of Kubernetes from conda-forge against a cluster: kubectl 1.33, k9s, stern
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
   bench NAME              run a benchmark on release binaries; without a right NAME it says which there are
-  fuzz NAME [--minutes N] throw inputs at manifest, layer, image_config or shim_protocol (10 minutes)
+  fuzz NAME [--minutes N] throw inputs at manifest, layer, image_config, shim_protocol or kubernetes (10 minutes)
   compose up|test [--store embedded|etcd]   the cluster of deploy/compose.yaml, in containers
   compose chaos [--minutes N] [--seed S]    break and heal that cluster under load, and check it (10 minutes)
   compose down            takes it down, whichever store it has
@@ -53,6 +55,7 @@ fn main() -> ExitCode {
         ["upgrade-test"] => upgrade::test(),
         ["dist", arguments @ ..] => dist::run(arguments),
         ["install-test"] => install_test::run(),
+        ["judge"] => judge::run(),
         ["setup"] => setup::install(setup::BASE).and_then(|()| setup::install(setup::CHAOS)),
         ["images"] => setup::install(setup::BASE).and_then(|()| images::build_all()),
         ["bench", name, rest @ ..] => bench::run(name, rest),

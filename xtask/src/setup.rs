@@ -29,6 +29,7 @@ pub const BASE: &[Need] = &[
     need("docker-registry", "docker-registry", "the registry of the pull tests"),
     need("skopeo", "skopeo", "fills it"),
     need("dnsmasq-base", "dnsmasq", "the nameserver of the machines that run docs/install.md"),
+    need("python3-kubernetes", "/usr/lib/python3/dist-packages/kubernetes", "a client of Kubernetes' API"),
     need("nftables", "nft", "the nodes' packet rules"),
     need("iptables", "iptables", "the packet rules of whoever else is on a node"),
     need("runc", "runc", "the runtime that containers are compared with"),

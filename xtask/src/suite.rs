@@ -14,6 +14,7 @@ const WITH_ONE_STORE: &[&str] = &[
     "minipod-bench",
     "floors",
     "install",
+    "kubectl",
     "logins",
     "manual",
     "secure_etcd",

@@ -4,7 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minipod_identity::User;
+use minipod_identity::{
+    User,
+    rbac::{Decision, PathRequest},
+};
 use tonic::{Status, body::Body, codegen::http::request::Parts};
 
 use super::{
@@ -12,8 +15,9 @@ use super::{
     body::{first_message, is_grpc},
     identify::impersonation,
     recheck::{Grounds, Recheck},
-    table::{Needs, Right, is_long, needs},
+    table::{Needs, Right, is_long, needs, of_call},
 };
+use crate::rest::Call;
 
 /// The checks of one request, and what they have found out. The audit log reads this, after a refusal too.
 #[derive(Default)]
@@ -29,6 +33,8 @@ pub(super) struct Admission {
     pub rights: Vec<Right>,
     /// The first message of the request, if a check has read it.
     pub message: Bytes,
+    /// The call, if the request is one of Kubernetes' HTTP API about objects.
+    pub call: Option<Call>,
     /// The facts that must stay true during a long call.
     pub grounds: Grounds,
 }
@@ -48,6 +54,7 @@ impl Admission {
         let caller = Caller { user, address: peer.address };
         let denied = |what: &str| Err(Status::permission_denied(format!("user {:?} cannot {what}", caller.user.name)));
         match needed {
+            None if !is_grpc(&head.headers) => self.check_http(access, &caller, head)?,
             Some(Needs::Certificate) if self.impersonated.is_some() || !matches!(peer.login, Login::Certificate(_)) => {
                 return denied("renew a certificate without showing it");
             }
@@ -72,7 +79,7 @@ impl Admission {
     /// The checks that go on during an admitted call. `None` for a short call, and for a call that needs no role. The
     /// service ends the session of a deleted node itself.
     pub fn recheck(&mut self, access: &Arc<Access>, head: &Parts, caller: &Caller) -> Option<Recheck> {
-        if !is_long(head.uri.path()) {
+        if !self.call.as_ref().map_or_else(|| is_long(head.uri.path()), Call::is_long) {
             return None;
         }
         let mut grounds = std::mem::take(&mut self.grounds);
@@ -92,6 +99,19 @@ impl Admission {
         access.check(&user, &rights)?;
         self.grounds.rights.push((user, rights));
         Ok(other)
+    }
+
+    /// Checks a request of Kubernetes' HTTP API. If it is not about objects, a role must allow its path.
+    fn check_http(&mut self, access: &Access, caller: &Caller, head: &Parts) -> Result<(), Status> {
+        self.call = Call::parse(&head.method, &head.uri);
+        if let Some(right) = self.call.as_ref().map(of_call) {
+            return self.check_rights(access, caller, vec![right]);
+        }
+        let (verb, path) = (&head.method.as_str().to_ascii_lowercase(), head.uri.path());
+        match access.roles.policy().authorize_path(&PathRequest { user: &caller.user, verb, path }) {
+            Decision::Denied { reason } if !caller.is_master() => Err(Status::permission_denied(reason)),
+            _ => Ok(()),
+        }
     }
 
     fn check_rights(&mut self, access: &Access, caller: &Caller, rights: Vec<Right>) -> Result<(), Status> {

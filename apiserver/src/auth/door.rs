@@ -63,6 +63,7 @@ pub enum Door {
 pub struct Connection {
     stream: Stream,
     peer: Peer,
+    may_upgrade: bool,
 }
 
 enum Stream {
@@ -117,7 +118,7 @@ impl Door {
         stream.set_nodelay(true)?;
         let plain = |stream, login| {
             let peer = Peer { address: Some(address), login };
-            Ok(Connection { stream: Stream::Plain(Coalesced::new(stream)), peer })
+            Ok(Connection { stream: Stream::Plain(Coalesced::new(stream)), peer, may_upgrade: false })
         };
         let (config, clients) = match self {
             Door::Plain(PlainRule::Everybody) => return plain(stream, Login::Root),
@@ -146,7 +147,16 @@ impl Door {
             },
         };
         let peer = Peer { address: Some(address), login };
-        Ok(Connection { stream: Stream::Secure(Box::new(Coalesced::new(stream))), peer })
+        let may_upgrade = stream.get_ref().1.alpn_protocol() != Some(b"h2");
+        Ok(Connection { stream: Stream::Secure(Box::new(Coalesced::new(stream))), peer, may_upgrade })
+    }
+}
+
+impl Connection {
+    /// Whether the client speaks TLS and has not asked for HTTP/2. Only such a client can switch to WebSocket or SPDY.
+    #[must_use]
+    pub fn may_upgrade(&self) -> bool {
+        self.may_upgrade
     }
 }
 

@@ -11,7 +11,6 @@ use std::{
 use futures_util::future::BoxFuture;
 use minipod_identity::{OPEN_PORT, WARNING};
 use tonic::{
-    Status,
     body::Body,
     codegen::{
         Service,
@@ -20,8 +19,10 @@ use tonic::{
 };
 use tower::Layer;
 
-use super::{Access, Caller, admit::Admission, audit::AuditLog, body::is_grpc, plain_http, reviews::Review};
-use crate::notes;
+use super::{
+    Access, Caller, admit::Admission, audit::AuditLog, body::is_grpc, plain_http, reviews::Review, table::needs,
+};
+use crate::{notes, rest::Failure};
 
 /// Maximum number of warnings in one answer, and of characters in each. Warnings are sent as headers, and some clients
 /// accept only 8 KiB of headers.
@@ -94,13 +95,26 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
         let mut admission = Admission { is_audited: shared.audit.is_some(), ..Admission::default() };
         let admitted = admission.check(&shared.access, &head, &mut body).await;
         let recheck = admitted.as_ref().ok().and_then(|caller| admission.recheck(&shared.access, &head, caller));
+        let call = admission.call.take();
         let mut record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
         let answer = match admitted {
             Err(status) if is_grpc => status.into_http(),
-            Err(status) => plain_http::error(&status),
-            Ok(caller) if is_grpc => {
+            Err(status) => Failure::from(status).answer(),
+            // Boxed, because this future is large and rarely needed.
+            Ok(caller) if !is_grpc && needs(head.uri.path()).is_some() => {
+                Box::pin(answer_own(&shared.access, &caller, Request::from_parts(head, body))).await
+            }
+            Ok(caller) => {
                 let open_port = shared.open_port.as_ref().filter(|_| head.uri.path() == "/minipod.v1.Objects/List");
                 head.extensions.insert(caller);
+                if let Some(call) = call {
+                    head.extensions.insert(call);
+                }
+                // Kubernetes' API ends its long calls itself, because they have other forms.
+                let (recheck, passed_on) = if is_grpc { (recheck, None) } else { (None, recheck) };
+                if let Some(recheck) = passed_on {
+                    head.extensions.insert(recheck);
+                }
                 if let Some(recheck) = &recheck {
                     body = recheck.request(body);
                 }
@@ -111,14 +125,12 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
                 if let Some(address) = open_port {
                     answer.headers_mut().insert(OPEN_PORT, address.clone());
                 }
-                add_warnings(answer.headers_mut(), notes.warnings);
+                add_warnings(answer.headers_mut(), notes.warnings, is_grpc);
                 if let Some(record) = &mut record {
                     record.violations = notes.violations;
                 }
                 answer
             }
-            // Boxed, because this future is large and rarely needed.
-            Ok(caller) => Box::pin(answer_http(&shared.access, &caller, Request::from_parts(head, body))).await,
         };
         Ok(match record {
             Some(record) => record.follow(answer, is_grpc),
@@ -127,24 +139,27 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
     }
 }
 
-/// Answers an allowed request that is not gRPC.
-async fn answer_http(access: &Access, caller: &Caller, request: Request<Body>) -> Response<Body> {
+/// Answers an allowed HTTP request about logins or rights.
+async fn answer_own(access: &Access, caller: &Caller, request: Request<Body>) -> Response<Body> {
     let path = request.uri().path();
     if let Some(review) = Review::at(path) {
-        return review.answer(access, &caller.user, request).await.unwrap_or_else(|status| plain_http::error(&status));
+        return review.answer(access, &caller.user, request).await.unwrap_or_else(|failure| failure.answer());
     }
     let answer = plain_http::with_login(path, access.pki.get().as_ref().map(|pki| &pki.tokens));
-    answer.unwrap_or_else(|| plain_http::error(&Status::not_found(format!("this server has nothing at {path}"))))
+    answer.unwrap_or_else(|| Failure::nothing_at(path).answer())
 }
 
-fn add_warnings(headers: &mut HeaderMap, mut warnings: Vec<String>) {
+fn add_warnings(headers: &mut HeaderMap, mut warnings: Vec<String>, is_grpc: bool) {
     warnings.sort_unstable();
     warnings.dedup();
     for warning in warnings.iter().take(WARNINGS.0) {
         let text: String =
             warning.chars().take(WARNINGS.1).map(|c| if c.is_ascii_graphic() { c } else { ' ' }).collect();
+        // Kubernetes' clients print the text of the standard header with the code 299.
+        let quoted = || format!("299 - \"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+        let (name, text) = if is_grpc { (WARNING, text.clone()) } else { ("warning", quoted()) };
         if let Ok(value) = HeaderValue::try_from(text) {
-            headers.append(WARNING, value);
+            headers.append(name, value);
         }
     }
 }

@@ -29,7 +29,9 @@ use std::{fmt::Display, sync::Arc};
 use minipod_identity::{Certificate, NODE_REMOVED};
 use tonic::{Status, metadata::MetadataValue};
 
+pub use body::is_grpc;
 pub use caller::{Caller, Login, Peer};
+pub use recheck::Recheck;
 
 use crate::{cache::Cache, pki::PkiSlot};
 

@@ -50,17 +50,27 @@ impl Grounds {
 
 /// Checks the grounds of one call.
 #[derive(Clone)]
-pub(super) struct Recheck(pub Arc<Access>, pub Arc<Grounds>);
+pub struct Recheck(pub(super) Arc<Access>, pub(super) Arc<Grounds>);
 
 impl Recheck {
+    /// Waits until the caller has lost the right to the call, and returns the refusal.
+    pub async fn until_refused(self) -> Status {
+        loop {
+            sleep_until(next_check()).await;
+            if let Err(refusal) = self.1.check(&self.0) {
+                return refusal;
+            }
+        }
+    }
+
     /// Makes the caller's messages fail with the refusal. The end of the answer would not be enough, because it waits
     /// for a caller who does not read.
-    pub fn request(&self, body: Body) -> Body {
+    pub(super) fn request(&self, body: Body) -> Body {
         self.follow(body, Err)
     }
 
     /// Makes the answer end with the refusal.
-    pub fn answer(&self, body: Body) -> Body {
+    pub(super) fn answer(&self, body: Body) -> Body {
         self.follow(body, |refusal| {
             let mut trailers = HeaderMap::new();
             refusal.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
@@ -68,7 +78,12 @@ impl Recheck {
     }
 
     fn follow(&self, body: Body, last_frame: fn(Status) -> Result<Frame<Bytes>, Status>) -> Body {
-        Body::new(CheckedBody { body, recheck: self.clone(), next_check: Box::pin(sleep_until(next_check())), last_frame })
+        Body::new(CheckedBody {
+            body,
+            recheck: self.clone(),
+            next_check: Box::pin(sleep_until(next_check())),
+            last_frame,
+        })
     }
 }
 

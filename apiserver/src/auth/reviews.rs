@@ -1,11 +1,11 @@
-//! Serves Kubernetes' TokenReview and access reviews as JSON over HTTPS. With them, other services ask which user a
+//! Serves Kubernetes' TokenReview and access reviews over HTTPS. With them, other services ask which user a
 //! token belongs to, and what a user may do.
 
-use http_body_util::{BodyExt, Limited};
 use minipod_identity::{
     User,
     rbac::{Decision, PathRequest, Request as Question},
     token::API,
+    user::MASTERS,
 };
 use minipod_proto::v1::ReviewTokenResponse;
 use serde::Deserialize;
@@ -13,13 +13,11 @@ use serde_json::{Value as Json, json};
 use tonic::{
     Status,
     body::Body,
-    codegen::http::{Method, Request, Response},
+    codegen::http::{Method, Request},
 };
 
-use super::{Access, plain_http, table::Right, tokens};
-
-/// Largest review, bytes. A token or a list of groups has some KiB.
-const LIMIT_BYTES: usize = 1 << 20;
+use super::{Access, table::Right, tokens};
+use crate::rest::{Answer, Failure, answer, body};
 
 /// The kinds of reviews.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +28,10 @@ pub enum Review {
     SubjectAccess,
     /// Asks what the caller may do.
     SelfSubjectAccess,
+    /// Asks for all rules of the caller's roles.
+    SelfSubjectRules,
+    /// Asks who the caller is.
+    SelfSubject,
 }
 
 /// The fields of `spec`, of all kinds together.
@@ -39,6 +41,7 @@ struct Spec {
     token: String,
     audiences: Option<Vec<String>>,
     user: String,
+    namespace: String,
     groups: Option<Vec<String>>,
     resource_attributes: Option<Attributes>,
     non_resource_attributes: Option<Attributes>,
@@ -57,21 +60,32 @@ struct Attributes {
 }
 
 impl Review {
+    /// All kinds of reviews.
+    pub const ALL: [Review; 5] = [
+        Review::Token,
+        Review::SubjectAccess,
+        Review::SelfSubjectAccess,
+        Review::SelfSubjectRules,
+        Review::SelfSubject,
+    ];
+
     /// The API group, the resource and the kind.
-    fn names(self) -> (&'static str, &'static str, &'static str) {
+    #[must_use]
+    pub fn names(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Review::Token => ("authentication.k8s.io", "tokenreviews", "TokenReview"),
             Review::SubjectAccess => ("authorization.k8s.io", "subjectaccessreviews", "SubjectAccessReview"),
             Review::SelfSubjectAccess => {
                 ("authorization.k8s.io", "selfsubjectaccessreviews", "SelfSubjectAccessReview")
             }
+            Review::SelfSubjectRules => ("authorization.k8s.io", "selfsubjectrulesreviews", "SelfSubjectRulesReview"),
+            Review::SelfSubject => ("authentication.k8s.io", "selfsubjectreviews", "SelfSubjectReview"),
         }
     }
 
     pub(super) fn at(path: &str) -> Option<Review> {
         let wanted = path.strip_prefix("/apis/")?.split_once("/v1/")?;
-        let all = [Review::Token, Review::SubjectAccess, Review::SelfSubjectAccess];
-        all.into_iter().find(|review| (review.names().0, review.names().1) == wanted)
+        Review::ALL.into_iter().find(|review| (review.names().0, review.names().1) == wanted)
     }
 
     /// The right that a caller needs for this review.
@@ -86,42 +100,48 @@ impl Review {
         access: &Access,
         caller: &User,
         request: Request<Body>,
-    ) -> Result<Response<Body>, Status> {
+    ) -> Result<Answer, Failure> {
         let (group, _, kind) = self.names();
-        let given = read(request, kind).await?;
-        let spec =
-            Spec::deserialize(&given["spec"]).map_err(|error| Status::invalid_argument(format!("spec: {error}")))?;
+        if request.method() != Method::POST {
+            return Err(Status::unimplemented(format!("method: found {}: want POST", request.method())).into());
+        }
+        let given = body::object(request, kind).await?;
+        let spec = Option::<Spec>::deserialize(&given["spec"]);
+        let spec = spec.map_err(|error| Failure::bad_request(format!("spec: {error}")))?.unwrap_or_default();
         access.roles.known().await?;
         let status = match self {
             Review::Token => token_status(access, spec).await?,
             Review::SelfSubjectAccess => access_status(access, caller, &spec)?,
+            Review::SelfSubjectRules => rules_status(access, caller, &spec.namespace),
+            Review::SelfSubject => json!({"userInfo": {"username": caller.name, "groups": caller.groups}}),
             Review::SubjectAccess => {
                 let user = User { name: spec.user.clone(), groups: spec.groups.clone().unwrap_or_default() };
                 if user == User::default() {
-                    return Err(Status::invalid_argument("spec.user: missing: want a user, or spec.groups"));
+                    return Err(Failure::bad_request("spec.user: missing: want a user, or spec.groups"));
                 }
                 access_status(access, &user, &spec)?
             }
         };
         let version = format!("{group}/v1");
-        let answer =
-            json!({"kind": kind, "apiVersion": version, "metadata": {}, "spec": given["spec"], "status": status});
-        Ok(plain_http::json_answer(201, &answer))
+        let mut review = json!({"kind": kind, "apiVersion": version, "metadata": {}, "status": status});
+        if let Some(spec) = given.get("spec") {
+            review["spec"] = spec.clone();
+        }
+        Ok(answer::json(201, &review))
     }
 }
 
-async fn read(request: Request<Body>, kind: &str) -> Result<Json, Status> {
-    if request.method() != Method::POST {
-        return Err(Status::unimplemented(format!("method: found {}: want POST", request.method())));
+/// The rules of all roles that a user has in a namespace.
+fn rules_status(access: &Access, user: &User, namespace: &str) -> Json {
+    let policy = access.roles.policy();
+    let rules = policy.rules_of(user, namespace).map(|rule| json!(rule));
+    let (mut paths, mut resources): (Vec<Json>, Vec<Json>) =
+        rules.partition(|rule| rule.get("nonResourceURLs").is_some());
+    if user.is_in(MASTERS) {
+        resources.push(json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}));
+        paths.push(json!({"verbs": ["*"], "nonResourceURLs": ["*"]}));
     }
-    let wrong = |why: String| Status::invalid_argument(format!("body: {why}: want a {kind} as JSON, 1 MiB at most"));
-    let body = Limited::new(request.into_body(), LIMIT_BYTES).collect().await;
-    let body = body.map_err(|error| wrong(error.to_string()))?.to_bytes();
-    let given: Json = serde_json::from_slice(&body).map_err(|error| wrong(error.to_string()))?;
-    match given.get("kind") {
-        Some(found) if found != kind => Err(wrong(format!("found the kind {found}"))),
-        _ => Ok(given),
-    }
+    json!({"resourceRules": resources, "nonResourceRules": paths, "incomplete": false})
 }
 
 async fn token_status(access: &Access, spec: Spec) -> Result<Json, Status> {

@@ -1,4 +1,4 @@
-//! The rights that each call of the gRPC API needs, in the terms of Kubernetes: a verb and a resource.
+//! The rights that each call of the API needs, in the terms of Kubernetes: a verb and a resource.
 //!
 //! A call that is missing here is refused, and a test compares this table with the API's definition.
 
@@ -17,6 +17,7 @@ use minipod_proto::{
 use prost::{DecodeError, Message};
 
 use super::{join_tokens::Daemon, plain_http, reviews::Review};
+use crate::rest::Call;
 
 /// A right: a verb for a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,6 +72,9 @@ pub enum Needs {
 
 /// minipod's own API group, for resources that Kubernetes does not have.
 const OWN: &str = "minipod.dev";
+
+/// The API group with the use of CPU and memory.
+pub const METRICS: &str = "metrics.k8s.io";
 
 /// Whether the call at this path can last as long as its caller likes.
 #[must_use]
@@ -257,6 +261,21 @@ pub fn needs(path: &str) -> Option<Needs> {
         return Some(Login);
     }
     ["/grpc.health.v1.Health/", "/grpc.reflection."].iter().any(|prefix| path.starts_with(prefix)).then_some(Login)
+}
+
+/// The right that a call of Kubernetes' HTTP API needs. It is the same as that of the matching call of gRPC.
+#[must_use]
+pub fn of_call(call: &Call) -> Right {
+    let Call { verb, subresource, namespace, name, .. } = call.clone();
+    // The figures for `kubectl top` are about pods and nodes.
+    let measured = Kind::ALL.into_iter().find(|kind| call.group() == METRICS && kind.plural() == call.resource);
+    match (call.kind(), measured) {
+        (Some(kind), _) if matches!(verb, "list" | "watch") => {
+            selected(verb, kind.name(), namespace, &call.field_selector())
+        }
+        (Some(kind), _) | (_, Some(kind)) => of_kind(verb, kind.name(), subresource, namespace, name),
+        (None, None) => Right { subresource, namespace, name, ..Right::new(verb, call.group(), &call.resource) },
+    }
 }
 
 /// The rights to create a join token. A token lets its holder log in as a scheduler or an API server, so the creator

@@ -408,8 +408,14 @@ impl State {
         let state = &mut self.kinds[kind as usize];
         state.index_of(&filter).insert(id);
         let start = revision.max(from);
-        let watcher =
-            Watcher { filter: filter.clone(), from: start, delivered: start, queue: sender, end: Arc::clone(&end), wants_bookmarks: true };
+        let watcher = Watcher {
+            filter: filter.clone(),
+            from: start,
+            delivered: start,
+            queue: sender,
+            end: Arc::clone(&end),
+            wants_bookmarks: true,
+        };
         state.watchers.insert(id, watcher);
         Ok(Subscription { cache: Arc::clone(cache), kind, id, filter, backlog, past, queue, end, revision })
     }
@@ -429,7 +435,9 @@ impl State {
         let revision = self.revision;
         for state in &mut self.kinds {
             state.recent.tick(revision);
-            for watcher in state.watchers.values_mut().filter(|watcher| watcher.wants_bookmarks && watcher.from <= revision) {
+            for watcher in
+                state.watchers.values_mut().filter(|watcher| watcher.wants_bookmarks && watcher.from <= revision)
+            {
                 let bookmark = Delivery { kind: Type::Bookmark, entry: None, revision };
                 // A full queue needs no bookmark, because its events have revisions too.
                 if watcher.queue.try_send(vec![bookmark]).is_ok() {
@@ -624,7 +632,8 @@ impl State {
             Record::Ledger(node, None) => drop(self.ledgers.remove(&node)),
             Record::Replica(id, Some(summary)) => {
                 let ReplicaSummary { address, nodes, relay, key, secure } = summary;
-                let seen = ReplicaSeen { address, nodes: nodes.into(), relay, key, secure, at: Instant::now(), revision };
+                let seen =
+                    ReplicaSeen { address, nodes: nodes.into(), relay, key, secure, at: Instant::now(), revision };
                 drop(self.replicas.insert(id, seen));
             }
             Record::Replica(id, None) => drop(self.replicas.remove(&id)),

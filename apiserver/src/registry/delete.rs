@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use minipod_proto::{
     Kind,
-    v1::{DeleteRequest, DeleteResponse, Object, Time, object},
+    v1::{DeleteRequest, DeleteResponse, GetRequest, Object, Time, object},
 };
 
 use super::{ATTEMPTS, Registry, Verdict, Written, namespace::DEFAULT_NAMESPACE, update::check_preconditions};
@@ -26,6 +26,20 @@ impl Registry {
         };
         let written = self.end(kind, &key, decide_deletion).await?;
         Ok(DeleteResponse { object: Some(written.object), gone: written.gone })
+    }
+
+    /// Returns the object as [`Registry::delete`] would leave it, and changes nothing.
+    ///
+    /// # Errors
+    /// As [`Registry::delete`].
+    pub async fn try_delete(&self, request: DeleteRequest) -> Result<Object, ApiError> {
+        let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version } = request;
+        let object = self.get(GetRequest { kind, namespace, name }).await?;
+        check_preconditions(&object, &uid, &resource_version)?;
+        Ok(match decide(&object, grace_period_seconds, self.now())? {
+            Verdict::Put(marked) => *marked,
+            Verdict::Keep | Verdict::Remove => object,
+        })
     }
 
     /// Deletes an object by its name, like a request of a client. Returns the error, if there is one. An object that is

@@ -72,6 +72,17 @@ impl Verdict {
     }
 }
 
+/// The part of an object that a request changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Changed {
+    /// Everything except the status.
+    Spec,
+    /// The status.
+    Status,
+    /// The debug containers of a pod (`ephemeralContainers`).
+    DebugContainers,
+}
+
 /// The result of a write.
 #[derive(Debug)]
 pub struct Written {

@@ -5,7 +5,7 @@ use minipod_proto::{
     v1::{Object, PatchRequest, Time, UpdateRequest, object},
 };
 
-use super::{ANY_WRITE, MayWrite, Registry, Verdict, Written, admission, documents};
+use super::{ANY_WRITE, Changed, MayWrite, Registry, Verdict, Written, admission, documents};
 use crate::{error::ApiError, keys};
 
 impl Registry {
@@ -44,16 +44,37 @@ impl Registry {
     pub async fn patch(&self, request: PatchRequest, may_write: MayWrite<'_>) -> Result<Object, ApiError> {
         let kind = keys::kind(&request.kind)?;
         let key = keys::object_key(kind, &request.namespace, &request.name)?;
-        self.change(kind, &key, (false, may_write), |old| {
-            let patched = manifest::merge_patch(old, &request.merge_patch);
-            let new = patched.map_err(|problems| ApiError::Invalid(problems.to_string()))?;
+        let part = if request.status { Changed::Status } else { Changed::Spec };
+        let patch = |old: &Object| {
+            manifest::merge_patch(old, &request.merge_patch).map_err(|problems| ApiError::Invalid(problems.to_string()))
+        };
+        self.rewrite((kind, &key, part), (false, may_write), patch).await
+    }
+
+    /// Replaces a part of an object with that of the object which `edit` makes of it. If the object has changed
+    /// meanwhile, `edit` is called again.
+    ///
+    /// # Errors
+    /// When `edit` fails, its result is invalid, or the object does not exist.
+    pub async fn rewrite(
+        &self,
+        (kind, key, part): (Kind, &str, Changed),
+        (dry_run, may_write): (bool, MayWrite<'_>),
+        edit: impl Fn(&Object) -> Result<Object, ApiError>,
+    ) -> Result<Object, ApiError> {
+        self.change(kind, key, (dry_run, may_write), |old| {
+            let new = edit(old)?;
             if new.kind_of() != Some(kind) || new.key() != key {
                 return Err(ApiError::Invalid(format!(
                     "the patch makes {kind} {key} another object ({}); name, namespace and kind stay",
                     new.key()
                 )));
             }
-            if request.status { with_new_status(old, new) } else { with_new_spec(old, new, self.now()) }
+            match part {
+                Changed::Spec => with_new_spec(old, new, self.now()),
+                Changed::Status => with_new_status(old, new),
+                Changed::DebugContainers => with_new_debug_containers(old, new),
+            }
         })
         .await
     }
@@ -206,6 +227,10 @@ fn with_new_debug_containers(old: &Object, mut given: Object) -> Result<Verdict,
     let mut new = old.clone();
     if let Some(object::Kind::Pod(pod)) = &mut new.kind {
         pod.spec_mut().ephemeral_containers = given.spec.unwrap_or_default().ephemeral_containers;
+        // kubectl sends `resources: {}`, which sets nothing.
+        for container in &mut pod.spec_mut().ephemeral_containers {
+            container.resources.take_if(|resources| *resources == Default::default());
+        }
     }
     admission::validate_ephemeral(old, &new)?;
     if *old == new {

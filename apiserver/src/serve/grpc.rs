@@ -1,4 +1,4 @@
-//! The API: the gRPC services, and the connections on which they are served.
+//! The API: its services, and the connections on which they are served.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -15,17 +15,19 @@ use minipod_proto::{
     },
 };
 use tokio::sync::{mpsc, watch};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{service::Routes, transport::Server};
 use tonic_health::{
     pb::health_server::HealthServer,
     server::{HealthReporter, HealthService},
 };
+use tower::Layer;
 
-use super::{Config, Parts, StartError, StoreAt};
+use super::{Config, Parts, StartError, StoreAt, upgrades};
 use crate::{
     auth::{door::Connection, guard::GuardLayer},
     binding::Binder,
+    kubernetes::{KubernetesApi, KubernetesLayer},
     nodes::{RouteTable, register::Registrar, session},
     services::{
         REQUEST_LIMIT_BYTES,
@@ -55,15 +57,26 @@ const PING_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum size of a scheduler's answer to why a pod is pending, in bytes. It may have an entry for every node.
 const EXPLANATION_LIMIT_BYTES: usize = 64 << 20;
 
+/// The gRPC services, and the layer that answers all other requests.
+pub struct Services(Routes, KubernetesLayer);
+
 /// Serves `services` on the connections. `guard` authenticates and authorizes each request first. After the shutdown,
 /// the server takes no more connections, and ends when the last one has closed.
 pub async fn serve(
     connections: mpsc::Receiver<io::Result<Connection>>,
-    services: Routes,
+    Services(services, kubernetes): Services,
     guard: GuardLayer,
     shutdown: Shutdown,
 ) -> Result<(), tonic::transport::Error> {
-    let connections = ReceiverStream::new(connections);
+    let whole_api = guard.layer(kubernetes.layer(services.clone().prepare()));
+    // tonic's server cannot hand a connection over to another protocol.
+    let connections = ReceiverStream::new(connections).filter_map(move |connection| match connection {
+        Ok(connection) if connection.may_upgrade() => {
+            tokio::spawn(upgrades::serve(connection, whole_api.clone()));
+            None
+        }
+        other => Some(other),
+    });
     let server = Server::builder()
         // Requests that are not gRPC, such as /version, may use HTTP/1.
         .accept_http1(true)
@@ -73,6 +86,7 @@ pub async fn serve(
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .layer(guard)
+        .layer(kubernetes)
         .add_routes(services);
     server.serve_with_incoming_shutdown(connections, async move { shutdown.asked().await }).await
 }
@@ -83,13 +97,13 @@ pub fn services(
     config: &Config,
     routes: watch::Receiver<Arc<RouteTable>>,
     health: HealthReporter,
-) -> Result<Routes, StartError> {
+) -> Result<Services, StartError> {
     let registry = || Arc::clone(&parts.registry);
     let tunnels = || Arc::clone(&parts.tunnels);
     let recorder = || parts.recorder.clone();
     let binder = Arc::new(Binder::new(registry(), recorder(), Arc::clone(&parts.metrics)));
-    let objects = ObjectsApi::new(registry(), Arc::clone(&binder), recorder(), Arc::clone(&parts.access));
-    let scheduling = SchedulingApi::new(registry(), binder, recorder());
+    let objects = Arc::new(ObjectsApi::new(registry(), Arc::clone(&binder), recorder(), Arc::clone(&parts.access)));
+    let scheduling = SchedulingApi::new(registry(), Arc::clone(&binder), recorder());
     let explaining = ExplainingApi::new(registry());
     let pod_access = PodAccessApi::new(registry(), tunnels());
     let images = ImagesApi::new(registry(), tunnels());
@@ -101,7 +115,7 @@ pub fn services(
     let mut services = Routes::builder();
     services.add_service(HealthServer::new(HealthService::from_health_reporter(health)));
     services.add_service(reflection.build_v1()?);
-    services.add_service(encoded::Objects::new(Arc::new(objects)));
+    services.add_service(encoded::Objects::new(Arc::clone(&objects)));
     services.add_service(encoded::Nodes::new(Arc::new(nodes(parts, config, routes))));
     services.add_service(SchedulingServer::new(scheduling).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
@@ -115,19 +129,23 @@ pub fn services(
     services.add_service(InspectionsServer::new(InspectionsApi::new(registry(), parts.members.clone(), tunnels())));
     services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&parts.keeper))));
     let (access, pki, own) = (Arc::clone(&parts.access), parts.pki.clone(), parts.sessions.identity().clone());
-    services.add_service(IdentitiesServer::new(IdentitiesApi::new(
-        registry(),
-        access,
-        pki,
-        own,
-        parts.members.clone(),
-    )));
+    let identities = Arc::new(IdentitiesApi::new(registry(), access, pki, own, parts.members.clone()));
+    services.add_service(IdentitiesServer::from_arc(Arc::clone(&identities)));
     // A server with a replicated embedded store receives relayed requests at the store's peer address instead.
     if !matches!(config.store, StoreAt::Replica(_)) {
         let relays = RelayApi::new(tunnels(), parts.pki.clone());
         services.add_service(RelaysServer::new(relays.clone())).add_service(KeyPeersServer::new(relays));
     }
-    Ok(services.routes())
+    let kubernetes = KubernetesApi {
+        registry: registry(),
+        access: Arc::clone(&parts.access),
+        objects,
+        binder,
+        identities,
+        pods: PodAccessApi::new(registry(), tunnels()),
+        usage: UsageApi::new(registry(), tunnels()),
+    };
+    Ok(Services(services.routes(), KubernetesLayer(Arc::new(kubernetes))))
 }
 
 /// The service for the nodes' agents.

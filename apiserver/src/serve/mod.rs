@@ -9,6 +9,7 @@
 //! | `store.rs` | opens the store |
 //! | `ports.rs` | the plain port and the secure port |
 //! | `grpc.rs` | puts the services together, and serves them |
+//! | `upgrades.rs` | serves connections that may switch to WebSocket or SPDY |
 
 mod advertise;
 mod config;
@@ -18,6 +19,7 @@ mod grpc;
 mod join;
 mod ports;
 mod store;
+mod upgrades;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -28,7 +30,6 @@ use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,
 };
-use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
 pub use config::{Config, MemberSettings, Replica, SecureListen, StoreAt, StoreListen};
@@ -155,7 +156,7 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
 /// Serves the API until the shutdown, or until the embedded store ends.
 async fn serve(
     connections: mpsc::Receiver<io::Result<Connection>>,
-    (services, guard): (Routes, GuardLayer),
+    (services, guard): (grpc::Services, GuardLayer),
     embedded: Option<Store>,
     shutdown: Shutdown,
 ) -> Result<(), ServeError> {

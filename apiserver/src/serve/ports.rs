@@ -5,7 +5,10 @@ use std::{io, net::SocketAddr};
 
 use minipod_daemon::shutdown::Shutdown;
 use minipod_identity::tls;
-use tokio::{net::{TcpListener, TcpSocket}, sync::mpsc};
+use tokio::{
+    net::{TcpListener, TcpSocket},
+    sync::mpsc,
+};
 
 use super::{Config, SecureListen, StartError};
 use crate::{

@@ -12,7 +12,7 @@ pub mod objects;
 pub mod pod_access;
 pub mod scheduling;
 pub mod stores;
-mod streams;
+pub(crate) mod streams;
 pub mod timelines;
 pub mod usage;
 pub mod versions;

@@ -15,7 +15,7 @@ use minipod_proto::{
 };
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, wrappers::ReceiverStream};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codegen::http::HeaderMap};
 
 use crate::{
     auth::{Access, Caller, roles},
@@ -63,8 +63,13 @@ pub struct Creator {
 impl Creator {
     /// The sender of this request.
     pub fn of<T>(request: &Request<T>) -> Creator {
-        let header = request.metadata().get(trace::HEADER).and_then(|value| value.to_str().ok());
-        Creator { user: Caller::of(request).user, traceparent: header.unwrap_or_default().to_owned() }
+        Creator::new(Caller::of(request).user, request.metadata().as_ref())
+    }
+
+    /// The sender of a request with these headers.
+    pub fn new(user: Arc<User>, headers: &HeaderMap) -> Creator {
+        let header = headers.get(trace::HEADER).and_then(|value| value.to_str().ok());
+        Creator { user, traceparent: header.unwrap_or_default().to_owned() }
     }
 }
 
@@ -84,7 +89,7 @@ impl ObjectsApi {
 
     /// After a write of an RBAC role or binding, waits until this server's authorization uses it. So the change applies
     /// to the caller's next request.
-    async fn apply_roles(&self, written: Option<Kind>) {
+    pub(crate) async fn apply_roles(&self, written: Option<Kind>) {
         if !written.is_some_and(|kind| roles::KINDS.contains(&kind)) {
             return;
         }
@@ -97,7 +102,7 @@ impl ObjectsApi {
     }
 
     /// Deletes an object. For a node it also records an event, because the node's pods are removed with it.
-    async fn delete_with_event(&self, request: DeleteRequest) -> Result<DeleteResponse, ApiError> {
+    pub(crate) async fn delete_with_event(&self, request: DeleteRequest) -> Result<DeleteResponse, ApiError> {
         let kind = Kind::from_name(&request.kind);
         let deleted = self.registry.delete(request).await?;
         self.apply_roles(kind).await;
@@ -167,15 +172,21 @@ impl ObjectsApi {
     /// # Errors
     /// When the request is invalid, the store cannot be read, or the store does not keep the list's revision any more.
     pub async fn page(&self, request: ListRequest) -> Result<EncodedList, ApiError> {
+        self.page_within(request, LIST_LIMIT_BYTES).await
+    }
+
+    /// As [`ObjectsApi::page`], with another limit on the bytes of the page.
+    pub(crate) async fn page_within(&self, request: ListRequest, max_bytes: usize) -> Result<EncodedList, ApiError> {
         let kind = keys::kind(&request.kind)?;
         let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
         if request.limit < 0 {
             return Err(ApiError::Invalid(format!("limit: {} is negative; 0 stands for everything", request.limit)));
         }
         let limit = if request.limit == 0 { usize::MAX } else { usize::try_from(request.limit).unwrap_or(usize::MAX) };
+        let mut page = PageBuilder { items: Vec::new(), limit, bytes_left: max_bytes, full: false };
         if !request.r#continue.is_empty() {
             let token = Token::parse(&request.r#continue)?;
-            return self.later_page(kind, &filter, &token, limit).await;
+            return self.later_page(kind, &filter, &token, page).await;
         }
         if !request.allow_stale {
             let now = self.registry.storage.revision().await?;
@@ -185,7 +196,6 @@ impl ObjectsApi {
         }
         let cache = &self.registry.cache;
         let (items, revision) = cache.completely(kind, &request.namespace, || cache.list(kind, &filter))?;
-        let mut page = PageBuilder::new(limit);
         for entry in items {
             page.take(entry);
             if page.full {
@@ -202,7 +212,7 @@ impl ObjectsApi {
         kind: Kind,
         filter: &Filter,
         token: &Token,
-        limit: usize,
+        mut page: PageBuilder,
     ) -> Result<EncodedList, ApiError> {
         let prefix = keys::range_prefix(kind, &filter.namespace);
         let store_key = keys::object(kind, &token.key);
@@ -212,7 +222,6 @@ impl ObjectsApi {
             ));
         }
         let (end, mut from) = (storage::prefix_end(&prefix), storage::after(&store_key));
-        let mut page = PageBuilder::new(limit);
         loop {
             let read = self.registry.storage.page(from, end.clone(), READ_AT_ONCE, token.revision).await;
             let read = read.map_err(|error| match error {
@@ -246,6 +255,14 @@ impl ObjectsApi {
     /// When the request is invalid, or the changes since its revision are no longer kept.
     pub async fn open_watch(&self, request: WatchRequest) -> Result<EventStream, ApiError> {
         let kind = keys::kind(&request.kind)?;
+        let subscription = self.subscribe(kind, &request).await?;
+        let (sender, receiver) = mpsc::channel(READY_EVENTS);
+        tokio::spawn(forward(kind, Arc::clone(&self.registry.cache), subscription, sender));
+        Ok(ReceiverStream::new(receiver))
+    }
+
+    /// Begins a watch in the cache.
+    pub(crate) async fn subscribe(&self, kind: Kind, request: &WatchRequest) -> Result<Subscription, ApiError> {
         let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
         if request.revision < 0 {
             return Err(ApiError::Invalid(format!(
@@ -277,10 +294,7 @@ impl ObjectsApi {
         }
         let cache = &self.registry.cache;
         let after = request.revision + i64::from(request.revision > 0 && Bug::WatchStartsLate.is_planted());
-        let subscription = cache.completely(kind, &request.namespace, || cache.subscribe(kind, filter, after))??;
-        let (sender, receiver) = mpsc::channel(READY_EVENTS);
-        tokio::spawn(forward(kind, Arc::clone(cache), subscription, sender));
-        Ok(ReceiverStream::new(receiver))
+        cache.completely(kind, &request.namespace, || cache.subscribe(kind, filter, after))?
     }
 }
 
@@ -354,23 +368,19 @@ fn begin_trace(request: &mut CreateRequest, caller: &str) -> Span {
 struct PageBuilder {
     items: Vec<Arc<Entry>>,
     limit: usize,
-    bytes: usize,
+    bytes_left: usize,
     /// At least one more item exists, but the page cannot take it.
     full: bool,
 }
 
 impl PageBuilder {
-    fn new(limit: usize) -> PageBuilder {
-        PageBuilder { items: Vec::new(), limit, bytes: 0, full: false }
-    }
-
     fn take(&mut self, entry: Arc<Entry>) {
         let size = wire::listed_len(&entry);
-        if self.items.len() >= self.limit || (!self.items.is_empty() && self.bytes + size > LIST_LIMIT_BYTES) {
+        if self.items.len() >= self.limit || (!self.items.is_empty() && size > self.bytes_left) {
             self.full = true;
             return;
         }
-        self.bytes += size;
+        self.bytes_left = self.bytes_left.saturating_sub(size);
         self.items.push(entry);
     }
 

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::streams::{FIRST_MESSAGE, READY, pump, pump_data};
+use super::streams::{FIRST_MESSAGE, Input, Output, READY, connect, pump_data};
 use crate::{error::ApiError, keys, registry::Registry, tunnels::Tunnels};
 
 /// The service PodAccess.
@@ -29,6 +29,54 @@ impl PodAccessApi {
     /// Makes the service. Its requests reach the agents through `tunnels`.
     pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>) -> PodAccessApi {
         PodAccessApi { registry, tunnels }
+    }
+
+    /// Runs a program in a container.
+    pub(crate) async fn open_exec(
+        &self,
+        mut start: ExecStart,
+        input: impl Input<ExecFrame>,
+    ) -> Result<Output<ExecFrame>, ApiError> {
+        if start.command.is_empty() {
+            return Err(ApiError::Invalid("start.command: empty; say what to run".into()));
+        }
+        let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
+        check_not_ended(&pod, &start.namespace, &start.pod)?;
+        start.container = container;
+        let uid = &pod.metadata.unwrap_or_default().uid;
+        let tunnel = self.tunnels.open(&node, RequestKind::Exec(start), uid).await?;
+        Ok(connect(tunnel, input))
+    }
+
+    /// Connects to the input and output of a container's own program.
+    pub(crate) async fn open_attach(
+        &self,
+        mut start: AttachStart,
+        input: impl Input<ExecFrame>,
+    ) -> Result<Output<ExecFrame>, ApiError> {
+        let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
+        check_not_ended(&pod, &start.namespace, &start.pod)?;
+        start.container = container;
+        let uid = &pod.metadata.unwrap_or_default().uid;
+        let tunnel = self.tunnels.open(&node, RequestKind::Attach(start), uid).await?;
+        Ok(connect(tunnel, input))
+    }
+
+    /// Connects to a port of a pod.
+    pub(crate) async fn open_port(
+        &self,
+        start: PortStart,
+        input: impl Input<PortFrame>,
+    ) -> Result<Output<PortFrame>, ApiError> {
+        if !(1..=u32::from(u16::MAX)).contains(&start.port) {
+            let port = start.port;
+            return Err(ApiError::Invalid(format!("start.port: {port} is not between 1 and 65535")));
+        }
+        let (pod, node) = self.find_pod(&start.namespace, &start.pod).await?;
+        check_not_ended(&pod, &start.namespace, &start.pod)?;
+        let uid = &pod.metadata.unwrap_or_default().uid;
+        let tunnel = self.tunnels.open(&node, RequestKind::Port(start), uid).await?;
+        Ok(connect(tunnel, input))
     }
 
     /// Finds a pod, its node and the container. A pod with one container needs no container name.
@@ -99,38 +147,21 @@ impl pod_access_server::PodAccess for PodAccessApi {
     async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::ExecStream>, Status> {
         let mut inbound = request.into_inner();
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
-        let mut start: ExecStart = match first {
+        let start: ExecStart = match first {
             Ok(Ok(Some(ExecFrame { frame: Some(exec_frame::Frame::Start(start)) }))) => start,
             _ => return Err(ApiError::Invalid("frame: an exec begins with start".into()).into()),
         };
-        if start.command.is_empty() {
-            return Err(ApiError::Invalid("start.command: empty; say what to run".into()).into());
-        }
-        let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
-        check_not_ended(&pod, &start.namespace, &start.pod)?;
-        start.container = container;
-        let uid = &pod.metadata.unwrap_or_default().uid;
-        let tunnel = self.tunnels.open(&node, RequestKind::Exec(start), uid).await?;
-        let (out, receiver) = mpsc::channel(READY);
-        tokio::spawn(pump(tunnel, inbound, out));
-        Ok(Response::new(ReceiverStream::new(receiver)))
+        Ok(Response::new(self.open_exec(start, inbound).await?))
     }
 
     async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::AttachStream>, Status> {
         let mut inbound = request.into_inner();
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
-        let mut start: AttachStart = match first {
+        let start: AttachStart = match first {
             Ok(Ok(Some(ExecFrame { frame: Some(exec_frame::Frame::Attach(start)) }))) => start,
             _ => return Err(ApiError::Invalid("frame: an attach begins with attach".into()).into()),
         };
-        let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
-        check_not_ended(&pod, &start.namespace, &start.pod)?;
-        start.container = container;
-        let uid = &pod.metadata.unwrap_or_default().uid;
-        let tunnel = self.tunnels.open(&node, RequestKind::Attach(start), uid).await?;
-        let (out, receiver) = mpsc::channel(READY);
-        tokio::spawn(pump(tunnel, inbound, out));
-        Ok(Response::new(ReceiverStream::new(receiver)))
+        Ok(Response::new(self.open_attach(start, inbound).await?))
     }
 
     async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<Self::CopyStream>, Status> {
@@ -148,9 +179,7 @@ impl pod_access_server::PodAccess for PodAccessApi {
         start.container = container;
         let uid = &pod.metadata.unwrap_or_default().uid;
         let tunnel = self.tunnels.open(&node, RequestKind::Copy(start), uid).await?;
-        let (out, receiver) = mpsc::channel(READY);
-        tokio::spawn(pump(tunnel, inbound, out));
-        Ok(Response::new(ReceiverStream::new(receiver)))
+        Ok(Response::new(connect(tunnel, inbound)))
     }
 
     async fn port_forward(
@@ -163,16 +192,6 @@ impl pod_access_server::PodAccess for PodAccessApi {
             Ok(Ok(Some(PortFrame { frame: Some(port_frame::Frame::Start(start)) }))) => start,
             _ => return Err(ApiError::Invalid("frame: a connection begins with start".into()).into()),
         };
-        if !(1..=u32::from(u16::MAX)).contains(&start.port) {
-            let port = start.port;
-            return Err(ApiError::Invalid(format!("start.port: {port} is not between 1 and 65535")).into());
-        }
-        let (pod, node) = self.find_pod(&start.namespace, &start.pod).await?;
-        check_not_ended(&pod, &start.namespace, &start.pod)?;
-        let uid = &pod.metadata.unwrap_or_default().uid;
-        let tunnel = self.tunnels.open(&node, RequestKind::Port(start), uid).await?;
-        let (out, receiver) = mpsc::channel(READY);
-        tokio::spawn(pump(tunnel, inbound, out));
-        Ok(Response::new(ReceiverStream::new(receiver)))
+        Ok(Response::new(self.open_port(start, inbound).await?))
     }
 }

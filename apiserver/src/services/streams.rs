@@ -6,7 +6,8 @@ use minipod_proto::v1::{
     CopyFrame, ExecFrame, PortFrame, TunnelEnd, TunnelFrame, copy_frame, exec_frame, port_frame, tunnel_frame::Frame,
 };
 use tokio::sync::{Semaphore, mpsc};
-use tonic::{Status, Streaming};
+use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
+use tonic::Status;
 
 use crate::tunnels::{Tunnel, frame};
 
@@ -19,6 +20,14 @@ pub const FIRST_MESSAGE: Duration = Duration::from_secs(10);
 /// accepts more than this without reading it (1 MiB). So the end of the stream reaches the agent even if the program
 /// reads nothing.
 const INPUT_BYTES: usize = 256 << 10;
+
+/// The messages from a user. An error ends them.
+pub trait Input<T>: Stream<Item = Result<T, Status>> + Send + Unpin + 'static {}
+
+impl<T, S: Stream<Item = Result<T, Status>> + Send + Unpin + 'static> Input<T> for S {}
+
+/// The messages for a user. Dropping them ends the request on the node.
+pub type Output<T> = ReceiverStream<Result<T, Status>>;
 
 /// A type of message that flows in both directions between a user and an agent.
 pub trait TwoWay: Sized + Send + 'static {
@@ -115,8 +124,14 @@ pub async fn pump_data<T>(mut tunnel: Tunnel, out: mpsc::Sender<Result<T, Status
     }
 }
 
-/// Carries messages in both directions, until the agent or the user ends the request.
-pub async fn pump<T: TwoWay>(mut tunnel: Tunnel, inbound: Streaming<T>, out: mpsc::Sender<Result<T, Status>>) {
+/// Starts a task that carries messages in both directions, until the agent or the user ends the request.
+pub fn connect<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>) -> Output<T> {
+    let (out, receiver) = mpsc::channel(READY);
+    tokio::spawn(pump(tunnel, input, out));
+    ReceiverStream::new(receiver)
+}
+
+async fn pump<T: TwoWay>(mut tunnel: Tunnel, inbound: impl Input<T>, out: mpsc::Sender<Result<T, Status>>) {
     let to_agent = tunnel.outbound.clone();
     // The input has its own task, so that a process that does not read its input does not block its output. `credit`
     // counts the input bytes that may still be sent to the agent.
@@ -154,11 +169,11 @@ pub async fn pump<T: TwoWay>(mut tunnel: Tunnel, inbound: Streaming<T>, out: mps
 }
 
 async fn pump_input<T: TwoWay>(
-    mut inbound: Streaming<T>,
+    mut inbound: impl Input<T>,
     to_agent: mpsc::Sender<Result<TunnelFrame, Status>>,
     credit: Arc<Semaphore>,
 ) {
-    while let Ok(Some(content)) = inbound.message().await {
+    while let Some(Ok(content)) = inbound.next().await {
         let weight = u32::try_from(content.weight().min(INPUT_BYTES)).unwrap_or(0);
         // Nobody closes the semaphore. This waits until the agent has passed on more input, or until the task is
         // aborted.

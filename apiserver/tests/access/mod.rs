@@ -2,6 +2,7 @@
 
 mod audit;
 mod daemons;
+mod kubernetes;
 mod oidc;
 mod reviews;
 mod roles;

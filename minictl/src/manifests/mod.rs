@@ -6,6 +6,7 @@ pub mod encoding;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+pub use minipod_proto::manifest::for_creation;
 use minipod_proto::manifest::{self, MAX_BYTES, Problem};
 use minipod_proto::v1::Object;
 use minipod_proto::validate;
@@ -47,20 +48,6 @@ pub fn read_in_namespace(
         return Err(CliError::usage(format!("no objects in {}", files.join(", ")), hint));
     }
     Ok(objects)
-}
-
-/// Prepares an object from a manifest for its creation. An exported object (`get -o yaml`) has parts that a new one
-/// cannot have: its resourceVersion, and for a pod its node and its debug containers.
-pub fn for_creation(mut object: Object) -> Object {
-    let is_export = !object.meta().uid.is_empty();
-    if let Some(meta) = object.meta_mut() {
-        meta.resource_version.clear();
-    }
-    if let Some(pod) = object.as_pod_mut().filter(|_| is_export) {
-        pod.spec_mut().node_name.clear();
-        pod.spec_mut().ephemeral_containers.clear();
-    }
-    object
 }
 
 /// Splits objects into groups, without changing their order. The objects of a group can be created in one call. Pods

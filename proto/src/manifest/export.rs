@@ -6,10 +6,24 @@
 //! `kube-api-access-x7k2p`. A token volume with another name comes from the author, and stays.
 
 use super::tree::{self, Map, Node, Tree};
-use crate::accounts::TOKEN_PATH;
+use crate::{accounts::TOKEN_PATH, v1::Object};
 
 /// Fields of a pod's spec that hold containers.
 const CONTAINERS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
+
+/// Prepares an object from a manifest for its creation. An exported object (`get -o yaml`) has parts that a new one
+/// cannot have: its resourceVersion, and for a pod its node and its debug containers.
+pub fn for_creation(mut object: Object) -> Object {
+    let is_export = !object.meta().uid.is_empty();
+    if let Some(meta) = object.meta_mut() {
+        meta.resource_version.clear();
+    }
+    if let Some(pod) = object.as_pod_mut().filter(|_| is_export) {
+        pod.spec_mut().node_name.clear();
+        pod.spec_mut().ephemeral_containers.clear();
+    }
+    object
+}
 
 /// Whether an object comes from a running cluster. It does if it has a uid, because only servers set one.
 pub(super) fn is_one(node: &Node) -> bool {

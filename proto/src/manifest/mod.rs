@@ -18,6 +18,7 @@ use serde_json::Value as Json;
 pub(crate) use self::tree::{Node, Tree};
 use self::{check::Checker, tree::Map};
 pub use self::{
+    export::for_creation,
     print::{to_json, to_yaml, value_to_yaml},
     tree::{MAX_BYTES, MAX_DEPTH, MAX_DOCUMENTS},
 };

@@ -41,7 +41,8 @@ pub fn run(page: &Page, network: &Network) {
     a.until(&page.take("member remove").replace("NAME", "c"));
     c.run("minictl uninstall --yes --keep-programs");
     c.run(&format!("minictl join {}", b.run("minictl token create --for=apiserver")));
-    c.until("minictl check");
+    // The line B depends on the free space of the host's disk.
+    c.until("{ minictl check || true; } | grep -c '^[SDCOIAR]  holds' | grep -x 7");
 
     c.run("minictl uninstall --yes");
     c.until_clean();

@@ -26,8 +26,9 @@ use super::{
     targets::{self, Target},
 };
 use crate::{
-    auth::{Login, Peer, admit::Admission, body::HEAD, plain_http},
+    auth::{Login, Peer, admit::Admission, body::HEAD},
     notes::Violation,
+    rest::answer,
 };
 
 /// Most objects of one request in the log. The services refuse a request with more.
@@ -239,7 +240,7 @@ impl Drop for Record {
 
 /// The value of `responseStatus`. Only a denial keeps its message: other errors may quote a Secret or a token.
 fn status_of(code: Code, message: &str) -> Json {
-    let (number, reason) = plain_http::code_and_reason(code);
+    let (number, reason) = answer::code_and_reason(code);
     let mut status = json!({"metadata": {}, "code": number});
     if code != Code::Ok {
         status["status"] = "Failure".into();

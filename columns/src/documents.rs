@@ -1,4 +1,4 @@
-//! The cells of `minictl get` for objects that are stored as JSON.
+//! The cells for objects that are stored as JSON.
 
 use minipod_proto::{Kind, v1::Document};
 use serde_json::Value as Json;

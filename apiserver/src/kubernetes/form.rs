@@ -1,0 +1,128 @@
+//! Shows objects in the form that the client's header `Accept` asks for: whole, as a table, or by their metadata. The
+//! encoding is always JSON, which all clients of Kubernetes read.
+
+use minipod_columns::Columns;
+use minipod_proto::{
+    Kind,
+    v1::{Object, Time},
+};
+use serde_json::{Value as Json, json};
+use tonic::codegen::http::{HeaderMap, header::ACCEPT};
+
+use crate::{
+    entry::Entry,
+    rest::{Answer, Query, answer},
+};
+
+const META: &str = "meta.k8s.io/v1";
+
+/// The form of objects in an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    Whole,
+    Metadata,
+    /// A row of cells for each object. Each row also has the object: whole, or else its metadata.
+    Table {
+        has_whole_objects: bool,
+    },
+}
+
+impl Form {
+    /// The first form in JSON that the client accepts.
+    pub fn wanted(headers: &HeaderMap, query: &Query) -> Form {
+        let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default().split(',');
+        let forms = accepted.filter_map(|one| {
+            let parts: Vec<&str> = one.split(';').map(str::trim).collect();
+            match parts.iter().find_map(|part| part.strip_prefix("as=")) {
+                _ if parts.first() != Some(&answer::JSON) => None,
+                None => Some(Form::Whole),
+                Some(_) if !parts.contains(&"v=v1") => None,
+                Some("Table") => Some(Form::Table { has_whole_objects: query.text("includeObject") == "Object" }),
+                Some("PartialObjectMetadata" | "PartialObjectMetadataList") => Some(Form::Metadata),
+                Some(_) => None,
+            }
+        });
+        forms.into_iter().next().unwrap_or(Form::Whole)
+    }
+
+    /// The answer with one object.
+    pub fn answer(self, code: u16, kind: Kind, object: Object, now: Time) -> Answer {
+        let mut out = Vec::new();
+        self.write_one(&mut out, kind, object, now);
+        answer::whole(code, answer::JSON, out)
+    }
+
+    /// Writes one object. In a table it is the only row.
+    pub fn write_one(self, out: &mut Vec<u8>, kind: Kind, object: Object, now: Time) {
+        if !matches!(self, Form::Table { .. }) {
+            return self.write_item(out, object, now);
+        }
+        self.begin_list(out, kind, &json!({"resourceVersion": object.meta().resource_version}));
+        self.write_item(out, object, now);
+        out.extend(END_OF_LIST);
+    }
+
+    /// Writes what comes before the items of a list. Commas separate the items, and [`END_OF_LIST`] follows them.
+    pub fn begin_list(self, out: &mut Vec<u8>, kind: Kind, metadata: &Json) {
+        let list = match self {
+            Form::Whole => {
+                json!({"kind": format!("{kind}List"), "apiVersion": kind.api_version(), "metadata": metadata, "items": []})
+            }
+            Form::Metadata => {
+                json!({"kind": "PartialObjectMetadataList", "apiVersion": META, "metadata": metadata, "items": []})
+            }
+            Form::Table { .. } => {
+                json!({"kind": "Table", "apiVersion": META, "metadata": metadata, "columnDefinitions": columns(kind), "rows": []})
+            }
+        };
+        write(out, &list);
+        out.truncate(out.len() - END_OF_LIST.len());
+    }
+
+    /// Writes an item of a list.
+    pub fn write_item(self, out: &mut Vec<u8>, mut object: Object, now: Time) {
+        object.set_type();
+        match self {
+            Form::Whole => write(out, &object),
+            Form::Metadata => {
+                out.extend(br#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":"#);
+                write(out, object.meta());
+                out.push(b'}');
+            }
+            Form::Table { has_whole_objects } => {
+                out.extend(br#"{"cells":"#);
+                write(out, &minipod_columns::row(&object, Columns { wide: true, ..Columns::default() }, now));
+                out.extend(br#","object":"#);
+                if has_whole_objects { Form::Whole } else { Form::Metadata }.write_item(out, object, now);
+                out.push(b'}');
+            }
+        }
+    }
+}
+
+/// What comes after the items of a list.
+pub const END_OF_LIST: &[u8] = b"]}";
+
+/// The object of an entry of the cache, with all its fields.
+pub fn object_of(kind: Kind, entry: &Entry) -> Object {
+    // The fallback is never used, because the cache has decoded the same bytes.
+    Object::decode_inner(kind, &entry.inner).unwrap_or_else(|_| entry.object.clone())
+}
+
+/// Writes a value as JSON.
+pub fn write(out: &mut Vec<u8>, value: &impl serde::Serialize) {
+    // This cannot fail: a vector takes all bytes, and all maps of objects have strings as keys.
+    let _ = serde_json::to_writer(out, value);
+}
+
+fn columns(kind: Kind) -> Json {
+    let narrow = minipod_columns::titles(kind, Columns::default()).len();
+    let titles = minipod_columns::titles(kind, Columns { wide: true, ..Columns::default() }).into_iter().enumerate();
+    let column = |(position, title): (usize, String)| {
+        // kubectl puts the kind before the cells of the format `name`, and shows the priority 1 only with `-o wide`.
+        let (format, priority) = (if title == "NAME" { "name" } else { "" }, u8::from(position >= narrow));
+        let name = title[..1].to_owned() + &title[1..].to_ascii_lowercase();
+        json!({"name": name, "type": "string", "format": format, "description": "", "priority": priority})
+    };
+    titles.map(column).collect()
+}

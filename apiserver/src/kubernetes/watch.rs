@@ -1,0 +1,168 @@
+//! Watches objects. Each event is a line of JSON.
+//!
+//! A client of Kubernetes resumes a watch at the resourceVersion of the last object that it got. In minipod, all objects
+//! of one transaction have the same one, so the client may lack the rest of that transaction. A resumed watch therefore
+//! begins with the second event of that revision. The client may get an event twice, but misses none.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use minipod_proto::{
+    Kind,
+    v1::{WatchRequest, watch_event::Type},
+};
+use serde_json::json;
+
+use super::{
+    KubernetesApi, Request,
+    form::{Form, object_of, write},
+    read::PIECE_BYTES,
+    until_refused,
+};
+use crate::{
+    cache::{Cut, Delivery, Subscription},
+    error::ApiError,
+    registry::Registry,
+    rest::{Answer, Call, Failure, answer},
+};
+
+/// The annotation of the bookmark that follows the present objects.
+const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
+/// A watch ends after this time at the latest. Clients then resume it.
+const LONGEST: Duration = Duration::from_secs(24 * 3_600);
+
+impl KubernetesApi {
+    pub(super) async fn watch(&self, kind: Kind, call: Call, request: Request) -> Result<Answer, Failure> {
+        let query = &call.query;
+        let marks_initial_events = query.is_on("sendInitialEvents");
+        let resumed = query.number("resourceVersion")?.filter(|_| !marks_initial_events).unwrap_or(0);
+        let from = if resumed == 0 && !marks_initial_events && !query.text("sendInitialEvents").is_empty() {
+            self.registry.storage.revision().await.map_err(ApiError::from)?
+        } else {
+            resumed - i64::from(resumed > 1)
+        };
+        let after = |revision| WatchRequest {
+            kind: kind.name().into(),
+            namespace: call.namespace.clone(),
+            label_selector: query.text("labelSelector").into(),
+            field_selector: call.field_selector(),
+            revision,
+        };
+        let mut subscription = self.objects.subscribe(kind, &after(from)).await;
+        if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) {
+            // The history may begin exactly at the client's revision.
+            subscription = self.objects.subscribe(kind, &after(resumed)).await;
+        }
+        let subscription = match subscription {
+            // Clients expect this error as an event.
+            Err(error @ ApiError::Expired(_)) => {
+                return Ok(answer::whole(200, answer::JSON, error_event(&error.into())));
+            }
+            other => other?,
+        };
+        let seconds = query.number("timeoutSeconds")?.filter(|seconds| *seconds > 0);
+        let timeout = seconds.map_or(LONGEST, |seconds| Duration::from_secs(seconds.unsigned_abs()).min(LONGEST));
+        let (cache, refused) = (Arc::clone(&self.registry.cache), until_refused(&request));
+        let end = async move {
+            tokio::select! {
+                () = tokio::time::sleep(timeout) => None,
+                error = cache.until_left() => Some(error.into()),
+                refusal = refused => Some(refusal.into()),
+            }
+        };
+        let form = Form::wanted(request.headers(), query);
+        let watch = Watch {
+            registry: Arc::clone(&self.registry),
+            kind,
+            form,
+            subscription,
+            waiting: VecDeque::new(),
+            known_revision: (resumed > 0).then_some(resumed),
+            has_bookmarks: query.is_on("allowWatchBookmarks") && !matches!(form, Form::Table { .. }),
+            marks_initial_events,
+            end: end.boxed(),
+        };
+        let pieces = futures_util::stream::unfold(Some(watch), async |watch| {
+            let mut watch = watch?;
+            Some(match watch.next_piece().await {
+                Ok(piece) => (Ok(piece), Some(watch)),
+                Err(end) => (Ok(error_event(&end?)), None),
+            })
+        });
+        Ok(answer::streamed(answer::JSON, pieces))
+    }
+}
+
+/// An open watch.
+struct Watch {
+    registry: Arc<Registry>,
+    kind: Kind,
+    form: Form,
+    subscription: Subscription,
+    /// Events that have not been written yet.
+    waiting: VecDeque<Delivery>,
+    /// The revision whose first event the client has already; `None` after that event.
+    known_revision: Option<i64>,
+    has_bookmarks: bool,
+    /// Whether the next bookmark gets the annotation [`INITIAL_EVENTS_END`].
+    marks_initial_events: bool,
+    /// Ends the watch, with or without an error for the client.
+    end: BoxFuture<'static, Option<Failure>>,
+}
+
+impl Watch {
+    /// Waits for events, and returns their lines. An error is the end of the watch, see [`Watch::end`].
+    async fn next_piece(&mut self) -> Result<Bytes, Option<Failure>> {
+        let mut out = Vec::new();
+        while out.is_empty() {
+            // Both arms are cancel safe.
+            tokio::select! {
+                biased;
+                end = &mut self.end, if self.waiting.is_empty() => return Err(end),
+                next = self.subscription.next(), if self.waiting.is_empty() => match next {
+                    Ok(deliveries) => self.waiting = deliveries.into(),
+                    // A slow client resumes after a plain end, and need not list again.
+                    Err(Cut::Slow { .. }) => return Err(None),
+                    Err(cut) => return Err(Some(ApiError::from(cut).into())),
+                },
+                else => {}
+            }
+            while out.len() < PIECE_BYTES
+                && let Some(delivery) = self.waiting.pop_front()
+            {
+                self.write_event(&mut out, &delivery);
+            }
+        }
+        Ok(out.into())
+    }
+
+    fn write_event(&mut self, out: &mut Vec<u8>, delivery: &Delivery) {
+        let Some(entry) = &delivery.entry else { return self.write_bookmark(out, delivery.revision) };
+        if self.known_revision.take() == Some(entry.revision) {
+            return;
+        }
+        out.extend(format!(r#"{{"type":"{}","object":"#, delivery.kind.as_str_name()).as_bytes());
+        self.form.write_one(out, self.kind, object_of(self.kind, entry), self.registry.now());
+        out.extend(b"}\n");
+    }
+
+    fn write_bookmark(&mut self, out: &mut Vec<u8>, revision: i64) {
+        let mut metadata = json!({"resourceVersion": revision.to_string()});
+        if std::mem::take(&mut self.marks_initial_events) {
+            metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
+        }
+        let (kind, version) = match self.form {
+            _ if !self.has_bookmarks => return,
+            Form::Metadata => ("PartialObjectMetadata", "meta.k8s.io/v1"),
+            _ => (self.kind.name(), self.kind.api_version()),
+        };
+        let object = json!({"kind": kind, "apiVersion": version, "metadata": metadata});
+        write(out, &json!({"type": Type::Bookmark.as_str_name(), "object": object}));
+        out.push(b'\n');
+    }
+}
+
+fn error_event(failure: &Failure) -> Bytes {
+    format!("{}\n", json!({"type": "ERROR", "object": failure.status()})).into()
+}

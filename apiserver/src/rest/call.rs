@@ -1,0 +1,142 @@
+//! Reads from the method and the URL of a request what it wants to do to which objects.
+
+use minipod_proto::Kind;
+use percent_encoding::percent_decode_str;
+use tonic::codegen::http::{Method, Uri};
+
+use super::Query;
+
+/// The parts of objects that have a URL of their own.
+const SUBRESOURCES: [&str; 10] =
+    ["attach", "binding", "ephemeralcontainers", "eviction", "exec", "log", "portforward", "resize", "status", "token"];
+
+/// A request about objects.
+#[derive(Debug, Clone)]
+pub struct Call {
+    /// The verb as roles name it, such as `list`.
+    pub verb: &'static str,
+    /// The API group and its version, such as `v1` or `policy/v1`.
+    pub api_version: String,
+    /// The plural name, such as `pods`.
+    pub resource: String,
+    /// The part of the object, such as `log`; empty for the whole object.
+    pub subresource: &'static str,
+    /// Empty for all namespaces, and for objects without one.
+    pub namespace: String,
+    /// Empty if the call is not about one object.
+    pub name: String,
+    /// The parameters.
+    pub query: Query,
+}
+
+impl Call {
+    /// The call of a request; `None` if the request is not about objects.
+    #[must_use]
+    pub fn parse(method: &Method, uri: &Uri) -> Option<Call> {
+        let parts = uri.path().strip_prefix('/')?.trim_end_matches('/').split('/');
+        let parts: Vec<_> = parts.map(|part| percent_decode_str(part).decode_utf8().ok()).collect::<Option<_>>()?;
+        let parts: Vec<&str> = parts.iter().map(AsRef::as_ref).collect();
+        if parts.iter().any(|part| part.is_empty() || part.contains('/')) {
+            return None;
+        }
+        let (api_version, parts) = match parts.as_slice() {
+            ["api", version, rest @ ..] => ((*version).to_owned(), rest),
+            ["apis", group, version, rest @ ..] => (format!("{group}/{version}"), rest),
+            _ => return None,
+        };
+        let (namespace, parts) = match parts {
+            ["namespaces", _] | ["namespaces", _, "status"] => ("", parts),
+            ["namespaces", namespace, rest @ ..] => (*namespace, rest),
+            _ => ("", parts),
+        };
+        let (resource, name, subresource) = match *parts {
+            [resource] => (resource, "", ""),
+            [resource, name] => (resource, name, ""),
+            [resource, name, part] => (resource, name, SUBRESOURCES.into_iter().find(|known| *known == part)?),
+            _ => return None,
+        };
+        let query = Query::parse(uri.query().unwrap_or_default());
+        let verb = match (method.as_str(), name.is_empty()) {
+            // A WebSocket begins with GET, but the right to read must not be enough to run programs.
+            ("GET", _) if is_stream(subresource) => "create",
+            ("GET", _) if query.is_on("watch") && subresource.is_empty() => "watch",
+            ("GET", true) => "list",
+            ("GET", false) => "get",
+            ("POST", _) => "create",
+            ("PUT", _) => "update",
+            ("PATCH", _) => "patch",
+            ("DELETE", true) => "deletecollection",
+            ("DELETE", false) => "delete",
+            _ => return None,
+        };
+        let [resource, namespace, name] = [resource, namespace, name].map(str::to_owned);
+        Some(Call { verb, api_version, resource, subresource, namespace, name, query })
+    }
+
+    /// The API group; empty for Kubernetes' core.
+    #[must_use]
+    pub fn group(&self) -> &str {
+        self.api_version.split_once('/').map_or("", |(group, _)| group)
+    }
+
+    /// The kind of the objects; `None` if minipod stores no such objects.
+    #[must_use]
+    pub fn kind(&self) -> Option<Kind> {
+        Kind::ALL.into_iter().find(|kind| kind.plural() == self.resource && kind.api_version() == self.api_version)
+    }
+
+    /// The field selector of a list or a watch. A name in the path is part of it.
+    #[must_use]
+    pub fn field_selector(&self) -> String {
+        let name = self.name.replace('\\', "\\\\").replace(',', "\\,").replace('=', "\\=");
+        match (name.as_str(), self.query.text("fieldSelector")) {
+            ("", given) => given.to_owned(),
+            (name, "") => format!("metadata.name={name}"),
+            (name, given) => format!("metadata.name={name},{given}"),
+        }
+    }
+
+    /// Whether the call can last as long as its caller likes.
+    #[must_use]
+    pub fn is_long(&self) -> bool {
+        self.verb == "watch" || self.subresource == "log" || is_stream(self.subresource)
+    }
+}
+
+/// Whether requests for this part of a pod switch to WebSocket or SPDY.
+fn is_stream(subresource: &str) -> bool {
+    matches!(subresource, "exec" | "attach" | "portforward")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_are_read_from_method_and_url() {
+        for (request, want) in [
+            ("GET /api/v1/pods", "list v1 pods/ in  "),
+            ("GET /api/v1/namespaces/a/pods/?watch=1", "watch v1 pods/ in a "),
+            ("GET /api/v1/namespaces/a/pods?watch=False", "list v1 pods/ in a "),
+            ("GET /api/v1/namespaces/a", "get v1 namespaces/ in  a"),
+            ("PUT /api/v1/namespaces/a/status", "update v1 namespaces/status in  a"),
+            ("GET /api/v1/namespaces/a/pods/b/log?watch=1", "get v1 pods/log in a b"),
+            ("GET /api/v1/namespaces/a/pods/b/exec", "create v1 pods/exec in a b"),
+            ("DELETE /apis/policy/v1/namespaces/a/budgets", "deletecollection policy/v1 budgets/ in a "),
+            ("PATCH /apis/rbac/v1/roles/system%3Anode", "patch rbac/v1 roles/ in  system:node"),
+            ("GET /api/v1/namespaces/a%2Fb/pods", ""),
+            ("GET /api/v1/namespaces//pods", ""),
+            ("GET /api/v1/namespaces/a/pods/b/other", ""),
+            ("GET /api/v1/pods/%ff", ""),
+            ("GET /apis/policy/v1", ""),
+            ("TRACE /api/v1/pods", ""),
+        ] {
+            let (method, uri) = request.split_once(' ').expect("two words");
+            let call = Call::parse(&method.parse().expect("a method"), &uri.parse().expect("a URL"));
+            let shown = call.map(|Call { verb, api_version, resource, subresource, namespace, name, .. }| {
+                format!("{verb} {api_version} {resource}/{subresource} in {namespace} {name}")
+            });
+            assert_eq!(shown.unwrap_or_default(), want, "{request}");
+        }
+    }
+}

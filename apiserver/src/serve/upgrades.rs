@@ -1,0 +1,40 @@
+//! Serves the connections of clients that have not asked for HTTP/2, so that `kubectl exec` can switch its connection to
+//! WebSocket or SPDY.
+
+use std::{convert::Infallible, time::Duration};
+
+use hyper::body::Incoming;
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+    server::conn::auto::Builder,
+    service::TowerToHyperService,
+};
+use tonic::{body::Body, codegen::http::Request, transport::server::Connected};
+use tower::{Service, ServiceExt};
+
+use crate::{auth::door::Connection, kubernetes::MayUpgrade, rest::Answer};
+
+/// The server closes a connection on which no request has come for this time. It is longer than the 90 s for which
+/// Kubernetes' clients keep an idle connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Answers the requests of one connection, until it ends or switches to another protocol.
+pub async fn serve<S>(connection: Connection, api: S)
+where
+    S: Service<Request<Body>, Response = Answer, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send,
+{
+    let peer = connection.connect_info();
+    let api = api.map_request(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(peer.clone());
+        request.extensions_mut().insert(MayUpgrade);
+        request.map(Body::new)
+    });
+    let mut server = Builder::new(TokioExecutor::new());
+    server.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    if let Err(error) =
+        server.serve_connection_with_upgrades(TokioIo::new(connection), TowerToHyperService::new(api)).await
+    {
+        tracing::debug!(%error, "a connection has broken");
+    }
+}

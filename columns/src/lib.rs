@@ -1,0 +1,262 @@
+//! The columns and cells of the table for each kind of object. `minictl get` prints these tables, and the API server
+//! sends them to kubectl.
+#![forbid(unsafe_code)]
+
+pub mod age;
+mod documents;
+pub mod pod_status;
+
+use minipod_proto::selector::LabelSelector;
+use minipod_proto::v1::{
+    Event, IntOrString, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, Time, object,
+};
+use minipod_proto::{Kind, Resource, claims};
+
+use pod_status::summary;
+
+/// The optional columns of a table.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Columns<'a> {
+    /// Whether the first column is NAMESPACE.
+    pub namespace: bool,
+    /// Whether to add the columns of `-o wide`.
+    pub wide: bool,
+    /// Labels that get a column for their values.
+    pub keys: &'a [String],
+    /// Whether the last column is LABELS.
+    pub labels: bool,
+}
+
+/// The titles of the columns for objects of a kind.
+#[must_use]
+pub fn titles(kind: Kind, columns: Columns<'_>) -> Vec<String> {
+    let mut header: Vec<&str> = Vec::new();
+    if columns.namespace && kind.namespaced() {
+        header.push("NAMESPACE");
+    }
+    let (narrow, wide): (&[&str], &[&str]) = match kind {
+        Kind::Pod => {
+            (&["NAME", "READY", "STATUS", "RESTARTS", "AGE"], &["IP", "NODE", "NOMINATED NODE", "READINESS GATES"])
+        }
+        Kind::Node => (
+            &["NAME", "STATUS", "AGE", "VERSION"],
+            &["INTERNAL-IP", "POD-CIDR", "CPU", "MEMORY", "OS-IMAGE", "KERNEL-VERSION"],
+        ),
+        Kind::Namespace => (&["NAME", "STATUS", "AGE"], &[]),
+        Kind::Event => (&["LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE"], &["SOURCE", "COUNT", "NAME"]),
+        Kind::ConfigMap => (&["NAME", "DATA", "AGE"], &[]),
+        Kind::Secret => (&["NAME", "TYPE", "DATA", "AGE"], &[]),
+        Kind::PriorityClass => (&["NAME", "VALUE", "GLOBAL-DEFAULT", "AGE", "PREEMPTIONPOLICY"], &[]),
+        Kind::PodDisruptionBudget => (
+            &["NAME", "MIN AVAILABLE", "MAX UNAVAILABLE", "ALLOWED DISRUPTIONS", "AGE"],
+            &["HEALTHY", "DESIRED", "EXPECTED", "SELECTOR"],
+        ),
+        Kind::PersistentVolumeClaim => (&["NAME", "STATUS", "NODE", "CAPACITY", "ACCESS MODES", "AGE"], &[]),
+        Kind::ServiceAccount => (&["NAME", "SECRETS", "AGE"], &[]),
+        Kind::RoleBinding | Kind::ClusterRoleBinding => {
+            (&["NAME", "ROLE", "AGE"], &["USERS", "GROUPS", "SERVICEACCOUNTS"])
+        }
+        Kind::Lease => (&["NAME", "HOLDER", "AGE"], &[]),
+        Kind::Role | Kind::ClusterRole => (&["NAME", "CREATED AT"], &[]),
+    };
+    header.extend(narrow);
+    if columns.wide {
+        header.extend(wide);
+    }
+    let keys: Vec<String> = columns.keys.iter().map(|key| title(key)).collect();
+    header.extend(keys.iter().map(String::as_str));
+    if columns.labels {
+        header.push("LABELS");
+    }
+    header.into_iter().map(str::to_owned).collect()
+}
+
+/// The cells of an object's row, in the order of [`titles`].
+#[must_use]
+pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
+    let meta = object.meta();
+    let mut cells = Vec::new();
+    if columns.namespace && object.kind_of().is_some_and(Kind::namespaced) {
+        cells.push(meta.namespace.clone());
+    }
+    let name = meta.name.clone();
+    let old = age::since(meta.creation_timestamp, now);
+    let wide = match &object.kind {
+        Some(object::Kind::Pod(pod)) => {
+            cells.extend(pod_cells(pod, now));
+            let status = pod.status();
+            let nodes = [&status.pod_ip, &pod.spec().node_name, &status.nominated_node_name];
+            nodes.into_iter().map(|text| or_none(text)).chain([gates(pod)]).collect()
+        }
+        Some(object::Kind::Node(node)) => {
+            cells.extend([name, node_status(node), old, or_none(&node_info(node, |info| &info.kubelet_version))]);
+            node_wide(node)
+        }
+        Some(object::Kind::Namespace(namespace)) => {
+            let phase = namespace.status.as_ref().map(|status| status.phase.clone()).filter(|phase| !phase.is_empty());
+            cells.extend([name, phase.unwrap_or_else(|| "Active".to_owned()), old]);
+            Vec::new()
+        }
+        Some(object::Kind::Event(event)) => {
+            cells.extend(event_cells(event, now));
+            vec![event_source(event), event.count.max(1).to_string(), name]
+        }
+        Some(object::Kind::ConfigMap(map)) => {
+            cells.extend([name, (map.data.len() + map.binary_data.len()).to_string(), old]);
+            Vec::new()
+        }
+        Some(object::Kind::Secret(secret)) => {
+            cells.extend([name, secret.r#type.clone(), secret.data.len().to_string(), old]);
+            Vec::new()
+        }
+        Some(object::Kind::PriorityClass(class)) => {
+            let policy = Some(class.preemption_policy.clone()).filter(|policy| !policy.is_empty());
+            let policy = policy.unwrap_or_else(|| "PreemptLowerPriority".to_owned());
+            cells.extend([name, class.value.to_string(), class.global_default.to_string(), old, policy]);
+            Vec::new()
+        }
+        Some(object::Kind::PodDisruptionBudget(budget)) => {
+            let amount = |amount: &Option<IntOrString>| amount.as_ref().map_or("N/A".to_owned(), ToString::to_string);
+            let (spec, status) = (budget.spec(), budget.status.clone().unwrap_or_default());
+            let (least, most) = (amount(&spec.min_available), amount(&spec.max_unavailable));
+            cells.extend([name, least, most, status.disruptions_allowed.to_string(), old]);
+            let counts = [status.current_healthy, status.desired_healthy, status.expected_pods];
+            counts.iter().map(ToString::to_string).chain([budget_selector(budget)]).collect()
+        }
+        Some(object::Kind::PersistentVolumeClaim(claim)) => {
+            let modes = claim.spec.iter().flat_map(|spec| &spec.access_modes).map(|mode| short_mode(mode));
+            let (node, size) = (claim.node().unwrap_or_default(), claims::size(claim).unwrap_or_default());
+            let modes = modes.collect::<Vec<_>>().join(",");
+            cells.extend([name, claim_status(claim), or_none(node), size.to_owned(), modes, old]);
+            Vec::new()
+        }
+        Some(object::Kind::Document(document)) => {
+            let (narrow, wide) = documents::cells(document, old);
+            cells.push(name);
+            cells.extend(narrow);
+            wide
+        }
+        None => Vec::new(),
+    };
+    if columns.wide {
+        cells.extend(wide);
+    }
+    cells.extend(columns.keys.iter().map(|key| meta.labels.get(key).cloned().unwrap_or_default()));
+    if columns.labels {
+        let labels: Vec<String> = meta.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        cells.push(or_none(&labels.join(",")));
+    }
+    cells
+}
+
+/// The title of a label's column: NAME for `app.kubernetes.io/name`.
+fn title(key: &str) -> String {
+    key.rsplit('/').next().unwrap_or(key).to_uppercase()
+}
+
+/// Number of a pod's readiness gates that are true, of all: `1/2`.
+fn gates(pod: &Pod) -> String {
+    let gates = &pod.spec().readiness_gates;
+    let open = gates.iter().filter(|gate| pod.condition_true(&gate.condition_type)).count();
+    if gates.is_empty() { "<none>".to_owned() } else { format!("{open}/{}", gates.len()) }
+}
+
+fn pod_cells(pod: &Pod, now: Time) -> [String; 5] {
+    let summary = summary(pod);
+    [
+        pod.name().to_owned(),
+        format!("{}/{}", summary.ready, summary.total),
+        summary.status.clone(),
+        summary.restarts_text(now),
+        age::since(pod.meta().creation_timestamp, now),
+    ]
+}
+
+/// `Ready`, `NotReady` (also if the node no longer answers), or `Unknown` if the node has never reported its state. A
+/// cordoned node also has `SchedulingDisabled`.
+#[must_use]
+pub fn node_status(node: &Node) -> String {
+    let ready = match node.condition("Ready").map(|condition| condition.status.as_str()) {
+        Some("True") => "Ready",
+        Some(_) => "NotReady",
+        None => "Unknown",
+    };
+    if node.spec().unschedulable { format!("{ready},SchedulingDisabled") } else { ready.to_owned() }
+}
+
+fn node_info(node: &Node, field: impl Fn(&minipod_proto::v1::NodeSystemInfo) -> &String) -> String {
+    node.status().node_info.as_ref().map(|info| field(info).clone()).unwrap_or_default()
+}
+
+fn node_wide(node: &Node) -> Vec<String> {
+    let allocatable = |resource: &str| or_none(node.status().allocatable.get(resource).map_or("", String::as_str));
+    vec![
+        or_none(node.address("InternalIP").unwrap_or_default()),
+        or_none(&node.spec().pod_cidr),
+        allocatable("cpu"),
+        allocatable("memory"),
+        or_none(&node_info(node, |info| &info.os_image)),
+        or_none(&node_info(node, |info| &info.kernel_version)),
+    ]
+}
+
+/// When an event was last seen.
+#[must_use]
+pub fn last_seen(event: &Event) -> Option<Time> {
+    let series = event.series.as_ref().and_then(|series| series.last_observed_time);
+    let micro = |time: minipod_proto::v1::MicroTime| Time { seconds: time.seconds, nanos: time.nanos };
+    let times = [series.map(micro), event.last_timestamp, event.event_time.map(micro), event.first_timestamp];
+    times.into_iter().flatten().next().or(event.meta().creation_timestamp)
+}
+
+/// The component that has reported an event, and its host.
+#[must_use]
+pub fn event_source(event: &Event) -> String {
+    let source = event.source.clone().unwrap_or_default();
+    let component = if source.component.is_empty() { event.reporting_component.clone() } else { source.component };
+    if source.host.is_empty() { component } else { format!("{component}, {}", source.host) }
+}
+
+fn event_cells(event: &Event, now: Time) -> [String; 5] {
+    let about = event.involved_object.clone().unwrap_or_default();
+    [
+        age::since(last_seen(event), now),
+        event.r#type.clone(),
+        event.reason.clone(),
+        format!("{}/{}", about.kind.to_ascii_lowercase(), about.name),
+        event.message.trim_end().to_owned(),
+    ]
+}
+
+/// `Pending`, `Bound`, or `Terminating` while pods still use the claim or its data is being removed.
+#[must_use]
+pub fn claim_status(claim: &PersistentVolumeClaim) -> String {
+    if claim.meta().deletion_timestamp.is_some() {
+        return "Terminating".to_owned();
+    }
+    claim.status.as_ref().map(|status| status.phase.clone()).unwrap_or_default()
+}
+
+/// kubectl's abbreviation of an access mode.
+fn short_mode(mode: &str) -> &str {
+    match mode {
+        claims::ONE_NODE => "RWO",
+        claims::ONE_POD => "RWOP",
+        other => other,
+    }
+}
+
+/// The label selector for the pods of a budget.
+#[must_use]
+pub fn budget_selector(budget: &PodDisruptionBudget) -> String {
+    match budget.spec().selector.as_ref().map(LabelSelector::from_message) {
+        None => "<none>".to_owned(),
+        Some(Ok(all)) if all.is_everything() => "<all>".to_owned(),
+        Some(Ok(selector)) => selector.to_string(),
+        Some(Err(error)) => error.to_string(),
+    }
+}
+
+fn or_none(text: &str) -> String {
+    if text.is_empty() { "<none>".to_owned() } else { text.to_owned() }
+}

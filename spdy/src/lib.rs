@@ -1,0 +1,260 @@
+//! The server's side of SPDY/3.1, without I/O. `kubectl port-forward` speaks it, and so does `kubectl exec` before
+//! version 1.30. No crate for servers exists.
+//!
+//! A connection has many streams, which the client opens. Kubernetes' clients use no flow control, so this crate has
+//! none. The format is that of "SPDY Protocol - Draft 3.1" (chromium.org/spdy), and so is `dictionary.bin`.
+#![forbid(unsafe_code)]
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use flate2::{Decompress, FlushDecompress};
+
+/// Headers are compressed with zlib, and with this text as the data that came before.
+const DICTIONARY: &[u8] = include_bytes!("dictionary.bin");
+/// The beginning of a zlib stream with this dictionary: two bytes of flags, and the dictionary's checksum.
+const ZLIB_HEAD: [u8; 6] = [0x78, 0xbb, 0xe3, 0xc6, 0xa7, 0xc2];
+/// Each frame begins with this many bytes. The last three are the length of the rest.
+const HEAD_BYTES: usize = 8;
+/// Maximum size of a frame from the client. kubectl sends at most 32 KiB.
+const MAX_FRAME_BYTES: usize = 1 << 20;
+/// Maximum size of a stream's headers. kubectl sends less than 100 bytes.
+const MAX_HEADER_BYTES: usize = 16 << 10;
+/// The first two bytes of a control frame: a bit that is set, and the version.
+const CONTROL: u16 = 0x8003;
+/// The flag of the last frame that one side sends on a stream.
+const FIN: u8 = 1;
+
+const SYN_STREAM: u16 = 1;
+const SYN_REPLY: u16 = 2;
+const RST_STREAM: u16 = 3;
+const PING: u16 = 6;
+const HEADERS: u16 = 8;
+
+/// A frame from the client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Frame {
+    /// The client opens the stream with this id and these headers. It waits for [`Encoder::reply`].
+    Open(u32, Headers),
+    /// Data of a stream.
+    Data {
+        /// The id of the stream.
+        stream: u32,
+        /// The data, perhaps none.
+        bytes: Bytes,
+        /// Whether the client sends nothing more on this stream.
+        is_last: bool,
+    },
+    /// The client ends both directions of the stream with this id.
+    Reset(u32),
+    /// The client wants this number back, see [`ping`].
+    Ping(u32),
+}
+
+/// The names and values of a stream's headers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Headers(Vec<(String, String)>);
+
+impl Headers {
+    /// The value of a header; empty if there is none.
+    #[must_use]
+    pub fn get(&self, name: &str) -> &str {
+        self.0.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map_or("", |(_, value)| value)
+    }
+}
+
+/// The client has broken the protocol. The connection cannot go on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("SPDY: {0}")]
+pub struct Broken(&'static str);
+
+const SHORT: Broken = Broken("a frame is too short");
+
+/// Finds the frames in the bytes from a client.
+#[derive(Default)]
+pub struct Decoder {
+    buffer: BytesMut,
+    /// The headers of all streams are one compressed stream. `None` before the first headers.
+    inflater: Option<Decompress>,
+}
+
+impl Decoder {
+    /// Adds bytes from the client.
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// The next frame; `None` if more bytes are needed. Frames that a server may ignore are skipped.
+    ///
+    /// # Errors
+    /// When the bytes are no SPDY, or exceed a limit.
+    pub fn next_frame(&mut self) -> Result<Option<Frame>, Broken> {
+        while let Some(mut head) = self.buffer.get(..HEAD_BYTES) {
+            let (first, flags, length) = (head.get_u32(), head.get_u8(), head.get_uint(3) as usize);
+            if length > MAX_FRAME_BYTES {
+                return Err(Broken("a frame is larger than 1 MiB"));
+            }
+            if self.buffer.len() < HEAD_BYTES + length {
+                break;
+            }
+            let mut rest = self.buffer.split_to(HEAD_BYTES + length).freeze().slice(HEAD_BYTES..);
+            let (version, kind) = ((first >> 16) as u16, first as u16);
+            if version & 0x8000 == 0 {
+                return Ok(Some(Frame::Data { stream: first, bytes: rest, is_last: flags & FIN != 0 }));
+            }
+            if version != CONTROL {
+                return Err(Broken("the version is not 3"));
+            }
+            let number = rest.try_get_u32().map_err(|_| SHORT)?;
+            match kind {
+                // An associated stream and a priority come before the headers.
+                SYN_STREAM => return Ok(Some(Frame::Open(number, self.headers(rest.get(6..).ok_or(SHORT)?)?))),
+                RST_STREAM => return Ok(Some(Frame::Reset(number))),
+                PING => return Ok(Some(Frame::Ping(number))),
+                // Later headers may refer to these, so they pass through the inflater.
+                SYN_REPLY | HEADERS => drop(self.headers(&rest)?),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    fn headers(&mut self, mut compressed: &[u8]) -> Result<Headers, Broken> {
+        let inflater = match &mut self.inflater {
+            Some(inflater) => inflater,
+            None => {
+                compressed = compressed.get(ZLIB_HEAD.len()..).ok_or(SHORT)?;
+                // flate2 takes no dictionary without a C library. Inflating the dictionary first has the same effect.
+                let inflater = self.inflater.insert(Decompress::new(false));
+                inflate(inflater, &uncompressed_block(DICTIONARY))?;
+                inflater
+            }
+        };
+        let plain = inflate(inflater, compressed)?;
+        let mut plain = plain.as_slice();
+        let count = plain.try_get_u32().map_err(|_| SHORT)?;
+        let mut text = || {
+            let length = plain.try_get_u32().map_err(|_| SHORT)? as usize;
+            Ok(String::from_utf8_lossy(plain.split_off(..length).ok_or(SHORT)?).into_owned())
+        };
+        (0..count).map(|_| Ok((text()?, text()?))).collect::<Result<_, _>>().map(Headers)
+    }
+}
+
+fn inflate(inflater: &mut Decompress, compressed: &[u8]) -> Result<Vec<u8>, Broken> {
+    let mut plain = Vec::with_capacity(MAX_HEADER_BYTES);
+    let inflated = inflater.decompress_vec(compressed, &mut plain, FlushDecompress::Sync);
+    inflated.map_err(|_| Broken("headers cannot be decompressed"))?;
+    if plain.len() < MAX_HEADER_BYTES { Ok(plain) } else { Err(Broken("headers are larger than 16 KiB")) }
+}
+
+/// A block of a deflate stream that has these bytes as they are (RFC 1951, section 3.2.4).
+fn uncompressed_block(bytes: &[u8]) -> Vec<u8> {
+    let length = bytes.len() as u16;
+    [&[0][..], &length.to_le_bytes(), &(!length).to_le_bytes(), bytes].concat()
+}
+
+/// Makes the frames that depend on earlier ones. They must be sent in the order in which they are made.
+#[derive(Default)]
+pub struct Encoder {
+    has_sent_headers: bool,
+}
+
+impl Encoder {
+    /// The frame that accepts a stream. It has no headers.
+    pub fn reply(&mut self, stream: u32) -> Bytes {
+        let head = if std::mem::replace(&mut self.has_sent_headers, true) { &[][..] } else { &ZLIB_HEAD };
+        // An empty block makes the client's inflater hand out what came before it.
+        let (no_headers, flush) = (uncompressed_block(&[0; 4]), uncompressed_block(&[]));
+        control(SYN_REPLY, &[&stream.to_be_bytes(), head, &no_headers, &flush].concat())
+    }
+}
+
+/// A frame with data, which must be less than 16 MiB. `is_last`: the server sends nothing more on this stream.
+#[must_use]
+pub fn data(stream: u32, bytes: &[u8], is_last: bool) -> Bytes {
+    frame(stream, if is_last { FIN } else { 0 }, bytes)
+}
+
+/// The answer to a client's ping if `number` is odd, and else a ping of the server.
+#[must_use]
+pub fn ping(number: u32) -> Bytes {
+    control(PING, &number.to_be_bytes())
+}
+
+fn control(kind: u16, rest: &[u8]) -> Bytes {
+    frame(u32::from(CONTROL) << 16 | u32::from(kind), 0, rest)
+}
+
+fn frame(first: u32, flags: u8, rest: &[u8]) -> Bytes {
+    let mut frame = Vec::with_capacity(HEAD_BYTES + rest.len());
+    frame.put_u32(first);
+    frame.put_u8(flags);
+    frame.put_uint(rest.len() as u64, 3);
+    frame.put_slice(rest);
+    frame.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two blocks of headers, as zlib compresses them with the dictionary: `streamtype: error` and `port: 80`, and then
+    /// `streamtype: data` and `port: 80`.
+    const COMPRESSED: [&[u8]; 2] = [
+        &[
+            120, 187, 227, 198, 167, 194, 2, 229, 14, 112, 58, 43, 41, 74, 77, 204, 133, 22, 37, 172, 169, 160, 128,
+            134, 20, 203, 69, 160, 36, 204, 100, 97, 0, 0, 0, 0, 255, 255,
+        ],
+        &[194, 170, 16, 84, 230, 36, 162, 170, 3, 0, 0, 0, 255, 255],
+    ];
+
+    fn open(stream: u32, compressed: &[u8]) -> Bytes {
+        control(SYN_STREAM, &[&stream.to_be_bytes()[..], &[0; 6], compressed].concat())
+    }
+
+    fn conversation() -> Vec<u8> {
+        let (settings, reset) = (control(4, &[0; 4]), control(RST_STREAM, &[0, 0, 0, 3, 0, 0, 0, 5]));
+        [open(1, COMPRESSED[0]), settings, open(3, COMPRESSED[1]), data(3, b"text", true), ping(7), reset].concat()
+    }
+
+    fn decode(bytes: &[u8], mut piece: impl FnMut() -> usize) -> Result<Vec<Frame>, Broken> {
+        let (mut decoder, mut frames, mut rest) = (Decoder::default(), Vec::new(), bytes);
+        while let Some(some) = rest.split_off(..piece().min(rest.len())).filter(|some| !some.is_empty()) {
+            decoder.push(some);
+            while let Some(frame) = decoder.next_frame()? {
+                frames.push(frame);
+            }
+        }
+        Ok(frames)
+    }
+
+    #[test]
+    fn frames_are_found_however_the_bytes_arrive() {
+        let headers = |kind: &str| Headers(vec![("streamtype".into(), kind.into()), ("port".into(), "80".into())]);
+        let text = Frame::Data { stream: 3, bytes: "text".into(), is_last: true };
+        let want =
+            [Frame::Open(1, headers("error")), Frame::Open(3, headers("data")), text, Frame::Ping(7), Frame::Reset(3)];
+        let mut random = fastrand::Rng::with_seed(21);
+        for _ in 0..100 {
+            assert_eq!(decode(&conversation(), || random.usize(1..40)).as_deref(), Ok(&want[..]));
+        }
+    }
+
+    #[test]
+    fn changed_bytes_give_frames_or_an_error() {
+        let mut random = fastrand::Rng::with_seed(21);
+        let outcomes = (0..2_000).map(|_| {
+            let mut bytes = conversation();
+            let at = random.usize(..bytes.len());
+            bytes[at] = random.u8(..);
+            decode(&bytes, || 1_000)
+        });
+        assert!((200..1_800).contains(&outcomes.filter(Result::is_err).count()));
+    }
+
+    #[test]
+    fn limits_hold() {
+        let many = [&ZLIB_HEAD[..], &uncompressed_block(&[0; MAX_HEADER_BYTES + 1])].concat();
+        assert_eq!(decode(&open(1, &many), || usize::MAX), Err(Broken("headers are larger than 16 KiB")));
+        assert_eq!(decode(&[0, 0, 0, 1, 0, 0xff, 0, 0], || 8), Err(Broken("a frame is larger than 1 MiB")));
+    }
+}

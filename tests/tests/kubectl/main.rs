@@ -1,0 +1,105 @@
+//! Runs real clients of Kubernetes against a real cluster: kubectl, and Python's library.
+//!
+//! `cargo xtask test` uses Debian's kubectl 1.20. `cargo xtask judge` names the directory of newer programs in the
+//! variable `MINIPOD_JUDGES`.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use minipod_tests::cluster::{Cluster, bin_dir, text};
+use minipod_tests::port::free_port;
+
+/// The page whose commands must work as they stand.
+const PAGE: &str = include_str!("../../../docs/kubectl.md");
+
+/// A shell with kubectl and the administrator's login.
+struct Shell {
+    cluster: Cluster,
+    home: tempfile::TempDir,
+    ports: [u16; 2],
+}
+
+fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the repository")
+}
+
+/// The directory with kubectl.
+fn clients() -> PathBuf {
+    let dir = std::env::var_os("MINIPOD_JUDGES").map_or_else(|| bin_dir().join("../../kubectl/usr/bin"), PathBuf::from);
+    assert!(dir.join("kubectl").exists(), "{} lacks kubectl: run `cargo xtask images`", dir.display());
+    dir
+}
+
+impl Shell {
+    async fn start() -> Shell {
+        let (cluster, home) =
+            (Cluster::start(&[("a", "1Gi"), ("b", "1Gi")]).await, tempfile::tempdir().expect("a directory"));
+        for (name, target) in [("deploy", "deploy"), ("files", "tests/tests/kubectl")] {
+            std::os::unix::fs::symlink(repository().join(target), home.path().join(name)).expect("a link");
+        }
+        Shell { cluster, home, ports: [free_port(), free_port()] }
+    }
+
+    /// Runs a script, and returns whether it has succeeded, and its output with single blanks between the words.
+    fn run(&self, script: &str) -> (bool, String) {
+        let path = std::env::var("PATH").expect("a path");
+        let mut shell = Command::new("timeout");
+        shell.args(["60", "bash", "-o", "pipefail", "-c", &format!("exec 2>&1; {script}")]).current_dir(&self.home);
+        shell
+            .env("PATH", format!("{}:{}:{path}", clients().display(), bin_dir().display()))
+            .env("HOME", self.home.path());
+        shell.env("KUBECONFIG", self.cluster.local.admin_kubeconfig().expect("a login"));
+        shell.env("MINIPOD_SERVER", self.cluster.local.server());
+        shell.env("PORT", self.ports[0].to_string()).env("OTHER_PORT", self.ports[1].to_string());
+        let output = shell.stdin(Stdio::null()).output().expect("run bash");
+        (output.status.success(), text(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" "))
+    }
+
+    /// Runs the commands of a story. `$` begins a command that must succeed, and `!` one that must fail. Its output must
+    /// contain the lines that follow, in their order. A line that begins with `#` is a comment.
+    fn play(self, story: &str) {
+        let lines: Vec<&str> = story.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+        let mut wrong = Vec::new();
+        for step in lines.chunk_by(|_, next| !next.starts_with(['$', '!'])) {
+            let (sign, script) = step[0].split_at(1);
+            let start = std::time::Instant::now();
+            let (has_succeeded, output) = self.run(script);
+            eprintln!("{:.1?}{script}", start.elapsed());
+            let rest = step[1..].iter().try_fold(output.as_str(), |rest, wanted| Some(rest.split_once(wanted)?.1));
+            if has_succeeded != (sign == "$") || rest.is_none() {
+                wrong.push(format!("{}\n  succeeded: {has_succeeded}, output: {output:.1500}", step.join("\n")));
+            }
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+        self.cluster.local.stop().expect("taken down");
+    }
+}
+
+#[tokio::test]
+async fn kubectl_works_with_objects() {
+    Shell::start().await.play(include_str!("objects.txt"));
+}
+
+#[tokio::test]
+async fn kubectl_works_with_running_pods() {
+    Shell::start().await.play(include_str!("pods.txt"));
+}
+
+#[tokio::test]
+async fn the_commands_of_the_page_work() {
+    let commands = PAGE.lines().filter(|line| line.starts_with("kubectl ")).map(|line| format!("$ {line}\n"));
+    let story: String = commands.collect();
+    assert!(story.lines().count() > 5, "{story}");
+    Shell::start().await.play(&story);
+}
+
+#[tokio::test]
+async fn the_library_for_python_works() {
+    Shell::start().await.play("$ /usr/bin/python3 files/client.py\nall is well");
+}
+
+#[tokio::test]
+#[ignore = "needs the programs that `cargo xtask judge` installs"]
+async fn new_clients_work() {
+    Shell::start().await.play(include_str!("new.txt"));
+}
