@@ -9,8 +9,8 @@ use libmimalloc_sys::{mi_free, mi_is_in_heap_region, mi_malloc_aligned};
 /// The largest block that comes from mimalloc. Larger ones stay with glibc, which can grow them in place.
 const SMALL_BYTES: usize = 1_024;
 
-/// Whether small blocks come from mimalloc. It is never cleared. A thread that gets a block of mimalloc from another one
-/// has synchronized with that thread, so it sees the flag too.
+/// Whether small blocks come from mimalloc. It is never cleared. A thread that gets a block of mimalloc from another
+/// one has synchronized with that thread, so it sees the flag too.
 static HAS_MANY_OBJECTS: AtomicBool = AtomicBool::new(false);
 
 /// Makes [`Allocator`] take small blocks from mimalloc from now on. That costs about 3 MB.
@@ -62,7 +62,8 @@ unsafe impl GlobalAlloc for Allocator {
             // SAFETY: the block is glibc's, and the caller guarantees the rest.
             return unsafe { System.realloc(block, layout, new_size) };
         }
-        // SAFETY: the caller guarantees that the new size is valid for the alignment. Both blocks have the copied bytes.
+        // SAFETY: the caller guarantees that the new size is valid for the alignment. Both blocks have the copied
+        // bytes.
         unsafe {
             let new = self.alloc(Layout::from_size_align_unchecked(new_size, layout.align()));
             if !new.is_null() {
@@ -74,15 +75,15 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Returns glibc's free memory to the kernel; see malloc_trim(3). Meanwhile other threads may have to wait when they allocate
-/// memory: some milliseconds for each hundred megabytes.
+/// Returns glibc's free memory to the kernel; see malloc_trim(3). Meanwhile other threads may have to wait when they
+/// allocate memory: some milliseconds for each hundred megabytes.
 pub fn release_unused() {
     // SAFETY: takes no pointer, and may be called by any thread at any time.
     unsafe { libc::malloc_trim(0) };
 }
 
-/// Limits glibc's allocator to two arenas. The default is eight for each processor, and in a process with many short-lived
-/// threads their half-used memory adds up. Call this before the process starts its first thread.
+/// Limits glibc's allocator to two arenas. The default is eight for each processor, and in a process with many
+/// short-lived threads their half-used memory adds up. Call this before the process starts its first thread.
 pub fn limit_arenas() {
     // SAFETY: takes only numbers; if the allocator refuses, nothing changes.
     unsafe { libc::mallopt(libc::M_ARENA_MAX, 2) };

@@ -16,7 +16,8 @@ use crate::{
 /// Maximum number of objects of a collection that are deleted at the same time.
 const DELETIONS_AT_ONCE: usize = 64;
 
-/// Kubernetes' `DeleteOptions`. `propagationPolicy` makes no difference, because minipod deletes no object with its owner.
+/// Kubernetes' `DeleteOptions`. `propagationPolicy` makes no difference, because minipod deletes no object with its
+/// owner.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Options {

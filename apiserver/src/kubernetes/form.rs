@@ -100,7 +100,7 @@ impl Form {
     }
 }
 
-/// What comes after the items of a list.
+/// The bytes that close a list.
 pub const END_OF_LIST: &[u8] = b"]}";
 
 /// The object of an entry of the cache, with all its fields.

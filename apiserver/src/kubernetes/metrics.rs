@@ -1,4 +1,4 @@
-//! The group `metrics.k8s.io`: the use of CPU and memory, for `kubectl top`. The nodes measure when they are asked.
+//! The group `metrics.k8s.io`: the use of CPU and memory, for `kubectl top`. The nodes measure for each request.
 
 use std::collections::BTreeMap;
 

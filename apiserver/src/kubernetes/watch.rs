@@ -1,8 +1,8 @@
 //! Watches objects. Each event is a line of JSON.
 //!
-//! A client of Kubernetes resumes a watch at the resourceVersion of the last object that it got. In minipod, all objects
-//! of one transaction have the same one, so the client may lack the rest of that transaction. A resumed watch therefore
-//! begins with the second event of that revision. The client may get an event twice, but misses none.
+//! A client of Kubernetes resumes a watch at the resourceVersion of the last object that it got. In minipod, all
+//! objects of one transaction have the same one, so the client may lack the rest of that transaction. A resumed watch
+//! therefore begins with the second event of that revision. The client may get an event twice, but misses none.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 

@@ -33,7 +33,7 @@ const RECORD_FILE: &str = "member.json";
 /// Interval at which a new member checks whether it has its vote.
 const VOTE_CHECK: Duration = Duration::from_millis(200);
 
-/// What a joined member must remember beside the store's own files.
+/// The record that a joined member keeps beside the store's own files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct MemberRecord {

@@ -94,8 +94,8 @@ pub struct Args {
     #[arg(long, env = "MINIPOD_LOCAL_PORT", value_name = "PORT", default_value_t = 7650)]
     local_port: u16,
     /// The address of the secure port, which speaks TLS and needs a login, or off. Without this flag it is port 6443 at
-    /// the IP address of --listen, or at all addresses without --listen. If that port is in use, the server takes a free
-    /// one.
+    /// the IP address of --listen, or at all addresses without --listen. If that port is in use, the server takes a
+    /// free one.
     #[arg(long, env = "MINIPOD_SECURE_LISTEN", value_parser = port)]
     secure_listen: Option<Port>,
     /// PEM file with the certificate of the cluster's CA. Without this flag, the first API server makes a CA in the
@@ -138,8 +138,8 @@ pub struct Args {
     /// How long a node may be silent before it counts as not ready: for example 15s, 500ms or 2m.
     #[arg(long, env = "MINIPOD_NODE_GRACE", default_value = "15s", value_parser = duration)]
     node_grace: Duration,
-    /// The Pod Security Standard of namespaces without the label pod-security.kubernetes.io/enforce: privileged, baseline
-    /// or restricted.
+    /// The Pod Security Standard of namespaces without the label pod-security.kubernetes.io/enforce: privileged,
+    /// baseline or restricted.
     #[arg(long, env = "MINIPOD_POD_SECURITY", default_value = "privileged")]
     pod_security: Level,
     #[command(flatten)]

@@ -1,5 +1,5 @@
-//! Serves the connections of clients that have not asked for HTTP/2, so that `kubectl exec` can switch its connection to
-//! WebSocket or SPDY.
+//! Serves the connections of clients that have not asked for HTTP/2, so that `kubectl exec` can switch its connection
+//! to WebSocket or SPDY.
 
 use std::{convert::Infallible, time::Duration};
 

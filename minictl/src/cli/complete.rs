@@ -63,8 +63,8 @@ pub(super) fn answer_shell(definition: fn() -> Command, words: &[OsString]) -> b
     asked.try_complete(words.clone(), std::env::current_dir().ok().as_deref()).unwrap_or(true)
 }
 
-/// bash splits `--flag=value` into three words. This makes `--flag=value --flag value` of them, which means the same and
-/// keeps the number of the word at the cursor.
+/// bash splits `--flag=value` into three words. This makes `--flag=value --flag value` of them, which means the same
+/// and keeps the number of the word at the cursor.
 fn join_flags(words: &[OsString]) -> Vec<OsString> {
     let mut words = words.to_vec();
     for at in 2..words.len() {
@@ -96,7 +96,7 @@ fn with_completers(command: Command, top: &str, typed: &Arc<Typed>) -> Command {
     })
 }
 
-/// What the other words of the line say.
+/// The arguments that the user has already typed.
 #[derive(Debug, Default)]
 struct Typed {
     connection: ConnectionArgs,

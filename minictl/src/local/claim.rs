@@ -12,8 +12,8 @@ use super::slot::{RUN, SLOTS, Slot, clusters, make_dir, saved_file};
 /// Lock file for assigning names, so that two clusters never get the same name.
 const NAMES_LOCK: &str = "names.lock";
 
-/// Takes the first free number, and the name if it is not empty. A name with saved data gets the number of that data. First removes the remains of a crashed cluster with
-/// this number or name.
+/// Takes the first free number, and the name if it is not empty. A name with saved data gets the number of that data.
+/// First removes the remains of a crashed cluster with this number or name.
 ///
 /// # Errors
 /// When no number is free, another cluster has the name, minictl does not run as root, or the directories cannot be

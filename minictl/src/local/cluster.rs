@@ -36,7 +36,7 @@ pub struct LocalCluster {
     daemons: BTreeMap<String, Daemon>,
     server: String,
     client: Client,
-    /// Where the nodes send their questions for names. `None` without [`Options::has_uplink`].
+    /// The DNS servers of the nodes. `None` without [`Options::has_uplink`].
     nameservers: Option<Nameservers>,
     warnings: Vec<String>,
 }

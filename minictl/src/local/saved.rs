@@ -9,7 +9,7 @@ use super::error::LocalError;
 use super::servers::ServerAddresses;
 use super::slot::saved_file;
 
-/// What the next start of the cluster must know.
+/// The settings that `minictl up` saves for the next start of the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Saved {
     /// The cluster's name.

@@ -15,7 +15,7 @@ const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 /// The file in the cluster's run directory with the packet rules. It exists only if the cluster may have some.
 const RULES_FILE: &str = "uplink.nft";
 
-/// Where the nodes send their questions for names.
+/// The destination of the nodes' DNS queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Nameservers {
     /// To the nameservers of the machine's `/etc/resolv.conf`.

@@ -1,7 +1,7 @@
 //! exec and attach. The client and the server share five channels, see [`Channel`].
 //!
-//! With WebSocket, the first byte of each message is the number of its channel. With SPDY, the client opens a stream for
-//! each channel that it needs, and the header `streamtype` names it.
+//! With WebSocket, the first byte of each message is the number of its channel. With SPDY, the client opens a stream
+//! for each channel that it needs, and the header `streamtype` names it.
 
 use std::{collections::HashMap, time::Duration};
 
