@@ -82,6 +82,22 @@ pub fn release_unused() {
     unsafe { libc::malloc_trim(0) };
 }
 
+/// Unmaps the pages of this program's code. The kernel maps those again that the program still uses, from its page
+/// cache. Call this once after the start: most of the code that has run until then never runs again.
+pub fn release_code() {
+    // The linker defines both symbols. Between them are only code and constants, which nothing writes to.
+    unsafe extern "C" {
+        static __executable_start: u8;
+        static etext: u8;
+    }
+    /// A multiple of every size of pages, so that the range ends before the page with the first variables.
+    const ALIGNMENT: usize = 64 << 10;
+    let (start, end) = (&raw const __executable_start, &raw const etext);
+    let length = end.addr().saturating_sub(start.addr()) / ALIGNMENT * ALIGNMENT;
+    // SAFETY: the range is a read-only mapping of the program's file, so it has the same bytes afterwards.
+    unsafe { libc::madvise(start.cast_mut().cast(), length, libc::MADV_DONTNEED) };
+}
+
 /// Limits glibc's allocator to two arenas. The default is eight for each processor, and in a process with many
 /// short-lived threads their half-used memory adds up. Call this before the process starts its first thread.
 pub fn limit_arenas() {
