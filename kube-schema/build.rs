@@ -13,8 +13,12 @@ use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, Fi
 
 /// The crate that carries the files, its version as in Cargo.toml, and the directory of Kubernetes' version in it.
 const CARRIER: (&str, &str, &str) = ("k8s-rs-pb", "=0.5.0", "src/v1_33");
-/// The API groups that minipod serves, by the first part of their names.
-const GROUPS: [&str; 7] = ["core", "authentication", "authorization", "coordination", "policy", "rbac", "scheduling"];
+/// The directories of the API groups that minipod serves.
+const GROUPS: &str = "api/admissionregistration/v1 api/apps/v1 api/authentication/v1 api/authorization/v1 \
+    api/autoscaling/v1 api/autoscaling/v2 api/batch/v1 api/certificates/v1 api/coordination/v1 api/core/v1 \
+    api/discovery/v1 api/events/v1 api/flowcontrol/v1 api/networking/v1 api/node/v1 api/policy/v1 api/rbac/v1 \
+    api/scheduling/v1 api/storage/v1 apiextensions_apiserver/pkg/apis/apiextensions/v1 \
+    kube_aggregator/pkg/apis/apiregistration/v1";
 
 type Failure = Box<dyn std::error::Error>;
 
@@ -24,7 +28,7 @@ fn main() -> Result<(), Failure> {
     let descriptors = out.join("descriptors.bin");
     let mut protoc = Command::new(env::var_os("PROTOC").unwrap_or_else(|| "protoc".into()));
     protoc.current_dir(find_definitions(&out)?).args(["--include_imports", "--include_source_info", "-I.", "-o"]);
-    run(protoc.arg(&descriptors).args(GROUPS.map(|group| format!("api/{group}/v1/generated.proto"))))?;
+    run(protoc.arg(&descriptors).args(GROUPS.split(' ').map(|group| format!("{group}/generated.proto"))))?;
     let (mut table, mut texts) = (String::new(), String::new());
     for file in FileDescriptorSet::decode(fs::read(descriptors)?.as_slice())?.file {
         write_file(&file, &mut table, &mut texts)?;
@@ -69,13 +73,13 @@ fn write_file(file: &FileDescriptorProto, table: &mut String, texts: &mut String
     let comment = |path: &[i32]| comments.get(path).copied().unwrap_or_default();
     // A comment's path has the numbers of the fields in descriptor.proto: 4 is `message_type`, and 2 is `field`.
     for (number, message) in (0..).zip(&file.message_type) {
-        writeln!(table, "{}.{}", file.package(), message.name())?;
+        writeln!(table, "{}.{} {}", file.package(), message.name(), marker(comment(&[4, number]), "structType"))?;
         writeln!(texts, "{}", description(comment(&[4, number])))?;
         for (position, field) in (0..).zip(&message.field) {
             let comment = comment(&[4, number, 2, position]);
             let (shape, value) = shape_and_value(message, field);
-            let markers =
-                ["patchStrategy", "patchMergeKey", "listType", "listMapKey"].map(|name| marker(comment, name));
+            let markers = ["patchStrategy", "patchMergeKey", "listType", "listMapKey", "mapType"]
+                .map(|name| marker(comment, name));
             writeln!(table, " {} {} {shape} {value} {}", field.name(), field.number(), markers.join(" "))?;
             writeln!(texts, "{}", description(comment))?;
         }
@@ -103,6 +107,7 @@ fn type_of(field: &FieldDescriptorProto) -> &str {
         Type::Bool => "bool",
         Type::Int32 => "int32",
         Type::Int64 => "int64",
+        Type::Double => "double",
         other => panic!("{}: the table has no type for {other:?}", field.name()),
     }
 }

@@ -34,6 +34,17 @@ pub enum ApiError {
     /// rights that the caller lacks.
     #[error("{0}")]
     Forbidden(String),
+    /// A webhook has refused the request or has failed, or the request has a wrong form.
+    #[error("{message}")]
+    Refused {
+        /// The HTTP code.
+        code: u16,
+        /// The text for the user.
+        message: String,
+    },
+    /// A server-side apply would change fields that others own.
+    #[error("the apply would change fields that others own")]
+    Conflicts(Vec<minipod_kube_schema::owners::Conflict>),
     /// A disruption budget does not allow the eviction of a pod now.
     #[error("cannot evict pod {pod} as it would violate the pod's disruption budget: {detail}")]
     Budget {
@@ -104,7 +115,9 @@ impl ApiError {
             ApiError::Invalid(_) => Code::InvalidArgument,
             ApiError::NotFound { .. } => Code::NotFound,
             ApiError::Exists { .. } => Code::AlreadyExists,
-            ApiError::Forbidden(_) => Code::PermissionDenied,
+            ApiError::Forbidden(_) | ApiError::Refused { code: 401 | 403, .. } => Code::PermissionDenied,
+            // Not UNAVAILABLE, because a client would repeat the request at other servers.
+            ApiError::Refused { .. } | ApiError::Conflicts(_) => Code::FailedPrecondition,
             ApiError::Precondition(_) | ApiError::NoRoom { .. } => Code::FailedPrecondition,
             ApiError::Stale { .. } | ApiError::Stalled(_) | ApiError::Overtaken(_) => Code::Aborted,
             ApiError::Relayed(status) => status.code(),

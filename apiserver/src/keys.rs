@@ -17,7 +17,7 @@ const CORE: &str = "core";
 /// The meaning of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parsed<'a> {
-    /// An object: its kind, and `namespace/name` or `name`.
+    /// An object: its kind, and `namespace/name` or `name`. A custom resource has `GROUP/PLURAL/` before that.
     Object(Kind, &'a str),
     /// A node's ledger (its allocatable and used resources); the node's name.
     Ledger(&'a str),
@@ -46,13 +46,11 @@ pub fn kind_prefix(kind: Kind) -> String {
     if !kind.is_document() {
         return format!("{PREFIX}{}/", kind.plural());
     }
+    if kind == Kind::Custom {
+        return format!("{PREFIX}{DOCUMENTS}/");
+    }
     let group = if kind.group().is_empty() { CORE } else { kind.group() };
     format!("{PREFIX}{DOCUMENTS}/{group}/{}/", kind.plural())
-}
-
-/// Prefix of a kind's objects in a namespace; empty: in all namespaces.
-pub fn range_prefix(kind: Kind, namespace: &str) -> String {
-    if namespace.is_empty() { kind_prefix(kind) } else { format!("{}{namespace}/", kind_prefix(kind)) }
 }
 
 /// Key of an object. `key` is `namespace/name` or `name`, and the names must have been checked.
@@ -151,7 +149,11 @@ pub fn parse(key: &[u8]) -> Parsed<'_> {
             };
             let group = if group == CORE { "" } else { group };
             let is_it = |kind: &Kind| kind.is_document() && (kind.group(), kind.plural()) == (group, plural);
-            Kind::ALL.into_iter().find(is_it).map_or(Parsed::Unknown, |kind| Parsed::Object(kind, key))
+            match Kind::ALL.into_iter().find(is_it) {
+                Some(kind) => Parsed::Object(kind, key),
+                None if Kind::is_custom_group(group) => Parsed::Object(Kind::Custom, rest),
+                None => Parsed::Unknown,
+            }
         }
         _ => {
             let kind = Kind::ALL.into_iter().find(|kind| !kind.is_document() && kind.plural() == group);
@@ -166,8 +168,9 @@ pub fn parse(key: &[u8]) -> Parsed<'_> {
 /// When there is no such kind.
 pub fn kind(name: &str) -> Result<Kind, ApiError> {
     Kind::from_name(name).ok_or_else(|| {
-        let known: Vec<&str> = Kind::ALL.iter().map(|kind| kind.name()).collect();
-        ApiError::Invalid(format!("kind: {name:?} is not known; it is one of {}", known.join(", ")))
+        ApiError::Invalid(format!(
+            "kind: {name:?} is not known; it is one of Pod, Node and the other kinds of Kubernetes"
+        ))
     })
 }
 
@@ -190,6 +193,23 @@ pub fn object_key(kind: Kind, namespace: &str, name: &str) -> Result<String, Api
             Err(ApiError::Invalid(format!("namespace: {namespace:?}, but a {kind} lives in none; leave it empty")))
         }
     }
+}
+
+/// As [`object_key`], for a custom resource. `collection` is `GROUP/PLURAL/`. The namespace is empty if it has none.
+///
+/// # Errors
+/// When a name is invalid.
+pub fn custom_key(collection: &str, namespace: &str, name: &str) -> Result<String, ApiError> {
+    check_name("name", name)?;
+    check_range(Kind::Custom, namespace)?;
+    Ok(if namespace.is_empty() { format!("{collection}{name}") } else { format!("{collection}{namespace}/{name}") })
+}
+
+/// The namespace in the key of an object; `None` if the object has none.
+pub fn namespace_of(kind: Kind, key: &str) -> Option<&str> {
+    let before_it = if kind == Kind::Custom { 2 } else { 0 };
+    let mut parts = key.split('/').skip(before_it);
+    parts.next().filter(|_| parts.next().is_some())
 }
 
 /// Checks the name of an object of this kind.
@@ -258,6 +278,9 @@ mod tests {
         for (kind, key) in [(Kind::ServiceAccount, "default/a"), (Kind::ClusterRole, "system:node")] {
             assert_eq!(parse(&object(kind, key)), Parsed::Object(kind, key));
         }
+        let custom = custom_key("example.com/widgets/", "a", "b").expect("a key");
+        assert_eq!(parse(b"/minipod/documents/example.com/widgets/a/b"), Parsed::Object(Kind::Custom, &custom));
+        assert_eq!((namespace_of(Kind::Custom, &custom), namespace_of(Kind::Custom, "a.b/c/d")), (Some("a"), None));
         assert_eq!(parse(b"/minipod/roles/a/b"), Parsed::Unknown);
         assert_eq!(parse(b"/minipod/documents/core/roles/a/b"), Parsed::Unknown);
         assert_eq!(parse(&ledger("n")), Parsed::Ledger("n"));

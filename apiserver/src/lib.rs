@@ -26,7 +26,7 @@
 //!  serve
 //!  kubernetes
 //!  services  loops
-//!  cluster_keys
+//!  cluster_keys  extensions
 //!  members  auth
 //!  tunnels  binding
 //!  nodes
@@ -47,6 +47,7 @@ pub mod cluster_keys;
 pub mod entry;
 pub mod error;
 pub mod events;
+pub mod extensions;
 pub mod keyring;
 pub mod keys;
 pub mod kubernetes;

@@ -28,6 +28,7 @@ pub mod daemon;
 mod error;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
+mod http;
 mod identities;
 mod inspections;
 mod login;
@@ -48,7 +49,8 @@ pub use access::{
 pub use calls::{Created, DeleteOptions, EvictOptions, List, Objects, Query};
 pub use client::Client;
 pub use error::{ClientError, Operation};
-pub use login::{KUBECONFIG_VARIABLE, LOCAL_ADMIN, config_path, local_server};
+pub use http::HttpRequest;
+pub use login::{KUBECONFIG_VARIABLE, LOCAL_ADMIN, config_path, find as find_login, local_server};
 pub use minipod_identity::credentials::Credentials;
 pub use minipod_identity::kubeconfig::{Kubeconfig, KubeconfigError, Login};
 pub use options::{DEFAULT_SERVER, Impersonation, Options, SERVER_VARIABLE};

@@ -21,7 +21,8 @@ pub const LOCAL_ADMIN: &str = "/var/lib/minipod/store/pki/admin.conf";
 const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The login for a server, from the first file that has one. `config` overrides the path of minictl's configuration.
-pub(crate) fn find(server: &str, config: Option<&Path>) -> Option<Login> {
+#[must_use]
+pub fn find(server: &str, config: Option<&Path>) -> Option<Login> {
     let in_file = |path: &Path| logins(path).into_iter().find(|login| is_same_server(&login.server, server));
     let of_context = |(servers, path): (String, PathBuf)| {
         if servers.split(',').any(|own| is_same_server(own, server)) {

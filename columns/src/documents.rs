@@ -1,37 +1,231 @@
-//! The cells for objects that are stored as JSON.
+//! The columns for objects that are stored as JSON.
 
-use minipod_proto::{Kind, v1::Document};
-use serde_json::Value as Json;
+use minipod_proto::{
+    Kind,
+    selector::LabelSelector,
+    v1::{Document, Time},
+};
+use serde_json::{Value as Json, json};
 
-/// The cells after the name, and those of `-o wide`. `age`: the age of the object.
-pub(super) fn cells(document: &Document, age: String) -> (Vec<String>, Vec<String>) {
-    // The API server stores only valid JSON objects, so the empty default is not expected here.
-    let content = Json::Object(document.fields().unwrap_or_default());
-    let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
-    match document.kind_of() {
-        Some(Kind::ServiceAccount) => {
-            let secrets = content["secrets"].as_array().map_or(0, Vec::len);
-            (vec![secrets.to_string(), age], Vec::new())
+use crate::{
+    age,
+    jsonpath::{self, Path},
+    or_none,
+};
+
+/// Says how a cell is made from an object. Most cells have a JSONPath.
+#[derive(Clone, Copy)]
+enum Cell {
+    /// The values, separated by commas.
+    Text(&'static str),
+    /// As `Text`, with `<none>` for no value.
+    Any(&'static str),
+    /// A number, which is 0 if it is absent.
+    Count(&'static str),
+    /// Two numbers: `2/3`.
+    Share(&'static str, &'static str),
+    /// The time since a moment.
+    Since(&'static str),
+    /// A label selector, or a map of labels.
+    Selector(&'static str),
+    /// A cell that needs code.
+    With(fn(&Json) -> String),
+}
+use Cell::{Any, Count, Selector, Share, Since, Text, With};
+
+type Column = (&'static str, Cell);
+
+const AGE: Column = ("AGE", Since(".metadata.creationTimestamp"));
+const CONTAINERS: Column = ("CONTAINERS", Text(".spec..containers[*].name"));
+const IMAGES: Column = ("IMAGES", Text(".spec..containers[*].image"));
+const SELECTOR: Column = ("SELECTOR", Selector(".spec.selector"));
+const TEMPLATE: &[Column] = &[CONTAINERS, IMAGES, SELECTOR];
+const READY: Column = ("READY", Share(".status.readyReplicas", ".spec.replicas"));
+
+/// The columns of a kind after the name, and the further ones of `-o wide`.
+fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
+    match kind {
+        Kind::ServiceAccount => (&[("SECRETS", With(|account| length(&account["secrets"]))), AGE], &[]),
+        Kind::RoleBinding | Kind::ClusterRoleBinding => (
+            &[("ROLE", With(role)), AGE],
+            &[
+                ("USERS", With(|binding| subjects(binding, "User"))),
+                ("GROUPS", With(|binding| subjects(binding, "Group"))),
+                ("SERVICEACCOUNTS", With(|binding| subjects(binding, "ServiceAccount"))),
+            ],
+        ),
+        Kind::Role | Kind::ClusterRole | Kind::CustomResourceDefinition => {
+            (&[("CREATED AT", Text(".metadata.creationTimestamp"))], &[])
         }
-        Some(Kind::RoleBinding | Kind::ClusterRoleBinding) => {
-            let role = format!("{}/{}", text(&content["roleRef"]["kind"]), text(&content["roleRef"]["name"]));
-            let wide = ["User", "Group", "ServiceAccount"].map(|kind| subjects(&content["subjects"], kind));
-            (vec![role, age], wide.into())
+        Kind::Lease => (&[("HOLDER", Text(".spec.holderIdentity")), AGE], &[]),
+        Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => {
+            (&[("WEBHOOKS", With(|hooks| length(&hooks["webhooks"]))), AGE], &[])
         }
-        Some(Kind::Lease) => (vec![text(&content["spec"]["holderIdentity"]), age], Vec::new()),
-        _ => {
-            let created = document.meta().creation_timestamp.map(|time| time.to_string());
-            (vec![created.unwrap_or_default()], Vec::new())
+        Kind::Deployment => (
+            &[
+                READY,
+                ("UP-TO-DATE", Count(".status.updatedReplicas")),
+                ("AVAILABLE", Count(".status.availableReplicas")),
+                AGE,
+            ],
+            TEMPLATE,
+        ),
+        Kind::ReplicaSet | Kind::ReplicationController => (
+            &[
+                ("DESIRED", Count(".spec.replicas")),
+                ("CURRENT", Count(".status.replicas")),
+                ("READY", Count(".status.readyReplicas")),
+                AGE,
+            ],
+            TEMPLATE,
+        ),
+        Kind::StatefulSet => (&[READY, AGE], &[CONTAINERS, IMAGES]),
+        Kind::DaemonSet => (
+            &[
+                ("DESIRED", Count(".status.desiredNumberScheduled")),
+                ("CURRENT", Count(".status.currentNumberScheduled")),
+                ("READY", Count(".status.numberReady")),
+                ("UP-TO-DATE", Count(".status.updatedNumberScheduled")),
+                ("AVAILABLE", Count(".status.numberAvailable")),
+                ("NODE SELECTOR", Selector(".spec.template.spec.nodeSelector")),
+                AGE,
+            ],
+            TEMPLATE,
+        ),
+        Kind::ControllerRevision => {
+            (&[("CONTROLLER", Any(".metadata.ownerReferences[*].name")), ("REVISION", Count(".revision")), AGE], &[])
         }
+        Kind::Job => (
+            &[("STATUS", With(job_status)), ("COMPLETIONS", Share(".status.succeeded", ".spec.completions")), AGE],
+            TEMPLATE,
+        ),
+        Kind::CronJob => (
+            &[
+                ("SCHEDULE", Text(".spec.schedule")),
+                ("TIMEZONE", Any(".spec.timeZone")),
+                ("SUSPEND", Text(".spec.suspend")),
+                ("ACTIVE", With(|job| length(&job["status"]["active"]))),
+                ("LAST SCHEDULE", Since(".status.lastScheduleTime")),
+                AGE,
+            ],
+            &[CONTAINERS, IMAGES],
+        ),
+        Kind::HorizontalPodAutoscaler => (
+            &[
+                ("REFERENCE", Text(".spec.scaleTargetRef.name")),
+                ("MINPODS", Count(".spec.minReplicas")),
+                ("MAXPODS", Count(".spec.maxReplicas")),
+                ("REPLICAS", Count(".status.currentReplicas")),
+                AGE,
+            ],
+            &[],
+        ),
+        Kind::Service => (
+            &[
+                ("TYPE", Text(".spec.type")),
+                ("CLUSTER-IP", Any(".spec.clusterIP")),
+                ("EXTERNAL-IP", Any(".spec['externalIPs', 'externalName']")),
+                ("PORT(S)", With(ports)),
+                AGE,
+            ],
+            &[SELECTOR],
+        ),
+        Kind::Endpoints => (&[("ENDPOINTS", Any(".subsets[*].addresses[*].ip")), AGE], &[]),
+        Kind::EndpointSlice => (
+            &[
+                ("ADDRESSTYPE", Text(".addressType")),
+                ("PORTS", Any(".ports[*].port")),
+                ("ENDPOINTS", Any(".endpoints[*].addresses[*]")),
+                AGE,
+            ],
+            &[],
+        ),
+        Kind::Ingress => (
+            &[
+                ("CLASS", Any(".spec.ingressClassName")),
+                ("HOSTS", Any(".spec.rules[*].host")),
+                ("ADDRESS", Text(".status..ip")),
+                AGE,
+            ],
+            &[],
+        ),
+        Kind::IngressClass => (&[("CONTROLLER", Text(".spec.controller")), AGE], &[]),
+        Kind::NetworkPolicy => (&[("POD-SELECTOR", Selector(".spec.podSelector")), AGE], &[]),
+        Kind::StorageClass => {
+            (&[("PROVISIONER", Text(".provisioner")), ("RECLAIMPOLICY", Text(".reclaimPolicy")), AGE], &[])
+        }
+        Kind::PersistentVolume => {
+            (&[("CAPACITY", Text(".spec.capacity.storage")), ("STATUS", Text(".status.phase")), AGE], &[])
+        }
+        _ => (&[AGE], &[]),
     }
 }
 
+fn shown(kind: Kind, is_wide: bool) -> impl Iterator<Item = &'static Column> {
+    let (narrow, wide) = columns(kind);
+    narrow.iter().chain(wide.iter().filter(move |_| is_wide))
+}
+
+/// The titles after the name.
+pub(super) fn titles<'a>(kind: Kind, is_wide: bool) -> impl Iterator<Item = &'a str> {
+    shown(kind, is_wide).map(|(title, _)| *title)
+}
+
+/// The cells after the name.
+pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String> {
+    let object = document.to_json();
+    let find = |path: &str| Path::parse(path).map(|path| path.of(&object)).unwrap_or_default();
+    let text = |path: &str| jsonpath::join(&find(path), ",");
+    let count = |path: &str| find(path).first().and_then(|count| count.as_i64()).unwrap_or(0);
+    let cell = |(_, cell): &Column| match *cell {
+        Text(path) => text(path),
+        Any(path) => or_none(&text(path)),
+        Count(path) => count(path).to_string(),
+        Share(part, all) => format!("{}/{}", count(part), count(all)),
+        Since(path) => age::since(text(path).parse().ok(), now),
+        Selector(path) => or_none(&find(path).first().and_then(|value| selector(value)).unwrap_or_default()),
+        With(make) => make(&object),
+    };
+    shown(document.kind_of().unwrap_or(Kind::Custom), is_wide).map(cell).collect()
+}
+
+fn selector(value: &Json) -> Option<String> {
+    let message =
+        serde_json::from_value(value.clone()).or_else(|_| serde_json::from_value(json!({"matchLabels": value})));
+    Some(LabelSelector::from_message(&message.ok()?).ok()?.to_string())
+}
+
+fn elements(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}
+
+fn length(list: &Json) -> String {
+    elements(list).count().to_string()
+}
+
+fn role(binding: &Json) -> String {
+    jsonpath::join(&[&binding["roleRef"]["kind"], &binding["roleRef"]["name"]], "/")
+}
+
 /// The names of a binding's subjects of this kind.
-fn subjects(subjects: &Json, kind: &str) -> String {
-    let subjects = subjects.as_array().into_iter().flatten().filter(|subject| subject["kind"] == kind);
+fn subjects(binding: &Json, kind: &str) -> String {
+    let subjects = elements(&binding["subjects"]).filter(|subject| subject["kind"] == kind);
     let names = subjects.map(|subject| match (subject["namespace"].as_str(), subject["name"].as_str()) {
         (Some(namespace), Some(name)) => format!("{namespace}/{name}"),
         (_, name) => name.unwrap_or_default().to_owned(),
     });
     names.collect::<Vec<_>>().join(", ")
+}
+
+fn ports(service: &Json) -> String {
+    let ports =
+        elements(&service["spec"]["ports"]).map(|port| jsonpath::join(&[&port["port"], &port["protocol"]], "/"));
+    or_none(&ports.collect::<Vec<_>>().join(","))
+}
+
+fn job_status(job: &Json) -> String {
+    let has =
+        |kind: &&str| elements(&job["status"]["conditions"]).any(|one| one["type"] == *kind && one["status"] == "True");
+    let otherwise = if job["status"]["startTime"].is_null() { "Pending" } else { "Running" };
+    ["Complete", "Failed", "Suspended"].into_iter().find(has).unwrap_or(otherwise).to_owned()
 }

@@ -4,6 +4,7 @@
 
 pub mod age;
 mod documents;
+pub mod jsonpath;
 pub mod pod_status;
 
 use minipod_proto::selector::LabelSelector;
@@ -52,16 +53,14 @@ pub fn titles(kind: Kind, columns: Columns<'_>) -> Vec<String> {
             &["HEALTHY", "DESIRED", "EXPECTED", "SELECTOR"],
         ),
         Kind::PersistentVolumeClaim => (&["NAME", "STATUS", "NODE", "CAPACITY", "ACCESS MODES", "AGE"], &[]),
-        Kind::ServiceAccount => (&["NAME", "SECRETS", "AGE"], &[]),
-        Kind::RoleBinding | Kind::ClusterRoleBinding => {
-            (&["NAME", "ROLE", "AGE"], &["USERS", "GROUPS", "SERVICEACCOUNTS"])
-        }
-        Kind::Lease => (&["NAME", "HOLDER", "AGE"], &[]),
-        Kind::Role | Kind::ClusterRole => (&["NAME", "CREATED AT"], &[]),
+        _ => (&["NAME"], &[]),
     };
     header.extend(narrow);
     if columns.wide {
         header.extend(wide);
+    }
+    if kind.is_document() {
+        header.extend(documents::titles(kind, columns.wide));
     }
     let keys: Vec<String> = columns.keys.iter().map(|key| title(key)).collect();
     header.extend(keys.iter().map(String::as_str));
@@ -131,10 +130,9 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
             Vec::new()
         }
         Some(object::Kind::Document(document)) => {
-            let (narrow, wide) = documents::cells(document, old);
             cells.push(name);
-            cells.extend(narrow);
-            wide
+            cells.extend(documents::cells(document, columns.wide, now));
+            Vec::new()
         }
         None => Vec::new(),
     };

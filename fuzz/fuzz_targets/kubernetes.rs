@@ -1,9 +1,9 @@
 //! Fuzzes our own parsers for what Kubernetes' clients send. Each input is tried as a pod in protobuf, as frames of
-//! SPDY, and as a pod and a strategic merge patch in two lines of JSON.
+//! SPDY, and as a pod and a patch in two lines of JSON. That patch is tried as a strategic one, and as an apply.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use minipod_kube_schema::{Message, protobuf, strategic};
+use minipod_kube_schema::{Message, Schema, owners::Owners, owners::Writer, protobuf, strategic};
 
 fuzz_target!(|input: &[u8]| {
     let mut body = b"k8s\0\n\t\n\x02v1\x12\x03Pod".to_vec();
@@ -16,7 +16,11 @@ fuzz_target!(|input: &[u8]| {
 
     let mut values = input.split(|byte| *byte == b'\n').map(serde_json::from_slice);
     if let (Some(Ok(pod)), Some(Ok(patch))) = (values.next(), values.next()) {
-        let patched = strategic::apply(Message::of_kind("v1", "Pod").expect("a pod"), pod, patch);
+        let (message, mut owners) = (Message::of_kind("v1", "Pod").expect("a pod"), Owners::default());
+        if owners.apply(Schema::Message(message), &pod, &patch, &Writer::default(), true).is_ok() {
+            assert!(Owners::parse(&owners.to_text()).is_some());
+        }
+        let patched = strategic::apply(message, pod, patch);
         assert!(patched.ok().is_none_or(|pod| pod.is_object()));
     }
 });

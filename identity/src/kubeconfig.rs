@@ -151,23 +151,43 @@ struct ContextFields {
     namespace: String,
 }
 
+impl UserFields {
+    fn of(certificate: &KeyAndCertificate) -> UserFields {
+        UserFields {
+            client_certificate_data: base64::encode(certificate.certificate.as_bytes()),
+            client_key_data: base64::encode(certificate.key.as_bytes()),
+            ..UserFields::default()
+        }
+    }
+}
+
 impl Kubeconfig {
     /// A file with one user, and a cluster and a context for each API server. The first context is the current one.
     /// `authority` is the PEM text of the cluster's CA.
     #[must_use]
     pub fn new(servers: &[String], authority: &str, user: &str, certificate: &KeyAndCertificate) -> Kubeconfig {
-        let fields = UserFields {
-            client_certificate_data: base64::encode(certificate.certificate.as_bytes()),
-            client_key_data: base64::encode(certificate.key.as_bytes()),
-            ..UserFields::default()
-        };
-        Kubeconfig::of_user(servers, authority, user, fields, "")
+        Kubeconfig::of_user(servers, authority, user, UserFields::of(certificate), "")
     }
 
     /// As [`Kubeconfig::new`], for a user who has a token and works in this namespace.
     #[must_use]
     pub fn with_token(servers: &[String], authority: &str, user: &str, token: String, namespace: &str) -> Kubeconfig {
         Kubeconfig::of_user(servers, authority, user, UserFields { token, ..UserFields::default() }, namespace)
+    }
+
+    /// A file with this login alone.
+    #[must_use]
+    pub fn of_login(login: &Login) -> Kubeconfig {
+        let authority = if let Trust::Authorities(pem) = &login.trust { pem.as_str() } else { "" };
+        let mut user = login.certificate.as_ref().map(UserFields::of).unwrap_or_default();
+        user.token = login.token.clone().unwrap_or_default();
+        let mut file =
+            Kubeconfig::of_user(std::slice::from_ref(&login.server), authority, "user", user, &login.namespace);
+        for Cluster { cluster, .. } in &mut file.clusters {
+            cluster.tls_server_name = login.server_name.clone().unwrap_or_default();
+            cluster.insecure_skip_tls_verify = matches!(login.trust, Trust::Everybody);
+        }
+        file
     }
 
     fn of_user(servers: &[String], authority: &str, user: &str, fields: UserFields, namespace: &str) -> Kubeconfig {

@@ -1,16 +1,38 @@
 //! The schema of the objects of Kubernetes 1.33, and the functions that need it. All functions are pure.
 //!
 //! `build.rs` makes a table of all fields from the official .proto files, which the Kubernetes authors publish under
-//! the Apache License 2.0. The table has every field of Kubernetes, including those that minipod refuses.
+//! the Apache License 2.0. The table has every field of Kubernetes, including those that minipod refuses. `facts.txt`
+//! adds the defaults, the allowed values and the required fields. `facts.py` has read them from a real server.
 //!
 //! - [`protobuf`] turns the body of a request into JSON.
+//! - [`defaults`] completes an object.
+//! - [`check`] finds unknown fields and wrong values, and [`rules`] the problems that are special to a kind.
 //! - [`strategic`] applies strategic merge patches.
+//! - [`owners`] carries out server-side apply. It also serves custom resources, through [`Schema`].
 //! - [`openapi`] describes objects for `kubectl explain`.
 #![forbid(unsafe_code)]
 
+pub mod check;
+pub mod defaults;
 pub mod openapi;
+pub mod owners;
 pub mod protobuf;
+pub mod rules;
+mod schema;
 pub mod strategic;
 mod table;
+mod trail;
 
+pub use schema::Schema;
 pub use table::Message;
+pub use trail::Trail;
+
+/// The elements of a JSON list. Any other value has none.
+pub fn elements(list: &serde_json::Value) -> &[serde_json::Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The text of a JSON string. Any other value gives the empty text.
+pub fn text(value: &serde_json::Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

@@ -12,14 +12,8 @@ use crate::table::{Field, Message, Shape, Type};
 const MAGIC: &[u8] = b"k8s\0";
 /// Maximum number of values in a body. An empty message has two bytes in protobuf, and a hundred in memory.
 const MAX_VALUES: usize = 500_000;
-
-/// Go writes the zero of a plain field although the field is not set, so the decoder leaves zeros out. These fields are
-/// pointers in Go or are required: their zeros have a meaning, and stay.
-const ZERO_COUNTS: &str = "activeDeadlineSeconds allowPrivilegeEscalation automountServiceAccountToken \
-    blockOwnerDeletion controller defaultMode deletionGracePeriodSeconds enableServiceLinks expirationSeconds fsGroup gid \
-    gracePeriodSeconds holderIdentity hostUsers immutable leaseDurationSeconds leaseTransitions minDomains mode optional \
-    orphanDependents priority privileged readOnlyRootFilesystem runAsGroup runAsNonRoot runAsUser setHostnameAsFQDN \
-    shareProcessNamespace started storageClassName terminationGracePeriodSeconds tolerationSeconds";
+/// Maximum nesting of messages. The schema in a CustomResourceDefinition can contain itself.
+const MAX_DEPTH: usize = minipod_proto::manifest::MAX_DEPTH;
 
 /// A value as protobuf has it.
 #[derive(Clone, Copy)]
@@ -38,13 +32,16 @@ pub fn to_json(body: &[u8]) -> Result<Json, String> {
     let (api_version, kind) = (text(bytes_at(names, 1)?)?, text(bytes_at(names, 2)?)?);
     let message = Message::of_kind(api_version, kind).ok_or("its apiVersion and kind are not known")?;
     let mut object = Map::from_iter([("apiVersion".to_owned(), api_version.into()), ("kind".to_owned(), kind.into())]);
-    Decoder { values_left: MAX_VALUES }.fill(&mut object, message, bytes_at(envelope, 2)?)?;
-    Ok(object.into())
+    Decoder { values_left: MAX_VALUES, depth: 0 }.fill(&mut object, message, bytes_at(envelope, 2)?)?;
+    let mut object = object.into();
+    // Go writes the zero of a plain field although the field is not set.
+    crate::defaults::remove_unset(message, &mut object);
+    Ok(object)
 }
 
-/// The recursion needs no limit, because no message of the table contains itself.
 struct Decoder {
     values_left: usize,
+    depth: usize,
 }
 
 impl Decoder {
@@ -61,15 +58,13 @@ impl Decoder {
     }
 
     fn add(&mut self, object: &mut Map<String, Json>, field: &Field, wire: Wire) -> Result<(), String> {
-        if let Some(inner) = field.inline() {
+        if let Some(inner) = field.inline().and_then(Message::named) {
             return self.fill(object, inner, wire.bytes()?);
         }
         match field.shape {
             Shape::One => {
                 let value = self.value(field, wire)?;
-                let is_zero =
-                    !matches!(field.value, Type::IntOrString) && (value == "" || value == 0 || value == false);
-                if !value.is_null() && (!is_zero || ZERO_COUNTS.split(' ').any(|name| name == field.name)) {
+                if !value.is_null() {
                     object.insert(field.name.to_owned(), value);
                 }
             }
@@ -98,6 +93,7 @@ impl Decoder {
             Type::Bytes => base64::encode(wire.bytes()?).into(),
             Type::Bool => (wire.number()? != 0).into(),
             Type::Int32 | Type::Int64 => wire.number()?.into(),
+            Type::Double => float(f64::from_bits(wire.number()?.cast_unsigned())),
             Type::Time | Type::MicroTime | Type::Json if wire.bytes()?.is_empty() => Json::Null,
             Type::Time => time(wire.bytes()?)?.to_string().into(),
             Type::MicroTime => MicroTime::from(time(wire.bytes()?)?).to_string().into(),
@@ -114,13 +110,37 @@ impl Decoder {
                 }
                 strings.into()
             }
+            Type::Message(_) if self.depth == MAX_DEPTH => return Err(format!("nested more than {MAX_DEPTH} deep")),
             Type::Message(name) => {
-                let mut object = Map::new();
-                self.fill(&mut object, Message::named(name).ok_or(name)?, wire.bytes()?)?;
-                object.into()
+                let (message, mut object) = (Message::named(name).ok_or(name)?, Map::new());
+                self.depth += 1;
+                self.fill(&mut object, message, wire.bytes()?)?;
+                self.depth -= 1;
+                json_form(message, object)
             }
         })
     }
+}
+
+/// The JSON of a decoded message. The parts of a CustomResourceDefinition's schema have forms of their own.
+fn json_form(message: &Message, mut object: Map<String, Json>) -> Json {
+    match message.short_name() {
+        "JSONSchemaProps" | "ValidationRule" => {
+            object.retain(|name, value| {
+                matches!(name.as_str(), "default" | "example") || (value != "" && value != false)
+            });
+            object.into()
+        }
+        "JSONSchemaPropsOrArray" | "JSONSchemaPropsOrBool" | "JSONSchemaPropsOrStringArray" => {
+            object.swap_remove("schema").or_else(|| object.into_values().next()).unwrap_or_default()
+        }
+        _ => object.into(),
+    }
+}
+
+/// A number as Go writes it: a whole one has no decimal point.
+fn float(number: f64) -> Json {
+    serde_json::from_str(&number.to_string()).unwrap_or_default()
 }
 
 impl<'a> Wire<'a> {
@@ -142,16 +162,20 @@ fn next_field<'a>(bytes: &mut &'a [u8]) -> Result<Option<(u32, Wire<'a>)>, Strin
     if bytes.is_empty() {
         return Ok(None);
     }
-    let mut varint = || decode_varint(bytes).map_err(|_| "a number is broken");
-    let (key, value) = (varint()?, varint()?);
+    let varint = |bytes: &mut &[u8]| decode_varint(bytes).map_err(|_| "a number is broken");
+    let key = varint(bytes)?;
     let number = u32::try_from(key >> 3).map_err(|_| "the number of a field is too large")?;
     let wire = match key & 7 {
-        0 => Wire::Number(value),
+        0 => Wire::Number(varint(bytes)?),
+        1 => {
+            let fixed = bytes.split_off(..8).and_then(|fixed| fixed.try_into().ok());
+            Wire::Number(u64::from_le_bytes(fixed.ok_or("a number is broken")?))
+        }
         2 => {
-            let content = usize::try_from(value).ok().and_then(|length| bytes.split_off(..length));
+            let content = usize::try_from(varint(bytes)?).ok().and_then(|length| bytes.split_off(..length));
             Wire::Bytes(content.ok_or("a field is longer than its message")?)
         }
-        other => return Err(format!("field {number} has the wire type {other}, want 0 or 2")),
+        other => return Err(format!("field {number} has the wire type {other}, want 0, 1 or 2")),
     };
     Ok(Some((number, wire)))
 }

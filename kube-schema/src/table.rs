@@ -6,44 +6,89 @@ use std::sync::LazyLock;
 
 static TABLE: &str = include_str!(concat!(env!("OUT_DIR"), "/table.txt"));
 static TEXTS: &str = include_str!(concat!(env!("OUT_DIR"), "/texts.txt"));
+static FACTS: &str = include_str!("../facts.txt");
 static MESSAGES: LazyLock<HashMap<&str, Message>> = LazyLock::new(read);
 
 /// Fields whose own fields stand directly in their parent in JSON. The .proto files do not say that.
-const INLINE: [&str; 5] =
-    ["ephemeralContainerCommon", "handler", "localObjectReference", "persistentVolumeSource", "volumeSource"];
+const INLINE: [&str; 8] = [
+    "ephemeralContainerCommon",
+    "handler",
+    "ingressRuleValue",
+    "localObjectReference",
+    "persistentVolumeSource",
+    "rule",
+    "ruleWithOperations",
+    "volumeSource",
+];
 /// Fields whose names in JSON are not those in the .proto files.
-const RENAMED: [(&str, &str); 1] = [("uID", "uid")];
+const RENAMED: [(&str, &str); 13] = [
+    ("aPIGroup", "apiGroup"),
+    ("uID", "uid"),
+    ("Expression", "expression"),
+    ("Name", "name"),
+    ("Webhooks", "webhooks"),
+    ("ref", "$ref"),
+    ("xKubernetesEmbeddedResource", "x-kubernetes-embedded-resource"),
+    ("xKubernetesIntOrString", "x-kubernetes-int-or-string"),
+    ("xKubernetesListMapKeys", "x-kubernetes-list-map-keys"),
+    ("xKubernetesListType", "x-kubernetes-list-type"),
+    ("xKubernetesMapType", "x-kubernetes-map-type"),
+    ("xKubernetesPreserveUnknownFields", "x-kubernetes-preserve-unknown-fields"),
+    ("xKubernetesValidations", "x-kubernetes-validations"),
+];
+/// The name of the message of `metadata`.
+pub(crate) const OBJECT_META: &str = "apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
 /// A JSON object with known fields.
 #[derive(Debug)]
 pub struct Message {
     /// The name with its package, such as `api.core.v1.Pod`.
     pub(crate) name: &'static str,
+    /// The fields in protobuf.
     pub(crate) fields: Vec<Field>,
+    /// The fields in JSON. Only these have [`Facts`].
+    pub(crate) members: Vec<Field>,
+    /// Whether server-side apply replaces the object as a whole.
+    pub(crate) is_atomic: bool,
     /// The position of the description in [`descriptions`].
     pub(crate) line: usize,
 }
 
+/// A field's line in `facts.txt`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Facts {
+    pub is_required: bool,
+    /// Whether 0, false or the empty text is a value. Otherwise it means that the field is not set.
+    pub keeps_zero: bool,
+    /// The value of the field if it is not set, as JSON; empty if it has none.
+    pub default: &'static str,
+    /// The allowed values, separated by commas; empty if all are allowed.
+    pub allowed: &'static str,
+}
+
 /// A field of a [`Message`].
-#[derive(Debug)]
-pub(crate) struct Field {
+#[derive(Debug, Clone)]
+pub struct Field {
     /// The name in JSON.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// The number in protobuf.
-    pub number: u32,
-    pub shape: Shape,
+    pub(crate) number: u32,
+    pub(crate) shape: Shape,
     /// The type of each value.
-    pub value: Type,
+    pub(crate) value: Type,
     /// How a strategic merge patch changes the field: any of `merge` and `retainKeys`, separated by commas.
-    pub patch_strategy: &'static str,
+    pub(crate) patch_strategy: &'static str,
     /// The field by which a strategic merge patch finds an element of this list.
-    pub merge_key: &'static str,
+    pub(crate) merge_key: &'static str,
     /// `atomic`, `set` or `map`; empty if the field is no list.
-    pub list_type: &'static str,
+    pub(crate) list_type: &'static str,
     /// The fields that identify an element of a list of the type `map`, separated by commas.
-    pub list_keys: &'static str,
+    pub(crate) list_keys: &'static str,
+    /// Whether server-side apply replaces this map as a whole.
+    pub(crate) is_atomic: bool,
+    pub(crate) facts: Facts,
     /// The position of the description in [`descriptions`].
-    pub line: usize,
+    pub(crate) line: usize,
 }
 
 /// How many values a field holds.
@@ -63,6 +108,7 @@ pub(crate) enum Type {
     Bool,
     Int32,
     Int64,
+    Double,
     Time,
     MicroTime,
     Quantity,
@@ -81,39 +127,63 @@ impl Message {
     pub fn of_kind(api_version: &str, kind: &str) -> Option<&'static Message> {
         let (group, version) = api_version.split_once('/').unwrap_or(("core", api_version));
         let package = group.split('.').next().unwrap_or_default();
+        let family = match package {
+            "apiextensions" => "apiextensions_apiserver.pkg.apis",
+            "apiregistration" => "kube_aggregator.pkg.apis",
+            _ => "api",
+        };
         // Options such as DeleteOptions belong to every group.
-        Message::named(&format!("api.{package}.{version}.{kind}"))
+        Message::named(&format!("{family}.{package}.{version}.{kind}"))
             .or_else(|| Message::named(&format!("apimachinery.pkg.apis.meta.v1.{kind}")))
+    }
+
+    /// The message of a kind in minipod's table; `None` for custom resources.
+    #[must_use]
+    pub fn of(kind: minipod_proto::Kind) -> Option<&'static Message> {
+        Message::of_kind(kind.api_version(), kind.name())
     }
 
     pub(crate) fn named(name: &str) -> Option<&'static Message> {
         MESSAGES.get(name)
     }
 
-    /// The fields of the JSON object.
-    pub(crate) fn json_fields(&'static self) -> Vec<&'static Field> {
-        let fields = self.fields.iter();
-        fields.flat_map(|field| field.inline().map_or_else(|| vec![field], Message::json_fields)).collect()
+    /// The name without its package, such as `Pod`.
+    pub(crate) fn short_name(&self) -> &'static str {
+        self.name.rsplit('.').next().unwrap_or_default()
     }
 
     /// The field of the JSON object with this name.
     pub(crate) fn field(&'static self, name: &str) -> Option<&'static Field> {
-        self.fields.iter().find_map(|field| match field.inline() {
-            Some(inner) => inner.field(name),
-            None => (field.name == name).then_some(field),
-        })
+        self.members.iter().find(|field| field.name == name)
     }
 }
 
 impl Field {
-    /// The message of the field's values, if they are objects with known fields.
-    pub fn message(&self) -> Option<&'static Message> {
-        if let Type::Message(name) = self.value { Message::named(name) } else { None }
+    /// The message of the field's values, if they are objects with known fields. The schema in a
+    /// CustomResourceDefinition counts as any JSON value, because it has checks of its own.
+    pub(crate) fn message(&self) -> Option<&'static Message> {
+        match self.value {
+            Type::Message(name) if !name.contains("JSONSchemaProps") => Message::named(name),
+            _ => None,
+        }
     }
 
-    /// The field's message, if the fields of that message stand in the parent.
-    pub fn inline(&self) -> Option<&'static Message> {
-        INLINE.contains(&self.name).then(|| self.message()).flatten()
+    /// The name of the field's message, if the fields of that message stand in the parent.
+    pub(crate) fn inline(&self) -> Option<&'static str> {
+        match self.value {
+            Type::Message(name) if INLINE.contains(&self.name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// Calls `visit` with each value in the JSON of this field.
+    pub(crate) fn each_value(&self, json: &mut serde_json::Value, mut visit: impl FnMut(&mut serde_json::Value)) {
+        match (self.shape, json) {
+            (Shape::One, one) => visit(one),
+            (Shape::List, serde_json::Value::Array(list)) => list.iter_mut().for_each(visit),
+            (Shape::Map, serde_json::Value::Object(map)) => map.values_mut().for_each(visit),
+            _ => {}
+        }
     }
 }
 
@@ -127,15 +197,49 @@ fn read() -> HashMap<&'static str, Message> {
     for (line, text) in TABLE.lines().enumerate() {
         match (text.strip_prefix(' '), messages.last_mut()) {
             (Some(words), Some(message)) => message.fields.push(read_field(words, line)),
-            _ => messages.push(Message { name: text, fields: Vec::new(), line }),
+            _ => {
+                let (name, marker) = text.split_once(' ').unwrap_or((text, ""));
+                let is_atomic = marker == "atomic";
+                messages.push(Message { name, fields: Vec::new(), members: Vec::new(), is_atomic, line });
+            }
         }
     }
-    messages.into_iter().map(|message| (message.name, message)).collect()
+    let mut messages: HashMap<&str, Message> = messages.into_iter().map(|message| (message.name, message)).collect();
+    let facts: HashMap<(&str, &str), Facts> = FACTS.lines().map(read_facts).collect();
+    for name in messages.keys().copied().collect::<Vec<_>>() {
+        let mut members = members(&messages, name);
+        // `facts.txt` names a message by its group, its version and its own name.
+        let short = name.rmatch_indices('.').nth(2).map_or(name, |(dot, _)| &name[dot + 1..]);
+        members.iter_mut().for_each(|field| field.facts = facts.get(&(short, field.name)).copied().unwrap_or_default());
+        messages.entry(name).and_modify(|message| message.members = members);
+    }
+    messages
+}
+
+fn members(messages: &HashMap<&str, Message>, name: &str) -> Vec<Field> {
+    let fields = messages.get(name).into_iter().flat_map(|message| &message.fields);
+    fields
+        .flat_map(|field| field.inline().map_or_else(|| vec![field.clone()], |inner| members(messages, inner)))
+        .collect()
+}
+
+fn read_facts(line: &'static str) -> ((&'static str, &'static str), Facts) {
+    let (mut words, mut facts) = (line.split(' '), Facts::default());
+    let names = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    for word in words {
+        match word.split_once('=').unwrap_or((word, "")) {
+            ("required", _) => facts.is_required = true,
+            ("zero", _) => facts.keeps_zero = true,
+            ("default", value) => facts.default = value,
+            (_, values) => facts.allowed = values,
+        }
+    }
+    (names, facts)
 }
 
 fn read_field(words: &'static str, line: usize) -> Field {
     let mut words = words.split(' ');
-    let [name, number, shape, value, patch_strategy, merge_key, list_type, list_keys] =
+    let [name, number, shape, value, patch_strategy, merge_key, list_type, list_keys, map_type] =
         std::array::from_fn(|_| words.next().unwrap_or_default());
     let name = RENAMED.iter().find(|(old, _)| *old == name).map_or(name, |(_, new)| new);
     let shape = match shape {
@@ -149,16 +253,18 @@ fn read_field(words: &'static str, line: usize) -> Field {
         "bool" => Type::Bool,
         "int32" => Type::Int32,
         "int64" => Type::Int64,
+        "double" => Type::Double,
         "Time" => Type::Time,
         "MicroTime" => Type::MicroTime,
         "Quantity" => Type::Quantity,
         "IntOrString" => Type::IntOrString,
-        "FieldsV1" | "RawExtension" => Type::Json,
+        "FieldsV1" | "RawExtension" | "JSON" => Type::Json,
         "ExtraValue" | "Verbs" => Type::Strings,
         _ => Type::Message(value),
     };
     let number = number.parse().unwrap_or_default();
-    Field { name, number, shape, value, patch_strategy, merge_key, list_type, list_keys, line }
+    let (is_atomic, facts) = (map_type == "atomic", Facts::default());
+    Field { name, number, shape, value, patch_strategy, merge_key, list_type, list_keys, is_atomic, facts, line }
 }
 
 #[cfg(test)]
@@ -185,7 +291,9 @@ mod tests {
         let mut missing = Vec::new();
         for kind in Kind::ALL {
             let theirs = Message::of_kind(kind.api_version(), kind.name()).expect("a kind of Kubernetes");
-            compare(schema::message(kind.name()).expect("a message"), theirs, &mut missing);
+            schema::message(kind.name()).into_iter().for_each(|ours| compare(ours, theirs, &mut missing));
+            let has_status = theirs.field("status").is_some();
+            assert!(!kind.is_document() || has_status == kind.has_status(), "the mark Status of {kind}");
         }
         missing.sort();
         missing.dedup();
@@ -194,5 +302,13 @@ mod tests {
             NodeStatus.declaredFeatures PodSpec.hostnameOverride PodStatus.allocatedResources PodStatus.resources";
         assert_eq!(missing.join(" "), newer);
         assert_eq!(descriptions().len(), TABLE.lines().count());
+    }
+
+    #[test]
+    fn every_fact_is_about_a_field_of_the_table() {
+        for ((name, field), _) in FACTS.lines().map(read_facts) {
+            let message = MESSAGES.values().find(|message| message.name.ends_with(&format!(".{name}")));
+            assert!(message.and_then(|message| message.field(field)).is_some(), "{name} {field}");
+        }
     }
 }

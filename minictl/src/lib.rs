@@ -5,6 +5,7 @@
 //! cli          the list of all commands: parses the command line and calls the command
 //! commands     one file for each command, with its options
 //!
+//! resources    finds custom resources, and sends requests to Kubernetes' HTTP API
 //! targets      finds the objects that a command line names, such as `pod/web`
 //! manifests    reads objects from files
 //! containers   chooses the container that a command uses, and connects the user to it
@@ -38,6 +39,7 @@ mod error;
 pub mod local;
 mod manifests;
 mod objects;
+mod resources;
 mod services;
 mod targets;
 pub mod view;

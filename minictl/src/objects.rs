@@ -1,6 +1,5 @@
 //! Objects of any kind as JSON, and their names in messages.
 
-use minipod_proto::Kind;
 use minipod_proto::v1::{Document, Object};
 use serde_json::{Value, json};
 
@@ -33,7 +32,8 @@ pub fn json_list(objects: &[Object]) -> Value {
 /// Kind and name of an object, such as `pod/web`. An object for which the server still has to generate a name has the
 /// prefix of that name instead.
 pub fn name(object: &Object) -> String {
-    let kind = object.kind_of().map_or("object", Kind::name).to_ascii_lowercase();
+    let custom = object.as_document().map_or("object", |document| &document.kind);
+    let kind = text::line(object.kind_of().map_or(custom, |kind| kind.name())).to_ascii_lowercase();
     let meta = object.meta();
     format!("{kind}/{}", text::line(if meta.name.is_empty() { &meta.generate_name } else { &meta.name }))
 }

@@ -6,6 +6,7 @@ use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 
 use crate::connection::Connection;
+use crate::console::print_stderr;
 use crate::error::CliError;
 
 /// Selects objects of a kind.
@@ -40,6 +41,15 @@ pub struct Target {
     pub names: Vec<String>,
 }
 
+impl Target {
+    /// Warns if minipod does not act on objects of this kind.
+    pub fn warn_if_idle(&self) {
+        if let Some(warning) = self.kind.idle_warning() {
+            print_stderr!("warning: {warning}");
+        }
+    }
+}
+
 /// Parses the words of a command.
 pub fn parse(words: &[String]) -> Result<Vec<Target>, CliError> {
     let hint = "such as: get pods; get pod NAME; get pod/NAME node/NAME";
@@ -67,14 +77,12 @@ pub fn parse(words: &[String]) -> Result<Vec<Target>, CliError> {
 }
 
 fn kind_of(word: &str) -> Result<Kind, CliError> {
-    // kubectl's "all" means pods and the objects that manage them. minipod has only pods.
+    // kubectl's "all" also means the objects that manage pods. Here it has always meant pods alone.
     let all = word.eq_ignore_ascii_case("all").then_some(Kind::Pod);
     let with_group =
         word.split_once('.').and_then(|(name, group)| Kind::parse(name).filter(|kind| kind.group() == group));
     Kind::parse(word).or(with_group).or(all).ok_or_else(|| {
-        let kinds: Vec<&str> = Kind::ALL.iter().map(|kind| kind.plural()).collect();
-        let why = Kind::missing(word).map_or_else(String::new, |why| format!(": {why}"));
-        CliError::usage(format!("there is no kind {word:?}{why}"), format!("the kinds are: {}", kinds.join(", ")))
+        CliError::usage(format!("there is no kind {word:?} for this command"), "see all kinds: minictl api-resources")
     })
 }
 
@@ -100,6 +108,18 @@ impl ChosenObject {
     }
 }
 
+/// Checks that the user has either named objects or selected them.
+pub fn check_choice(plural: &str, names: &[String], select: &SelectArgs, all: bool) -> Result<(), CliError> {
+    match (names.is_empty(), all || !select.selector.is_empty() || !select.field_selector.is_empty()) {
+        (true, false) => Err(CliError::usage(
+            format!("which {plural}? a name is missing"),
+            "name them, or select with -l SELECTOR, or say --all",
+        )),
+        (false, true) => Err(CliError::usage("names and a selection do not go together", "leave out one of them")),
+        _ => Ok(()),
+    }
+}
+
 /// The objects that the user names or selects. All objects of a kind are chosen only with `all`.
 pub async fn choose(
     connection: &Connection,
@@ -107,29 +127,22 @@ pub async fn choose(
     select: &SelectArgs,
     all: bool,
 ) -> Result<Vec<ChosenObject>, CliError> {
-    let is_selected = all || !select.selector.is_empty() || !select.field_selector.is_empty();
     let mut chosen = Vec::new();
     for Target { kind, names } in parse(words)? {
-        match (names.is_empty(), is_selected) {
-            (true, true) => {
-                let scope = if kind.namespaced() { connection.scope(select.all_namespaces) } else { "" };
-                let query = Query::namespace(scope).with_labels(&select.selector).with_fields(&select.field_selector);
-                let list = connection.client.list_objects(kind, &query).await?;
-                chosen.extend(list.items.into_iter().filter_map(ChosenObject::of));
-            }
-            (false, false) => {
-                let namespace = if kind.namespaced() { connection.namespace.as_str() } else { "" };
-                let named = |name| ChosenObject { kind, namespace: namespace.to_owned(), name, object: None };
-                chosen.extend(names.into_iter().map(named));
-            }
-            (true, false) => {
-                let message = format!("which {}? a name is missing", kind.plural());
-                return Err(CliError::usage(message, "name them, or select with -l SELECTOR, or say --all"));
-            }
-            (false, true) => {
-                return Err(CliError::usage("names and a selection do not go together", "leave out one of them"));
-            }
+        check_choice(kind.plural(), &names, select, all)?;
+        if names.is_empty() {
+            let scope = if kind.namespaced() { connection.scope(select.all_namespaces) } else { "" };
+            let query = Query::namespace(scope).with_labels(&select.selector).with_fields(&select.field_selector);
+            let list = connection.client.list_objects(kind, &query).await?;
+            chosen.extend(list.items.into_iter().filter_map(ChosenObject::of));
         }
+        let namespace = if kind.namespaced() { connection.namespace.as_str() } else { "" };
+        chosen.extend(names.into_iter().map(|name| ChosenObject {
+            kind,
+            namespace: namespace.to_owned(),
+            name,
+            object: None,
+        }));
     }
     Ok(chosen)
 }
@@ -181,8 +194,7 @@ mod tests {
             };
             assert_eq!(found, expected, "{words}");
         }
-        let services = parse(&["svc".to_owned()]).unwrap_err();
-        assert!(services.to_string().contains("there are no services"), "{services}");
+        assert_eq!(parse(&["svc".to_owned()]).unwrap()[0].kind, Kind::Service);
         assert_eq!(pod_name("pod/a").unwrap(), "a");
         assert!(pod_name("node/a").is_err());
     }

@@ -190,7 +190,7 @@ async fn get_prints_data_on_stdout_and_the_rest_on_stderr() {
     );
     let unknown = minictl(&fake, &["get", "potatoes"]).await;
     assert_eq!(unknown.code, Some(2));
-    assert!(unknown.stderr.contains("\"potatoes\"") && unknown.stderr.contains("pods, nodes"), "{}", unknown.stderr);
+    assert!(unknown.stderr.contains("\"potatoes\"") && unknown.stderr.contains("api-resources"), "{}", unknown.stderr);
 }
 
 #[tokio::test]

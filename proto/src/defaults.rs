@@ -27,7 +27,7 @@ const FILE_MODE: i32 = 0o644;
 /// Fills in the defaults of any kind of object, with apiVersion, kind and namespace.
 pub fn apply(object: &mut Object) {
     object.set_type();
-    if object.kind_of().is_some_and(Kind::namespaced)
+    if object.kind_of().is_some_and(|kind| kind.namespaced() && kind != Kind::Custom)
         && let Some(meta) = object.meta_mut()
     {
         set_if_empty(&mut meta.namespace, NAMESPACE);
@@ -173,6 +173,8 @@ fn ephemeral(debug: &mut EphemeralContainer) {
     set_if_empty(&mut debug.termination_message_path, "/dev/termination-log");
     set_if_empty(&mut debug.termination_message_policy, "File");
     debug.env.iter_mut().for_each(variable);
+    // kubectl sends `resources: {}`, which sets nothing.
+    debug.resources.take_if(|resources| *resources == ResourceRequirements::default());
 }
 
 fn container(container: &mut Container, host_network: bool) {

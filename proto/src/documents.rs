@@ -35,7 +35,7 @@ impl Document {
         let (api_version, kind) = (text("apiVersion"), text("kind"));
         let metadata = fields.shift_remove("metadata").map(serde_json::from_value).transpose()?.flatten();
         let content = if fields.is_empty() { String::new() } else { Json::Object(fields).to_string() };
-        Ok(Document { api_version, kind, metadata, content })
+        Ok(Document { api_version, kind, metadata, content, collection: String::new() })
     }
 
     /// Makes a document from a type that has the JSON form of the object.
@@ -65,7 +65,28 @@ impl Document {
 
     /// The kind of the object; `None` if this build does not know the kind.
     pub fn kind_of(&self) -> Option<Kind> {
-        Kind::from_name(&self.kind).filter(|kind| kind.is_document())
+        if !self.collection.is_empty() {
+            return Some(Kind::Custom);
+        }
+        // A custom resource may have the name of a kind of Kubernetes.
+        let is_ours = |kind: &Kind| match self.api_version.split_once('/') {
+            Some((group, _)) if group != kind.group() => !Kind::is_custom_group(group),
+            _ => true,
+        };
+        Kind::from_name(&self.kind).filter(|kind| kind.is_document() && is_ours(kind))
+    }
+
+    /// The JSON form of the object. Content that is no JSON object is left out.
+    pub fn to_json(&self) -> Json {
+        serde_json::to_value(self).unwrap_or_default()
+    }
+
+    /// Takes the content from the JSON form of an object. The keys are sorted, so that equal content has equal text.
+    pub fn set_content(&mut self, mut json: Json) {
+        let Json::Object(fields) = &mut json else { return };
+        fields.retain(|name, _| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
+        json.sort_all_objects();
+        self.content = json.to_string();
     }
 
     /// The metadata, empty if there is none.
@@ -80,7 +101,7 @@ impl Document {
 
     /// Sets apiVersion.
     pub fn set_type(&mut self) {
-        if let Some(kind) = self.kind_of() {
+        if let Some(kind) = self.kind_of().filter(|kind| *kind != Kind::Custom) {
             kind.api_version().clone_into(&mut self.api_version);
         }
     }

@@ -1,4 +1,5 @@
-//! The table of kinds. A new kind is a row here, and its fields are in core.proto or documents.proto.
+//! The table of kinds. A new kind is a row here. Its fields are in core.proto or documents.proto, or else they are
+//! those of Kubernetes' own definitions, which the crate minipod-kube-schema reads.
 
 use std::fmt;
 
@@ -12,6 +13,7 @@ struct Row {
     api_version: &'static str,
     scope: Scope,
     storage: Storage,
+    marks: &'static [Mark],
 }
 
 /// Where the objects of a kind are.
@@ -32,34 +34,66 @@ enum Storage {
     Json,
 }
 
+/// A property that some kinds have.
+#[derive(PartialEq, Eq)]
+enum Mark {
+    /// The status of a document changes only by requests of its own.
+    Status,
+    /// `kubectl scale` sets the number of replicas.
+    Scale,
+    /// `kubectl get all` shows the objects.
+    All,
+    /// minipod stores the objects, and does not act on them.
+    Idle,
+}
+
 macro_rules! kinds {
-    ($count:literal kinds; $($kind:ident $plural:literal $short:literal $version:literal $scope:ident $storage:ident;)*) => {
+    (
+        $count:literal kinds;
+        $($kind:ident $plural:literal $short:literal $version:literal $scope:ident $storage:ident $($mark:ident)*;)*
+    ) => {
         /// The kinds of objects.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[allow(missing_docs)]
         pub enum Kind {
             $($kind,)*
+            /// Stands for all kinds that users define with a CustomResourceDefinition.
+            Custom,
         }
 
         impl Kind {
-            /// All kinds of objects.
+            /// All kinds of objects, without [`Kind::Custom`].
             pub const ALL: [Kind; $count] = [$(Kind::$kind,)*];
+            /// The number of kinds, with [`Kind::Custom`].
+            pub const COUNT: usize = $count + 1;
         }
 
-        static ROWS: [Row; $count] = [$(Row {
+        static ROWS: [Row; Kind::COUNT] = [$(Row {
             name: stringify!($kind),
             plural: $plural,
             short: $short,
             api_version: $version,
             scope: Scope::$scope,
             storage: Storage::$storage,
-        },)*];
+            marks: &[$(Mark::$mark),*],
+        },)* CUSTOM];
     };
 }
 
+/// The real names and the scope of a custom resource are in its definition.
+const CUSTOM: Row = Row {
+    name: "CustomResource",
+    plural: "customresources",
+    short: "",
+    api_version: "",
+    scope: Scope::Namespaced,
+    storage: Storage::Json,
+    marks: &[],
+};
+
 kinds! {
-    15 kinds;
-    Pod "pods" "po" "v1" Namespaced Typed;
+    52 kinds;
+    Pod "pods" "po" "v1" Namespaced Typed All;
     Node "nodes" "no" "v1" Cluster Typed;
     Namespace "namespaces" "ns" "v1" Cluster Typed;
     Event "events" "ev" "v1" Namespaced Typed;
@@ -74,6 +108,43 @@ kinds! {
     RoleBinding "rolebindings" "" "rbac.authorization.k8s.io/v1" Namespaced Json;
     ClusterRoleBinding "clusterrolebindings" "" "rbac.authorization.k8s.io/v1" Cluster Json;
     Lease "leases" "" "coordination.k8s.io/v1" Namespaced Json;
+    CustomResourceDefinition "customresourcedefinitions" "crd" "apiextensions.k8s.io/v1" Cluster Json Status;
+    MutatingWebhookConfiguration "mutatingwebhookconfigurations" "" "admissionregistration.k8s.io/v1" Cluster Json;
+    ValidatingWebhookConfiguration "validatingwebhookconfigurations" "" "admissionregistration.k8s.io/v1" Cluster Json;
+    Service "services" "svc" "v1" Namespaced Json Status All Idle;
+    DaemonSet "daemonsets" "ds" "apps/v1" Namespaced Json Status All Idle;
+    Deployment "deployments" "deploy" "apps/v1" Namespaced Json Status Scale All Idle;
+    ReplicaSet "replicasets" "rs" "apps/v1" Namespaced Json Status Scale All Idle;
+    StatefulSet "statefulsets" "sts" "apps/v1" Namespaced Json Status Scale All Idle;
+    ControllerRevision "controllerrevisions" "" "apps/v1" Namespaced Json;
+    ReplicationController "replicationcontrollers" "rc" "v1" Namespaced Json Status Scale All Idle;
+    HorizontalPodAutoscaler "horizontalpodautoscalers" "hpa" "autoscaling/v2" Namespaced Json Status All Idle;
+    CronJob "cronjobs" "cj" "batch/v1" Namespaced Json Status All Idle;
+    Job "jobs" "" "batch/v1" Namespaced Json Status All Idle;
+    PodTemplate "podtemplates" "" "v1" Namespaced Json;
+    ComponentStatus "componentstatuses" "cs" "v1" Cluster Json;
+    Endpoints "endpoints" "ep" "v1" Namespaced Json Idle;
+    EndpointSlice "endpointslices" "" "discovery.k8s.io/v1" Namespaced Json Idle;
+    Ingress "ingresses" "ing" "networking.k8s.io/v1" Namespaced Json Status Idle;
+    IngressClass "ingressclasses" "" "networking.k8s.io/v1" Cluster Json Idle;
+    IPAddress "ipaddresses" "ip" "networking.k8s.io/v1" Cluster Json Idle;
+    NetworkPolicy "networkpolicies" "netpol" "networking.k8s.io/v1" Namespaced Json Idle;
+    ServiceCIDR "servicecidrs" "" "networking.k8s.io/v1" Cluster Json Status Idle;
+    LimitRange "limitranges" "limits" "v1" Namespaced Json Idle;
+    ResourceQuota "resourcequotas" "quota" "v1" Namespaced Json Status Idle;
+    PersistentVolume "persistentvolumes" "pv" "v1" Cluster Json Status Idle;
+    CSIDriver "csidrivers" "" "storage.k8s.io/v1" Cluster Json Idle;
+    CSINode "csinodes" "" "storage.k8s.io/v1" Cluster Json Idle;
+    CSIStorageCapacity "csistoragecapacities" "" "storage.k8s.io/v1" Namespaced Json Idle;
+    StorageClass "storageclasses" "sc" "storage.k8s.io/v1" Cluster Json Idle;
+    VolumeAttachment "volumeattachments" "" "storage.k8s.io/v1" Cluster Json Status Idle;
+    RuntimeClass "runtimeclasses" "" "node.k8s.io/v1" Cluster Json Idle;
+    APIService "apiservices" "" "apiregistration.k8s.io/v1" Cluster Json Status Idle;
+    CertificateSigningRequest "certificatesigningrequests" "csr" "certificates.k8s.io/v1" Cluster Json Status Idle;
+    FlowSchema "flowschemas" "" "flowcontrol.apiserver.k8s.io/v1" Cluster Json Status Idle;
+    PriorityLevelConfiguration "prioritylevelconfigurations" "" "flowcontrol.apiserver.k8s.io/v1" Cluster Json Status Idle;
+    ValidatingAdmissionPolicy "validatingadmissionpolicies" "" "admissionregistration.k8s.io/v1" Cluster Json Status Idle;
+    ValidatingAdmissionPolicyBinding "validatingadmissionpolicybindings" "" "admissionregistration.k8s.io/v1" Cluster Json Idle;
 }
 
 impl Kind {
@@ -116,6 +187,39 @@ impl Kind {
         self.row().storage == Storage::Json
     }
 
+    /// Whether this crate lacks the fields of the kind. Then it checks only the metadata of an object.
+    pub fn is_open(self) -> bool {
+        self.is_document() && crate::schema::message(self.name()).is_none()
+    }
+
+    /// Whether the objects are documents whose status changes only by requests of its own.
+    pub fn has_status(self) -> bool {
+        self.row().marks.contains(&Mark::Status)
+    }
+
+    /// Whether `kubectl scale` can set the number of replicas.
+    pub fn has_scale(self) -> bool {
+        self.row().marks.contains(&Mark::Scale)
+    }
+
+    /// Whether `kubectl get all` shows objects of this kind.
+    pub fn is_in_all(self) -> bool {
+        self.row().marks.contains(&Mark::All)
+    }
+
+    /// The warning for a kind whose objects minipod only stores; `None` for all others.
+    pub fn idle_warning(self) -> Option<String> {
+        let is_idle = self.row().marks.contains(&Mark::Idle);
+        is_idle.then(|| format!("minipod stores {}, but does not act on them", self.plural()))
+    }
+
+    /// Whether an API group may have custom resources. Its name needs a dot, and no kind of the table may be in it.
+    pub fn is_custom_group(group: &str) -> bool {
+        const WITHOUT_ROWS: [&str; 5] =
+            ["authentication.k8s.io", "authorization.k8s.io", "events.k8s.io", "metrics.k8s.io", "minipod.dev"];
+        group.contains('.') && !WITHOUT_ROWS.contains(&group) && Kind::ALL.iter().all(|kind| kind.group() != group)
+    }
+
     /// The kind with exactly this name.
     pub fn from_name(name: &str) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| kind.name() == name)
@@ -131,9 +235,9 @@ impl Kind {
         })
     }
 
-    /// The reason why minipod lacks a kind of Kubernetes; `None` if Kubernetes has no kind of this name.
-    pub fn missing(text: &str) -> Option<&'static str> {
-        crate::unsupported::foreign_word(text)
+    /// Always `None`. It gave the reason why minipod lacked a kind of Kubernetes.
+    pub fn missing(_text: &str) -> Option<&'static str> {
+        None
     }
 
     /// Checks the name of an object of this kind.
@@ -142,7 +246,8 @@ impl Kind {
     /// The form that is valid.
     pub fn check_name(self, name: &str) -> Check {
         match self {
-            Kind::Namespace => names::dns_label(name),
+            Kind::Namespace | Kind::Service => names::dns_label(name),
+            Kind::CertificateSigningRequest | Kind::IPAddress | Kind::APIService => names::path_segment(name),
             // Kubernetes' own roles have names such as `system:node`.
             Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding => names::path_segment(name),
             _ => names::dns_subdomain(name),
@@ -169,7 +274,7 @@ mod tests {
             }
             assert_eq!(Kind::from_name(kind.name()), Some(kind));
             assert_eq!(Object::empty(kind).kind_of(), Some(kind));
-            assert!(crate::schema::message(kind.name()).is_some(), "{kind} has no fields in a .proto file");
+            assert!(kind.is_document() || crate::schema::message(kind.name()).is_some(), "{kind} is not in core.proto");
         }
         assert_eq!(Kind::parse("po"), Some(Kind::Pod));
         assert_eq!(Kind::parse(""), None);

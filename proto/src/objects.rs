@@ -186,9 +186,34 @@ macro_rules! resources {
 resources!(Pod, Node, Namespace, Event, ConfigMap, Secret, PriorityClass, PodDisruptionBudget, PersistentVolumeClaim);
 
 impl Object {
-    /// `namespace/name`, or the name alone where there is no namespace.
+    /// `namespace/name`, or the name alone without a namespace. A custom resource has `GROUP/PLURAL/` before it.
     pub fn key(&self) -> String {
-        key(self.meta())
+        match self.as_document() {
+            Some(document) => document.collection.clone() + &key(self.meta()),
+            None => key(self.meta()),
+        }
+    }
+
+    /// The document, if this object is one.
+    pub fn as_document(&self) -> Option<&Document> {
+        match &self.kind {
+            Some(object::Kind::Document(document)) => Some(document),
+            _ => None,
+        }
+    }
+
+    /// The document, if this object is one.
+    pub fn as_document_mut(&mut self) -> Option<&mut Document> {
+        match &mut self.kind {
+            Some(object::Kind::Document(document)) => Some(document),
+            _ => None,
+        }
+    }
+
+    /// The JSON form of the object.
+    pub fn to_json(&self) -> serde_json::Value {
+        // This cannot fail, because all maps of objects have strings as keys.
+        serde_json::to_value(self).unwrap_or_default()
     }
 
     /// The pod, if this object is one.

@@ -127,7 +127,7 @@ pub(crate) fn quoted(text: &str) -> String {
 }
 
 /// The candidate that the user probably meant. It differs only in upper and lower case, or in a few letters.
-pub(crate) fn near<'a>(text: &str, candidates: impl Iterator<Item = &'a str> + Clone) -> Option<&'a str> {
+pub fn near<'a>(text: &str, candidates: impl Iterator<Item = &'a str> + Clone) -> Option<&'a str> {
     // A longer text is no misspelled name, and comparing it with every candidate would be slow.
     if text.len() > 64 {
         return None;

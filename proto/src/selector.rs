@@ -399,7 +399,7 @@ impl<'a> Parser<'a> {
 pub struct FieldSelector {
     kind: Kind,
     /// Field, value, and whether the field must equal the value (true) or must differ from it (false).
-    terms: Vec<(&'static str, String, bool)>,
+    terms: Vec<(String, String, bool)>,
 }
 
 /// Reads a field of an object as text.
@@ -461,6 +461,16 @@ fn fields(kind: Kind) -> Vec<(&'static str, FieldReader)> {
     fields
 }
 
+/// A field in the content of a document, as text; empty if it is absent.
+fn content_field(object: &Object, path: &str) -> String {
+    let content = object.as_document().and_then(|document| document.fields().ok()).unwrap_or_default().into();
+    match path.split('.').fold(&content, |value: &serde_json::Value, name| &value[name]) {
+        serde_json::Value::Null => String::new(),
+        serde_json::Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
 fn bool_text(value: bool) -> &'static str {
     if value { "true" } else { "false" }
 }
@@ -478,7 +488,21 @@ impl FieldSelector {
     /// # Errors
     /// A syntax error, or a field that this kind cannot be selected by.
     pub fn parse(kind: Kind, text: &str) -> Result<FieldSelector, SelectorError> {
-        let known = fields(kind);
+        let paths: &[&str] = match kind {
+            Kind::Service => &["spec.clusterIP", "spec.type"],
+            Kind::CertificateSigningRequest => &["spec.signerName"],
+            Kind::ReplicaSet | Kind::ReplicationController => &["status.replicas"],
+            _ => &[],
+        };
+        FieldSelector::parse_for_documents(kind, text, paths)
+    }
+
+    /// As [`FieldSelector::parse`]. `paths` are further fields in the content of a document, such as `spec.color`.
+    ///
+    /// # Errors
+    /// As [`FieldSelector::parse`].
+    pub fn parse_for_documents(kind: Kind, text: &str, paths: &[&str]) -> Result<FieldSelector, SelectorError> {
+        let known: Vec<&str> = fields(kind).into_iter().map(|(name, _)| name).chain(paths.iter().copied()).collect();
         let mut terms = Vec::new();
         let mut at = 0;
         for term in split_terms(text) {
@@ -498,11 +522,10 @@ impl FieldSelector {
             let value = unescape(value).ok_or_else(|| {
                 syntax(text, start, &format!("{value:?}"), "a value with '\\', ',' and '=' escaped by '\\'")
             })?;
-            let Some((name, _)) = known.iter().find(|(name, _)| *name == field) else {
-                let known = known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-                return Err(SelectorError::UnknownField { kind, field: field.to_owned(), known });
-            };
-            terms.push((*name, value, symbol != "!="));
+            if !known.contains(&field) {
+                return Err(SelectorError::UnknownField { kind, field: field.to_owned(), known: known.join(", ") });
+            }
+            terms.push((field.to_owned(), value, symbol != "!="));
         }
         Ok(FieldSelector { kind, terms })
     }
@@ -529,7 +552,8 @@ impl FieldSelector {
         let known = fields(self.kind);
         self.terms.iter().all(|(field, value, equal)| {
             let read = known.iter().find(|(name, _)| name == field).map(|(_, read)| read);
-            read.is_some_and(|read| (read(object) == value.as_str()) == *equal)
+            let found = read.map_or_else(|| content_field(object, field).into(), |read| read(object));
+            (found == value.as_str()) == *equal
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Fields and kinds of Kubernetes that minipod does not support. It does not ignore them: it refuses the object, and
+//! Fields of Kubernetes that minipod does not support. It does not ignore them: it refuses the object, and
 //! the error names the field and the reason.
 //!
 //! There are two tables of fields. [`REFUSED`] has the fields of core.proto that minipod does not support yet. A change
@@ -194,7 +194,7 @@ pub fn markdown() -> String {
 const LEGACY_VOLUMES: &str = "network and cloud volumes need drivers that minipod does not have";
 const NO_WINDOWS: &str = "nodes run Linux";
 const NO_DEVICES: &str = "devices are not claimed; use an extended resource";
-const SERVER_SIDE: &str = "fields have no recorded owners; delete it from the manifest";
+const SERVER_SIDE: &str = "only the API server writes it; delete it from the manifest";
 const STATUS_ONLY: &str = "this part of the status is not kept; delete the status from the manifest";
 
 /// Fields of Kubernetes that core.proto lacks: message, fields and reason.
@@ -284,52 +284,6 @@ pub(crate) fn says_nothing<V: Seen>(message: &str, field: &str, value: &V) -> bo
     foreign(message, field).is_some() && if is_choice { value.is_nothing() } else { value.is_unset() }
 }
 
-/// Kinds of Kubernetes that minipod lacks, with the reason.
-const FOREIGN_KINDS: &[(&[&str], &str)] = &[
-    (
-        &["Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController", "Job", "CronJob"],
-        "there are no workload controllers, write the Pod of its template",
-    ),
-    (
-        &["Service", "Endpoints", "EndpointSlice", "Ingress", "NetworkPolicy"],
-        "there are no services, use the pod's address",
-    ),
-    (
-        &["PersistentVolume", "StorageClass"],
-        "a PersistentVolumeClaim alone is enough: it gets a directory of the node of its pods",
-    ),
-    (&["CustomResourceDefinition"], "the kinds are fixed"),
-    (&["LimitRange", "ResourceQuota", "HorizontalPodAutoscaler", "RuntimeClass"], "there is no such object yet"),
-];
-
-/// The reason why minipod lacks a kind of Kubernetes; `None` if Kubernetes has no such kind.
-pub(crate) fn foreign_kind(kind: &str) -> Option<&'static str> {
-    FOREIGN_KINDS.iter().find(|(kinds, _)| kinds.contains(&kind)).map(|(_, why)| *why)
-}
-
-/// kubectl's short names of some of these kinds.
-const SHORT_NAMES: [(&str, &str); 8] = [
-    ("deploy", "Deployment"),
-    ("rs", "ReplicaSet"),
-    ("sts", "StatefulSet"),
-    ("ds", "DaemonSet"),
-    ("cj", "CronJob"),
-    ("svc", "Service"),
-    ("ing", "Ingress"),
-    ("pv", "PersistentVolume"),
-];
-
-/// Like [`foreign_kind`], for a word that a user has typed: the singular, plural or short name, in upper or lower case.
-pub(crate) fn foreign_word(word: &str) -> Option<&'static str> {
-    let word = word.to_ascii_lowercase();
-    if let Some((_, kind)) = SHORT_NAMES.iter().find(|(short, _)| *short == word) {
-        return foreign_kind(kind);
-    }
-    let means =
-        |kind: &&str| word.strip_prefix(&kind.to_ascii_lowercase()).is_some_and(|rest| ["", "s", "es"].contains(&rest));
-    FOREIGN_KINDS.iter().find(|(kinds, _)| kinds.iter().any(means)).map(|(_, why)| *why)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -347,17 +301,6 @@ mod tests {
                 assert!(known.field(field).is_none(), "{message}.{field} is in core.proto");
             }
         }
-        let kinds = FOREIGN_KINDS.iter().flat_map(|(kinds, _)| *kinds);
-        kinds.for_each(|kind| assert_eq!(crate::Kind::from_name(kind), None));
-        for (word, part) in
-            [("deploy", "controllers"), ("Services", "services"), ("ingresses", "services"), ("job", "controllers")]
-        {
-            assert!(foreign_word(word).is_some_and(|why| why.contains(part)), "{word}");
-        }
-        assert_eq!((foreign_word("pods"), foreign_word("servicesx"), foreign_word("")), (None, None, None));
-        assert!(
-            SHORT_NAMES.iter().all(|(short, kind)| foreign_kind(kind).is_some() && crate::Kind::parse(short).is_none())
-        );
     }
 
     /// `check` refuses the same fields of an object as the parser refuses in a manifest.

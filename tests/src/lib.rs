@@ -26,6 +26,7 @@ pub mod podman;
 pub mod port;
 #[path = "../../nodeagent/tests/support/registry.rs"]
 pub mod registry;
+pub mod rest;
 pub mod scale;
 pub mod target;
 pub mod wait;

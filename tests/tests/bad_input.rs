@@ -44,7 +44,7 @@ fn cases() -> Vec<Case> {
         case(pod("name: a", "volumeMounts: [{name: nope, mountPath: /x}]"), &["volumeMounts", "nope"]),
         case("apiVersion: v1\nkind: Pot\nmetadata: {name: a}\n".into(), &["Pot", "Pod"]),
         case("apiVersion: v2\nkind: Pod\nmetadata: {name: a}\n".into(), &["v2", "v1"]),
-        case(format!("{}#{}\n", pod("name: a", ""), "x".repeat(10 << 20)), &["MiB"]),
+        case(format!("{}#{}\n", pod("name: a", ""), "x".repeat(65 << 20)), &["MiB"]),
         case("[".repeat(100_000), &["deep"]),
         case(bomb, &["alias"]),
         case("\u{0}\u{1}\u{2}".into(), &[]),

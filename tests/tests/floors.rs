@@ -18,6 +18,7 @@ const FLOORS: &[(&str, u32)] = &[
     ("minipod-columns", 1),
     ("minipod-kube-schema", 1),
     ("minipod-identity", 1),
+    ("minipod-kube-custom", 2),
     ("minipod-store", 2),
     ("minipod-transfer", 1),
     ("minipod-podshim", 1),
@@ -34,6 +35,7 @@ const FLOORS: &[(&str, u32)] = &[
     ("minipod-program", 4),
     ("minipod-tests", 4),
     ("xtask", 4),
+    ("minipod-test-operator", 5),
 ];
 
 /// Crates that only the listed crates may depend on, whatever their floors.

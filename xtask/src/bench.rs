@@ -1,7 +1,7 @@
 //! `cargo xtask bench NAME`: runs a release binary that prints lines of `key value`, and makes a table and a JSON file
 //! of them.
 
-use crate::{dist, images, run, setup};
+use crate::{dist, images, judge, run, setup};
 use std::fs;
 use std::process::{Command, Stdio};
 
@@ -24,6 +24,8 @@ const BENCHES: &[Bench] = &[
     Bench { name: "failover", binary: "minipod-bench", arguments: &["failover"], needs: &[] },
     Bench { name: "scheduler", binary: "minipod-scheduler-bench", arguments: &[], needs: &[] },
     Bench { name: "apiserver", binary: "minipod-bench", arguments: &["apiserver"], needs: &[] },
+    // This benchmark compares with a real control plane of Kubernetes, which `judge` installs.
+    Bench { name: "kubernetes-api", binary: "minipod-bench", arguments: &["kubernetes-api"], needs: &[] },
     Bench { name: "schedule-e2e", binary: "minipod-bench", arguments: &["schedule-e2e"], needs: &[] },
     // This benchmark compares the store with Debian's etcd, on the file system of the working directory.
     Bench { name: "store", binary: "minipod-store-bench", arguments: &[], needs: &[] },
@@ -53,6 +55,9 @@ pub fn run(name: &str, rest: &[&str]) -> Result<(), String> {
     let mut command = Command::new(run::release_dir().join(bench.binary));
     command.args(bench.arguments).args(rest).stderr(Stdio::inherit());
     command.env("MINIPOD_BIN_DIR", programs).env("MINIPOD_IMAGES", images::dir());
+    if name == "kubernetes-api" {
+        command.env("MINIPOD_JUDGES", judge::install()?);
+    }
     let figures = figures(&run::output(&mut command)?)?;
     let widest = figures.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
     for (key, value) in &figures {

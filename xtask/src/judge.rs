@@ -1,10 +1,12 @@
 //! Gets the clients of Kubernetes that `tests/tests/kubectl` runs. `cargo xtask judge` runs these tests with new ones.
 
 use crate::{images, run, setup};
+use std::path::PathBuf;
 use std::process::Command;
 
-/// The packages of conda-forge with the new clients.
-const CLIENTS: [&str; 3] = ["kubernetes-client=1.33.4", "k9s", "stern"];
+/// The packages of conda-forge with the new clients, and with the control plane of Kubernetes.
+const PACKAGES: [&str; 6] =
+    ["kubernetes-client=1.33.4", "kubernetes-server=1.33.4", "kubernetes-helm", "k9s", "kustomize", "stern"];
 
 /// Unpacks Debian's kubectl into `target/kubectl`. An installed one could conflict with the machine's own kubectl.
 ///
@@ -18,21 +20,37 @@ pub fn unpack_kubectl() -> Result<(), String> {
     setup::unpack(&["kubernetes-client"], &root.join("package"), &root)
 }
 
-/// Installs the new clients into `target/judges`, and runs the tests with them.
+/// Installs the programs of [`PACKAGES`] into `target/judges`, and returns their directory.
 ///
 /// # Errors
-/// When micromamba is missing, or a test fails.
-pub fn run() -> Result<(), String> {
+/// When micromamba is missing or fails.
+pub fn install() -> Result<PathBuf, String> {
     let root = run::target().join("judges");
-    if !root.join("bin/kubectl").exists() {
-        run::find("micromamba").ok_or_else(|| format!("install micromamba, which gets {}", CLIENTS.join(", ")))?;
+    if !root.join("bin/kube-apiserver").exists() {
+        run::find("micromamba").ok_or_else(|| format!("install micromamba, which gets {}", PACKAGES.join(", ")))?;
         run::command(
-            Command::new("micromamba").args(["create", "-y", "-c", "conda-forge", "-p"]).arg(&root).args(CLIENTS),
+            Command::new("micromamba").args(["create", "-y", "-c", "conda-forge", "-p"]).arg(&root).args(PACKAGES),
         )?;
     }
+    Ok(root.join("bin"))
+}
+
+/// Runs the tests with these programs, and prints what was tried.
+///
+/// # Errors
+/// As [`install`], and when a test fails.
+pub fn run() -> Result<(), String> {
+    let programs = install()?;
     setup::install(setup::BASE)?;
     run::cargo(&["build", "--workspace", "--bins"])?;
     images::build_base()?;
     let test = ["test", "--workspace", "--test", "kubectl", "--", "--include-ignored"];
-    run::command(run::cargo_command().args(test).env("MINIPOD_JUDGES", root.join("bin")))
+    run::command(run::cargo_command().args(test).env("MINIPOD_JUDGES", programs))?;
+    let page = std::fs::read_to_string(run::root().join("docs/kubectl.md"))
+        .map_err(|e| format!("read docs/kubectl.md: {e}"))?;
+    page.lines()
+        .take_while(|line| *line != "## Kinds")
+        .filter(|line| line.starts_with('|'))
+        .for_each(|row| println!("{row}"));
+    Ok(())
 }

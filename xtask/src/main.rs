@@ -34,7 +34,7 @@ usage: cargo xtask COMMAND
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
                          (--programs DIR: pack these programs instead, for tests)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
-  judge                   run new clients of Kubernetes from conda-forge against a cluster: kubectl 1.33, k9s, stern
+  judge                   run kubectl 1.33, helm and Kubernetes' controllers against a cluster, and compare with a real API server
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
   bench NAME              run a benchmark on release binaries; without a right NAME it says which there are

@@ -17,6 +17,7 @@ const WITH_ONE_STORE: &[&str] = &[
     "kubectl",
     "logins",
     "manual",
+    "operator",
     "secure_etcd",
     "shutdown",
     "store",

@@ -6,7 +6,7 @@ use minipod_identity::{
 };
 use minipod_proto::{
     Kind, defaults,
-    v1::{Document, Object, object},
+    v1::{Document, Object},
     validate,
 };
 
@@ -21,13 +21,16 @@ impl Access {
     /// [`ApiError::Forbidden`] when the object would grant rights that the user lacks, and [`ApiError::Invalid`] when
     /// the server cannot tell what it would grant.
     pub fn may_write(&self, user: &User, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
-        let (Some(kind), Some(document)) = (new.kind_of(), document_in(new)) else { return Ok(()) };
+        let (Some(kind), Some(document)) = (new.kind_of(), new.as_document()) else { return Ok(()) };
         check_content(document)?;
+        if !super::roles::KINDS.contains(&kind) {
+            return Ok(());
+        }
         let mut document = document.clone();
         if kind.namespaced() && document.meta().namespace.is_empty() {
             defaults::NAMESPACE.clone_into(&mut document.meta_mut().namespace);
         }
-        match self.may_grant(user, kind, old.and_then(document_in), &document) {
+        match self.may_grant(user, kind, old.and_then(Object::as_document), &document) {
             Ok(decision) => decision.map_err(|refused| ApiError::Forbidden(refused.to_string())),
             Err(error) => Err(unreadable(document, &error)),
         }
@@ -71,11 +74,4 @@ fn check_content(document: &Document) -> Result<(), ApiError> {
 fn unreadable(document: Document, error: &serde_json::Error) -> ApiError {
     let problems: Vec<String> = validate::create(&document.into()).iter().map(ToString::to_string).collect();
     ApiError::Invalid(if problems.is_empty() { format!("object: {error}") } else { problems.join("\n") })
-}
-
-fn document_in(object: &Object) -> Option<&Document> {
-    match &object.kind {
-        Some(object::Kind::Document(document)) => Some(document),
-        _ => None,
-    }
 }

@@ -143,7 +143,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
 async fn answer_own(access: &Access, caller: &Caller, request: Request<Body>) -> Response<Body> {
     let path = request.uri().path();
     if let Some(review) = Review::at(path) {
-        return review.answer(access, &caller.user, request).await.unwrap_or_else(|failure| failure.answer());
+        return review.answer(access, (&caller.user, ""), request).await.unwrap_or_else(|failure| failure.answer());
     }
     let answer = plain_http::with_login(path, access.pki.get().as_ref().map(|pki| &pki.tokens));
     answer.unwrap_or_else(|| Failure::nothing_at(path).answer())

@@ -26,6 +26,8 @@ pub enum Review {
     Token,
     /// Asks what any user may do.
     SubjectAccess,
+    /// Asks what any user may do in the namespace of the request.
+    LocalSubjectAccess,
     /// Asks what the caller may do.
     SelfSubjectAccess,
     /// Asks for all rules of the caller's roles.
@@ -61,9 +63,10 @@ struct Attributes {
 
 impl Review {
     /// All kinds of reviews.
-    pub const ALL: [Review; 5] = [
+    pub const ALL: [Review; 6] = [
         Review::Token,
         Review::SubjectAccess,
+        Review::LocalSubjectAccess,
         Review::SelfSubjectAccess,
         Review::SelfSubjectRules,
         Review::SelfSubject,
@@ -75,6 +78,9 @@ impl Review {
         match self {
             Review::Token => ("authentication.k8s.io", "tokenreviews", "TokenReview"),
             Review::SubjectAccess => ("authorization.k8s.io", "subjectaccessreviews", "SubjectAccessReview"),
+            Review::LocalSubjectAccess => {
+                ("authorization.k8s.io", "localsubjectaccessreviews", "LocalSubjectAccessReview")
+            }
             Review::SelfSubjectAccess => {
                 ("authorization.k8s.io", "selfsubjectaccessreviews", "SelfSubjectAccessReview")
             }
@@ -95,10 +101,11 @@ impl Review {
         Right::new("create", group, resource)
     }
 
-    pub(super) async fn answer(
+    /// Answers a review. `namespace` is that of the URL.
+    pub(crate) async fn answer(
         self,
         access: &Access,
-        caller: &User,
+        (caller, namespace): (&User, &str),
         request: Request<Body>,
     ) -> Result<Answer, Failure> {
         let (group, _, kind) = self.names();
@@ -114,7 +121,14 @@ impl Review {
             Review::SelfSubjectAccess => access_status(access, caller, &spec)?,
             Review::SelfSubjectRules => rules_status(access, caller, &spec.namespace),
             Review::SelfSubject => json!({"userInfo": {"username": caller.name, "groups": caller.groups}}),
-            Review::SubjectAccess => {
+            Review::LocalSubjectAccess
+                if spec.resource_attributes.as_ref().is_none_or(|it| it.namespace != namespace) =>
+            {
+                return Err(Failure::bad_request(format!(
+                    "spec.resourceAttributes.namespace: want {namespace:?}, as in the URL"
+                )));
+            }
+            Review::SubjectAccess | Review::LocalSubjectAccess => {
                 let user = User { name: spec.user.clone(), groups: spec.groups.clone().unwrap_or_default() };
                 if user == User::default() {
                     return Err(Failure::bad_request("spec.user: missing: want a user, or spec.groups"));

@@ -117,10 +117,16 @@ impl Changes {
 }
 
 /// The past changes of all kinds, with one limit on their memory.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct History {
-    kinds: [Changes; Kind::ALL.len()],
+    kinds: [Changes; Kind::COUNT],
     bytes: usize,
+}
+
+impl Default for History {
+    fn default() -> History {
+        History { kinds: std::array::from_fn(|_| Changes::default()), bytes: 0 }
+    }
 }
 
 impl History {

@@ -114,6 +114,9 @@ pub struct Held {
 /// A disruption budget with the counts of its pods.
 pub type Budgeted = (Arc<Entry>, Counted);
 
+/// Objects, and their kind.
+pub type OfKind = (Kind, Vec<Arc<Entry>>);
+
 /// Limits on the memory of the cache.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
@@ -302,14 +305,25 @@ impl Cache {
         self.read().pods_by_node.keys().cloned().collect()
     }
 
+    /// The objects of all kinds in a namespace. For the empty name, these are all objects of the cluster.
+    pub fn in_namespace(&self, namespace: &str) -> Vec<OfKind> {
+        let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
+        let of_kind = |kind: Kind| {
+            // The key of a custom resource does not begin with its namespace.
+            let prefix = if kind == Kind::Custom { "" } else { &prefix };
+            let entries =
+                state.kind(kind).objects.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
+            let entries =
+                entries.map(|(_, entry)| entry).filter(|entry| namespace.is_empty() || entry.namespace() == namespace);
+            (kind, entries.cloned().collect())
+        };
+        [Kind::Custom].into_iter().chain(Kind::ALL).map(of_kind).collect()
+    }
+
     /// Whether a namespace still has objects.
     pub fn namespace_in_use(&self, namespace: &str) -> bool {
-        let state = self.read();
-        let prefix = format!("{namespace}/");
-        state.locked.first_in(namespace).is_some()
-            || Kind::ALL.into_iter().filter(|kind| kind.namespaced()).any(|kind| {
-                state.kind(kind).objects.range(prefix.clone()..).next().is_some_and(|(key, _)| key.starts_with(&prefix))
-            })
+        let has_locked = self.read().locked.first_in(namespace).is_some();
+        has_locked || self.in_namespace(namespace).iter().any(|(_, entries)| !entries.is_empty())
     }
 
     /// Ledgers of nodes with the revisions of their last writes, all read under one lock.

@@ -103,7 +103,7 @@ pub(super) struct State {
     /// arrival says nothing.
     pub replayed_until: i64,
     limits: Limits,
-    kinds: [KindState; Kind::ALL.len()],
+    kinds: [KindState; Kind::COUNT],
     pub history: History,
     /// Keys of the bound pods, by node.
     pub pods_by_node: HashMap<String, BTreeSet<String>>,
@@ -373,7 +373,7 @@ impl State {
             entries.retain(|entry| filter.matches(entry));
             return entries;
         }
-        let prefix = if filter.namespace.is_empty() { String::new() } else { format!("{}/", filter.namespace) };
+        let prefix = filter.prefix();
         let range = self.kind(kind).objects.range(prefix.clone()..);
         let entries = range.take_while(|(key, _)| key.starts_with(&prefix)).map(|(_, entry)| entry);
         entries.filter(|entry| filter.matches(entry)).cloned().collect()

@@ -9,7 +9,7 @@ use std::{
 
 use minipod_proto::{
     Kind,
-    selector::{FieldSelector, LabelSelector},
+    selector::{FieldSelector, LabelSelector, SelectorError},
     v1::watch_event::Type,
 };
 use tokio::sync::mpsc;
@@ -20,6 +20,8 @@ use crate::{entry::Entry, error::ApiError};
 /// Selects objects.
 #[derive(Debug, Clone)]
 pub struct Filter {
+    /// For custom resources: `GROUP/PLURAL/`, with which the keys of one custom kind begin. Otherwise empty.
+    pub collection: String,
     /// A namespace; empty: all namespaces.
     pub namespace: String,
     /// A selector for labels.
@@ -34,11 +36,29 @@ impl Filter {
     /// # Errors
     /// When the namespace or a selector is invalid.
     pub fn parse(kind: Kind, namespace: &str, labels: &str, fields: &str) -> Result<Filter, ApiError> {
+        Filter::with_fields(kind, namespace, labels, FieldSelector::parse(kind, fields))
+    }
+
+    /// As [`Filter::parse`], with the result of parsing the field selector.
+    ///
+    /// # Errors
+    /// As [`Filter::parse`].
+    pub fn with_fields(
+        kind: Kind,
+        namespace: &str,
+        labels: &str,
+        fields: Result<FieldSelector, SelectorError>,
+    ) -> Result<Filter, ApiError> {
         crate::keys::check_range(kind, namespace)?;
         let labels = LabelSelector::parse(labels).map_err(|e| ApiError::Invalid(format!("labelSelector: {e}")))?;
-        let fields =
-            FieldSelector::parse(kind, fields).map_err(|e| ApiError::Invalid(format!("fieldSelector: {e}")))?;
-        Ok(Filter { namespace: namespace.to_owned(), labels, fields })
+        let fields = fields.map_err(|e| ApiError::Invalid(format!("fieldSelector: {e}")))?;
+        Ok(Filter { collection: String::new(), namespace: namespace.to_owned(), labels, fields })
+    }
+
+    /// The beginning of the keys of all objects that the filter can select.
+    pub fn prefix(&self) -> String {
+        let slash = if self.namespace.is_empty() { "" } else { "/" };
+        format!("{}{}{slash}", self.collection, self.namespace)
     }
 
     /// Selects all objects of a kind.
@@ -52,13 +72,15 @@ impl Filter {
     /// Whether the filter selects an object.
     pub fn matches(&self, entry: &Entry) -> bool {
         (self.namespace.is_empty() || self.namespace == entry.namespace())
+            && entry.key.starts_with(&self.collection)
             && (self.labels.is_everything() || self.labels.matches(&entry.object.meta().labels))
             && (self.fields.is_everything() || self.fields.matches(&entry.object))
     }
 
-    /// Whether an object with this key is in the selected namespace.
+    /// Whether an object with this key is in the selected collection and namespace.
     pub(super) fn has_key(&self, key: &str) -> bool {
-        self.namespace.is_empty() || key.split_once('/').is_some_and(|(namespace, _)| namespace == self.namespace)
+        let is_in_namespace = |key: &str| key.split_once('/').is_some_and(|(namespace, _)| namespace == self.namespace);
+        key.strip_prefix(&self.collection).is_some_and(|key| self.namespace.is_empty() || is_in_namespace(key))
     }
 
     /// Whether the filter has selectors, so that a key alone does not decide.

@@ -49,6 +49,7 @@ impl KubernetesApi {
         }
         let binding = body::object(request, "Binding").await?;
         let Call { namespace, name, .. } = call;
+        let name = if name.is_empty() { text(&binding["metadata"]["name"]) } else { name };
         let get = GetRequest { kind: Kind::Pod.name().into(), namespace: namespace.clone(), name: name.clone() };
         let uid = match text(&binding["metadata"]["uid"]) {
             uid if uid.is_empty() => self.registry.get(get).await?.meta().uid.clone(),
@@ -56,9 +57,9 @@ impl KubernetesApi {
         };
         let item = Item { namespace, pod: name, uid, revision: 0, node: text(&binding["target"]["name"]) };
         let scheduler = "a client of Kubernetes' API".into();
-        let mut results = self.binder.bind(BindBatchRequest { items: vec![item], scheduler, mode: 0 }).await?;
+        let mut results = self.writes.binder.bind(BindBatchRequest { items: vec![item], scheduler, mode: 0 }).await?;
         match results.pop().map(|result| (result.code(), result.message)) {
-            Some((Code::Bound, _)) => Ok(answer::json(201, &answer::success())),
+            Some((Code::Bound, _)) => Ok(answer::created()),
             Some((Code::PodGone, why)) => Err(Failure::new(404, "NotFound", why)),
             Some((Code::UnknownOutcome, why)) => Err(Failure::new(503, "ServiceUnavailable", why)),
             other => Err(Failure::new(409, "Conflict", other.unwrap_or_default().1)),

@@ -2,28 +2,47 @@
 
 use minipod_proto::{
     Kind,
-    v1::{DeleteRequest, EvictRequest, Object},
+    v1::{DeleteResponse, EvictRequest},
 };
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::{KubernetesApi, Request, form::Form, read::list_answer};
+use super::{KubernetesApi, Request, form::Form, target::Target, user};
 use crate::{
     error::ApiError,
+    extensions::{Attempt, Operation},
+    notes,
+    registry::delete::Deletion,
     rest::{Answer, Call, Failure, Query, answer, body},
 };
 
+/// The kinds for which Kubernetes answers a deletion with the object. For the others it answers with a `Status`.
+const SHOWN_WHEN_GONE: [Kind; 12] = [
+    Kind::Pod,
+    Kind::PodTemplate,
+    Kind::Service,
+    Kind::ServiceAccount,
+    Kind::ResourceQuota,
+    Kind::PersistentVolume,
+    Kind::PersistentVolumeClaim,
+    Kind::StorageClass,
+    Kind::CSIDriver,
+    Kind::CSINode,
+    Kind::VolumeAttachment,
+    Kind::Namespace,
+];
 /// Maximum number of objects of a collection that are deleted at the same time.
 const DELETIONS_AT_ONCE: usize = 64;
 
-/// Kubernetes' `DeleteOptions`. `propagationPolicy` makes no difference, because minipod deletes no object with its
-/// owner.
+/// Kubernetes' `DeleteOptions`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Options {
     grace_period_seconds: Option<i64>,
     preconditions: Option<Preconditions>,
     dry_run: Option<Vec<String>>,
+    propagation_policy: Option<String>,
+    orphan_dependents: Option<bool>,
 }
 
 #[derive(Default, Deserialize)]
@@ -33,83 +52,77 @@ struct Preconditions {
     resource_version: Option<String>,
 }
 
-/// A deletion as the body and the query describe it.
-struct Deletion {
-    grace_period_seconds: Option<i64>,
-    uid: String,
-    resource_version: String,
-    dry_run: bool,
-}
-
-impl Deletion {
-    fn read(options: &Json, query: &Query) -> Result<Deletion, Failure> {
-        let options = Option::<Options>::deserialize(options);
-        let options = options.map_err(|error| Failure::bad_request(format!("body: {error}")))?.unwrap_or_default();
-        let Preconditions { uid, resource_version } = options.preconditions.unwrap_or_default();
-        let dry_run = options.dry_run.unwrap_or_default();
-        if let Some(other) = dry_run.iter().find(|value| *value != "All") {
-            return Err(Failure::found("dryRun", other, "All"));
-        }
-        Ok(Deletion {
-            grace_period_seconds: options.grace_period_seconds.or(query.number("gracePeriodSeconds")?),
-            uid: uid.unwrap_or_default(),
-            resource_version: resource_version.unwrap_or_default(),
-            dry_run: query.is_dry_run()? || !dry_run.is_empty(),
-        })
+/// The deletion that the body and the query describe, and whether it asks to delete the dependents first.
+fn read(kind: Kind, options: &Json, query: &Query) -> Result<(Deletion, bool), Failure> {
+    let options = Option::<Options>::deserialize(options);
+    let options = options.map_err(|error| Failure::bad_request(format!("body: {error}")))?.unwrap_or_default();
+    let Preconditions { uid, resource_version } = options.preconditions.unwrap_or_default();
+    let dry_run = options.dry_run.unwrap_or_default();
+    if let Some(other) = dry_run.iter().find(|value| *value != "All") {
+        return Err(Failure::found("dryRun", other, "All"));
     }
+    let policy = options.propagation_policy.as_deref().unwrap_or(query.text("propagationPolicy"));
+    let frees_dependents = match policy {
+        // Kubernetes has this default for these two kinds.
+        "" => options.orphan_dependents.unwrap_or(matches!(kind, Kind::Job | Kind::ReplicationController)),
+        "Orphan" => true,
+        "Background" | "Foreground" => false,
+        other => return Err(Failure::found("propagationPolicy", other, "Background, Foreground or Orphan")),
+    };
+    let deletion = Deletion {
+        grace_period_seconds: options.grace_period_seconds.or(query.number("gracePeriodSeconds")?),
+        uid: uid.unwrap_or_default(),
+        resource_version: resource_version.unwrap_or_default(),
+        dry_run: query.is_dry_run()? || !dry_run.is_empty(),
+        frees_dependents,
+    };
+    Ok((deletion, policy == "Foreground"))
 }
 
 impl KubernetesApi {
     /// Deletes one object, or all that the selectors choose.
-    pub(super) async fn delete(&self, kind: Kind, call: Call, request: Request) -> Result<Answer, Failure> {
-        let form = Form::wanted(request.headers(), &call.query);
-        let deletion = Deletion::read(&body::object(request, "DeleteOptions").await?, &call.query)?;
-        if !call.name.is_empty() {
-            let object = self.delete_one(kind, &call.namespace, &call.name, &deletion).await?;
-            return Ok(form.answer(200, kind, object, self.registry.now()));
+    pub(super) async fn delete(&self, target: Target, call: Call, request: Request) -> Result<Answer, Failure> {
+        let (user, form) = (user(&request)?, Form::wanted(request.headers(), &call.query));
+        let (deletion, is_foreground) = read(target.kind, &body::object(request, "DeleteOptions").await?, &call.query)?;
+        let attempt = Attempt { dry_run: deletion.dry_run, ..target.attempt(&user, Operation::Delete, &call)? };
+        if is_foreground {
+            notes::add(|notes| {
+                notes.warnings.push("propagationPolicy: the object does not wait for its dependents".into())
+            });
         }
-        let list = self.select(kind, &call).await?;
-        let names: Vec<String> = list.items.iter().map(|entry| entry.object.meta().name.clone()).collect();
-        for some in names.chunks(DELETIONS_AT_ONCE) {
-            let deletions = some.iter().map(|name| self.delete_one(kind, &call.namespace, name, &deletion));
+        if !call.name.is_empty() {
+            let DeleteResponse { object, gone } = self.writes.delete(&attempt, &target.key(&call)?, &deletion).await?;
+            let object = object.unwrap_or_default();
+            if gone && !SHOWN_WHEN_GONE.contains(&target.kind) {
+                let mut status = answer::success();
+                status["details"] = answer::details(call.group(), &call.resource, &call.name);
+                status["details"]["uid"] = object.meta().uid.as_str().into();
+                return Ok(answer::json(200, &status));
+            }
+            let object = self.extensions.convert_one(target.served.as_ref(), object).await?;
+            return Ok(form.answer(200, &target, object, self.registry.now()));
+        }
+        let list = self.select(&target, &call).await?;
+        let keys: Vec<String> = list.items.iter().map(|entry| entry.key.clone()).collect();
+        for some in keys.chunks(DELETIONS_AT_ONCE) {
+            let deletions = some.iter().map(|key| self.writes.delete(&attempt, key, &deletion));
             let mut errors = futures_util::future::join_all(deletions).await.into_iter().filter_map(Result::err);
             if let Some(error) = errors.find(|error| !matches!(error, ApiError::NotFound { .. })) {
                 return Err(error.into());
             }
         }
-        Ok(list_answer(list, form, self.registry.now()))
-    }
-
-    async fn delete_one(
-        &self,
-        kind: Kind,
-        namespace: &str,
-        name: &str,
-        deletion: &Deletion,
-    ) -> Result<Object, ApiError> {
-        let request = DeleteRequest {
-            kind: kind.name().into(),
-            namespace: namespace.into(),
-            name: name.into(),
-            grace_period_seconds: deletion.grace_period_seconds,
-            uid: deletion.uid.clone(),
-            resource_version: deletion.resource_version.clone(),
-        };
-        if deletion.dry_run {
-            return self.registry.try_delete(request).await;
-        }
-        Ok(self.objects.delete_with_event(request).await?.object.unwrap_or_default())
+        self.list_answer(target, list, form, false).await
     }
 
     /// Deletes a pod if its disruption budgets allow that.
     pub(super) async fn evict(&self, call: Call, request: Request) -> Result<Answer, Failure> {
-        let eviction = body::object(request, "Eviction").await?;
-        let Deletion { grace_period_seconds, uid, resource_version, dry_run } =
-            Deletion::read(&eviction["deleteOptions"], &call.query)?;
+        let (user, eviction) = (user(&request)?, body::object(request, "Eviction").await?);
+        let (Deletion { grace_period_seconds, uid, resource_version, dry_run, .. }, _) =
+            read(Kind::Pod, &eviction["deleteOptions"], &call.query)?;
         let Call { namespace, name: pod, .. } = call;
-        self.registry
-            .evict(EvictRequest { namespace, pod, grace_period_seconds, uid, resource_version, dry_run })
+        self.writes
+            .evict(&user, EvictRequest { namespace, pod, grace_period_seconds, uid, resource_version, dry_run })
             .await?;
-        Ok(answer::json(201, &answer::success()))
+        Ok(answer::created())
     }
 }

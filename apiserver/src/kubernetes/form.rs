@@ -9,10 +9,8 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 use tonic::codegen::http::{HeaderMap, header::ACCEPT};
 
-use crate::{
-    entry::Entry,
-    rest::{Answer, Query, answer},
-};
+use super::target::Target;
+use crate::rest::{Answer, Query, answer};
 
 const META: &str = "meta.k8s.io/v1";
 
@@ -46,33 +44,35 @@ impl Form {
     }
 
     /// The answer with one object.
-    pub fn answer(self, code: u16, kind: Kind, object: Object, now: Time) -> Answer {
+    pub fn answer(self, code: u16, target: &Target, object: Object, now: Time) -> Answer {
         let mut out = Vec::new();
-        self.write_one(&mut out, kind, object, now);
+        self.write_one(&mut out, target, object, now);
         answer::whole(code, answer::JSON, out)
     }
 
     /// Writes one object. In a table it is the only row.
-    pub fn write_one(self, out: &mut Vec<u8>, kind: Kind, object: Object, now: Time) {
+    pub fn write_one(self, out: &mut Vec<u8>, target: &Target, object: Object, now: Time) {
         if !matches!(self, Form::Table { .. }) {
-            return self.write_item(out, object, now);
+            return self.write_item(out, target, object, now);
         }
-        self.begin_list(out, kind, &json!({"resourceVersion": object.meta().resource_version}));
-        self.write_item(out, object, now);
+        self.begin_list(out, target, &json!({"resourceVersion": object.meta().resource_version}));
+        self.write_item(out, target, object, now);
         out.extend(END_OF_LIST);
     }
 
     /// Writes what comes before the items of a list. Commas separate the items, and [`END_OF_LIST`] follows them.
-    pub fn begin_list(self, out: &mut Vec<u8>, kind: Kind, metadata: &Json) {
+    pub fn begin_list(self, out: &mut Vec<u8>, target: &Target, metadata: &Json) {
         let list = match self {
             Form::Whole => {
-                json!({"kind": format!("{kind}List"), "apiVersion": kind.api_version(), "metadata": metadata, "items": []})
+                let own = target.served.as_ref().map(|served| served.definition.names["listKind"].clone());
+                let kind = own.unwrap_or_else(|| format!("{}List", target.name()).into());
+                json!({"kind": kind, "apiVersion": target.api_version(), "metadata": metadata, "items": []})
             }
             Form::Metadata => {
                 json!({"kind": "PartialObjectMetadataList", "apiVersion": META, "metadata": metadata, "items": []})
             }
             Form::Table { .. } => {
-                json!({"kind": "Table", "apiVersion": META, "metadata": metadata, "columnDefinitions": columns(kind), "rows": []})
+                json!({"kind": "Table", "apiVersion": META, "metadata": metadata, "columnDefinitions": columns(target), "rows": []})
             }
         };
         write(out, &list);
@@ -80,9 +80,14 @@ impl Form {
     }
 
     /// Writes an item of a list.
-    pub fn write_item(self, out: &mut Vec<u8>, mut object: Object, now: Time) {
+    pub fn write_item(self, out: &mut Vec<u8>, target: &Target, mut object: Object, now: Time) {
         object.set_type();
+        let start = out.len();
         match self {
+            Form::Whole if !target.is_as_stored() => write(out, &target.json(&object)),
+            Form::Whole if target.kind == Kind::ControllerRevision => {
+                out.extend(as_go_writes(&object.to_json()).as_bytes())
+            }
             Form::Whole => write(out, &object),
             Form::Metadata => {
                 out.extend(br#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":"#);
@@ -91,23 +96,34 @@ impl Form {
             }
             Form::Table { has_whole_objects } => {
                 out.extend(br#"{"cells":"#);
-                write(out, &minipod_columns::row(&object, Columns { wide: true, ..Columns::default() }, now));
+                write(out, &cells(target, &object, now));
                 out.extend(br#","object":"#);
-                if has_whole_objects { Form::Whole } else { Form::Metadata }.write_item(out, object, now);
-                out.push(b'}');
+                if has_whole_objects { Form::Whole } else { Form::Metadata }.write_item(out, target, object, now);
+                return out.push(b'}');
             }
         }
+        add_owners(out, start, &object.meta().managed_fields_json);
     }
+}
+
+/// Puts `managedFields` into the JSON of an object, which begins at `start`. `record` is valid JSON, or empty.
+fn add_owners(out: &mut Vec<u8>, start: usize, record: &str) {
+    // Only `apiVersion` and `kind` come before the metadata, and the metadata has at least a name.
+    const METADATA: &[u8] = br#""metadata":{"#;
+    let find = || out[start..].windows(METADATA.len()).position(|window| window == METADATA);
+    if let Some(at) = (!record.is_empty()).then(find).flatten().map(|at| start + at + METADATA.len()) {
+        out.splice(at..at, format!(r#""managedFields":{record},"#).into_bytes());
+    }
+}
+
+/// JSON with the escapes of Go. Kubernetes' controllers compare the `data` of a ControllerRevision byte by byte.
+fn as_go_writes(json: &Json) -> String {
+    let escape = |text: String, c: char| text.replace(c, &format!("\\u{:04x}", u32::from(c)));
+    ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(json.to_string(), escape)
 }
 
 /// The bytes that close a list.
 pub const END_OF_LIST: &[u8] = b"]}";
-
-/// The object of an entry of the cache, with all its fields.
-pub fn object_of(kind: Kind, entry: &Entry) -> Object {
-    // The fallback is never used, because the cache has decoded the same bytes.
-    Object::decode_inner(kind, &entry.inner).unwrap_or_else(|_| entry.object.clone())
-}
 
 /// Writes a value as JSON.
 pub fn write(out: &mut Vec<u8>, value: &impl serde::Serialize) {
@@ -115,7 +131,23 @@ pub fn write(out: &mut Vec<u8>, value: &impl serde::Serialize) {
     let _ = serde_json::to_writer(out, value);
 }
 
-fn columns(kind: Kind) -> Json {
+fn cells(target: &Target, object: &Object, now: Time) -> Json {
+    let Some(version) = target.custom() else {
+        return minipod_columns::row(object, Columns { wide: true, ..Columns::default() }, now).into();
+    };
+    let json = object.to_json();
+    [json["metadata"]["name"].clone()]
+        .into_iter()
+        .chain(version.columns.iter().map(|column| column.cell(&json, now)))
+        .collect()
+}
+
+fn columns(target: &Target) -> Json {
+    if let Some(version) = target.custom() {
+        let name = json!({"name": "Name", "type": "string", "format": "name", "description": "", "priority": 0});
+        return [name].into_iter().chain(version.columns.iter().map(|column| column.description.clone())).collect();
+    }
+    let kind = target.kind;
     let narrow = minipod_columns::titles(kind, Columns::default()).len();
     let titles = minipod_columns::titles(kind, Columns { wide: true, ..Columns::default() }).into_iter().enumerate();
     let column = |(position, title): (usize, String)| {

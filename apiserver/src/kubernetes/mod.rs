@@ -4,12 +4,15 @@
 //! | file | what it does |
 //! |---|---|
 //! | `resources.rs` | lists the resources and their verbs |
+//! | `target.rs` | turns stored objects into the JSON of the resource that a client uses, and back |
 //! | `discovery.rs` | tells clients about these resources, and about their fields |
 //! | `read.rs`, `watch.rs` | get, list and watch |
 //! | `form.rs` | shows objects whole, as a table, or by their metadata |
 //! | `write.rs`, `delete.rs` | create, update, patch and delete |
 //! | `edit.rs` | makes the new object from a body or a patch |
+//! | `scale.rs` | the number of replicas, for `kubectl scale` and autoscalers |
 //! | `actions.rs` | logs, bindings and tokens |
+//! | `proxy.rs` | passes HTTP requests on to pods |
 //! | `metrics.rs` | the figures for `kubectl top` |
 //! | `streams/` | exec, attach and port-forward |
 
@@ -19,9 +22,12 @@ mod discovery;
 mod edit;
 mod form;
 mod metrics;
+mod proxy;
 mod read;
 mod resources;
+mod scale;
 mod streams;
+mod target;
 mod watch;
 mod write;
 
@@ -32,17 +38,22 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, Either};
+use minipod_identity::User;
 use tonic::{Status, body::Body, codegen::http};
 use tower::{Layer, Service};
 
 pub use streams::MayUpgrade;
 
+use self::target::Target;
 use crate::{
-    auth::{Access, Recheck, is_grpc},
-    binding::Binder,
+    auth::{Caller, Recheck, is_grpc, reviews::Review},
+    error::ApiError,
+    extensions::Extensions,
     registry::Registry,
     rest::{Answer, Call, Failure},
-    services::{identities::IdentitiesApi, objects::ObjectsApi, pod_access::PodAccessApi, usage::UsageApi},
+    services::{
+        identities::IdentitiesApi, objects::ObjectsApi, pod_access::PodAccessApi, usage::UsageApi, writes::Writes,
+    },
 };
 
 type Request = http::Request<Body>;
@@ -51,9 +62,10 @@ type Request = http::Request<Body>;
 #[expect(missing_docs, reason = "the types say what the fields are")]
 pub struct KubernetesApi {
     pub registry: Arc<Registry>,
-    pub access: Arc<Access>,
+    pub extensions: Arc<Extensions>,
     pub objects: Arc<ObjectsApi>,
-    pub binder: Arc<Binder>,
+    pub writes: Arc<Writes>,
+    pub metrics: Arc<minipod_daemon::metrics::Registry>,
     pub identities: Arc<IdentitiesApi>,
     pub pods: PodAccessApi,
     pub usage: UsageApi,
@@ -62,26 +74,50 @@ pub struct KubernetesApi {
 impl KubernetesApi {
     async fn answer(self: Arc<Self>, mut request: Request) -> Result<Answer, Failure> {
         let Some(call) = request.extensions_mut().remove::<Call>() else {
-            return discovery::answer(&request, self.registry.cache.trouble());
+            return Box::pin(self.discover(request)).await;
         };
-        resources::check(&call, request.uri().path())?;
-        let Some(kind) = call.kind() else { return self.metrics(&call).await };
+        let served = self.extensions.served(&call.api_version, &call.resource).await?;
+        resources::check(&call, served.as_ref(), request.uri().path())?;
         // The rarer futures are boxed, so that they do not enlarge every request.
+        let Some(target) = Target::of(&call, served) else {
+            return Box::pin(self.without_objects(call, request)).await;
+        };
         match (call.verb, call.subresource) {
             (_, "log") => Box::pin(self.logs(call, request)).await,
             (_, "exec" | "attach") => Box::pin(self.exec(&call, request)).await,
             (_, "portforward") => self.port_forward(call, request),
+            (_, "proxy") => Box::pin(self.proxy(call, request)).await,
             (_, "eviction") => Box::pin(self.evict(call, request)).await,
             (_, "binding") => Box::pin(self.bind(call, request)).await,
             (_, "token") => Box::pin(self.token(call, request)).await,
-            ("get", _) => self.get(kind, call, request).await,
-            ("list", _) => Box::pin(self.list(kind, call, request)).await,
-            ("watch", _) => Box::pin(self.watch(kind, call, request)).await,
-            ("create", _) => self.create(kind, &call, request).await,
-            ("update" | "patch", _) => Box::pin(self.change(kind, &call, request)).await,
-            _ => Box::pin(self.delete(kind, call, request)).await,
+            (_, "scale") => Box::pin(self.scale(&target, &call, request)).await,
+            ("get", _) => Box::pin(self.get(&target, &call, request)).await,
+            ("list", _) => Box::pin(self.list(target, call, request)).await,
+            ("watch", _) => Box::pin(self.watch(target, call, request)).await,
+            ("create", _) => self.create(&target, &call, request).await,
+            ("update" | "patch", _) => Box::pin(self.change(&target, &call, request)).await,
+            _ => Box::pin(self.delete(target, call, request)).await,
         }
     }
+
+    /// Answers a call for a resource whose objects are not stored.
+    async fn without_objects(&self, call: Call, request: Request) -> Result<Answer, Failure> {
+        match call.resource.as_str() {
+            "bindings" => self.bind(call, request).await,
+            "pods" | "nodes" => self.metrics(&call).await,
+            _ => {
+                Review::LocalSubjectAccess
+                    .answer(&self.writes.access, (&*user(&request)?, &call.namespace), request)
+                    .await
+            }
+        }
+    }
+}
+
+/// The caller of a request.
+fn user(request: &Request) -> Result<Arc<User>, ApiError> {
+    let caller = request.extensions().get::<Caller>();
+    caller.map(|caller| Arc::clone(&caller.user)).ok_or_else(|| ApiError::Forbidden("the request has no user".into()))
 }
 
 /// Waits until the caller of a long request has lost the right to it.

@@ -3,18 +3,24 @@
 
 use std::sync::LazyLock;
 
+use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
 
+use super::target::NEW_EVENTS;
 use crate::{
     auth::{reviews::Review, table::METRICS},
+    extensions::Served,
     rest::{Call, Failure},
 };
 
 const ALL_VERBS: &str = "create delete deletecollection get list patch update watch";
 const EDIT: &str = "get patch update";
+const PROXY: &str = "create delete get patch update";
+const SCALE: &str = "autoscaling/Scale";
 
-/// The subresources: their kind, their name and verbs, and the kind of the body if that is another one.
-const SUBRESOURCES: [(Kind, &str, &str, &str); 13] = [
+/// The subresources that the table of kinds does not state: their kind, their name and verbs, and the kind of the body
+/// if that is another one.
+const SUBRESOURCES: [(Kind, &str, &str, &str); 17] = [
     (Kind::Pod, "attach", "create get", "PodAttachOptions"),
     (Kind::Pod, "binding", "create", "Binding"),
     (Kind::Pod, "ephemeralcontainers", EDIT, ""),
@@ -22,73 +28,114 @@ const SUBRESOURCES: [(Kind, &str, &str, &str); 13] = [
     (Kind::Pod, "exec", "create get", "PodExecOptions"),
     (Kind::Pod, "log", "get", ""),
     (Kind::Pod, "portforward", "create get", "PodPortForwardOptions"),
+    (Kind::Pod, "proxy", PROXY, "PodProxyOptions"),
     (Kind::Pod, "resize", EDIT, ""),
     (Kind::Pod, "status", EDIT, ""),
     (Kind::Node, "status", EDIT, ""),
     (Kind::Namespace, "status", "get", ""),
+    (Kind::PersistentVolumeClaim, "status", "get", ""),
     (Kind::PodDisruptionBudget, "status", "get", ""),
+    (Kind::Service, "proxy", PROXY, "ServiceProxyOptions"),
     (Kind::ServiceAccount, "token", "create", "authentication.k8s.io/TokenRequest"),
+    (Kind::CertificateSigningRequest, "approval", EDIT, ""),
 ];
 
-/// All resources. Each subresource comes after its resource.
-pub static RESOURCES: LazyLock<Vec<Resource>> = LazyLock::new(all);
+/// The resources of Kubernetes' own kinds. Each subresource comes after its resource.
+pub static BUILT_IN: LazyLock<Vec<Resource>> = LazyLock::new(built_in);
 
 /// A resource, or a subresource.
 #[derive(Debug, Clone, Default)]
 pub struct Resource {
     pub api_version: String,
-    pub plural: &'static str,
+    pub plural: String,
+    pub singular: String,
     pub subresource: &'static str,
     /// The kind of the bodies, after its group and a slash if it belongs to another group.
-    pub kind: &'static str,
-    pub short: &'static str,
+    pub kind: String,
+    pub short_names: Vec<String>,
+    pub categories: Vec<String>,
     pub is_namespaced: bool,
     /// Separated by blanks.
     pub verbs: &'static str,
 }
 
-fn all() -> Vec<Resource> {
-    let of_kind = |kind: Kind| Resource {
-        api_version: kind.api_version().to_owned(),
-        plural: kind.plural(),
-        subresource: "",
-        kind: kind.name(),
-        short: kind.short(),
-        is_namespaced: kind.namespaced(),
-        // As in Kubernetes, no single request deletes all namespaces.
-        verbs: if kind == Kind::Namespace { "create delete get list patch update watch" } else { ALL_VERBS },
-    };
-    let parts = SUBRESOURCES.map(|(kind, subresource, verbs, body)| {
-        let body = if body.is_empty() { kind.name() } else { body };
-        Resource { subresource, verbs, kind: body, short: "", ..of_kind(kind) }
-    });
-    let reviews = Review::ALL.map(Review::names).map(|(group, plural, kind)| Resource {
-        api_version: format!("{group}/v1"),
-        plural,
-        kind,
-        verbs: "create",
-        ..Resource::default()
-    });
-    let metrics = [(Kind::Node, "NodeMetrics"), (Kind::Pod, "PodMetrics")].map(|(measured, kind)| Resource {
-        api_version: format!("{METRICS}/v1beta1"),
-        kind,
-        short: "",
-        verbs: "get list",
-        ..of_kind(measured)
-    });
-    Kind::ALL.map(of_kind).into_iter().chain(parts).chain(reviews).chain(metrics).collect()
+impl Resource {
+    fn new(api_version: impl Into<String>, plural: &str, kind: &str, verbs: &'static str) -> Resource {
+        let (plural, singular) = (plural.to_owned(), kind.to_ascii_lowercase());
+        Resource { api_version: api_version.into(), plural, singular, kind: kind.into(), verbs, ..Resource::default() }
+    }
+
+    fn of_kind(kind: Kind) -> Resource {
+        let verbs = match kind {
+            // As in Kubernetes, no single request deletes all namespaces.
+            Kind::Namespace => "create delete get list patch update watch",
+            Kind::ComponentStatus => "get list",
+            _ => ALL_VERBS,
+        };
+        Resource {
+            short_names: kind.short().split_terminator(' ').map(str::to_owned).collect(),
+            categories: kind.is_in_all().then(|| "all".to_owned()).into_iter().collect(),
+            is_namespaced: kind.namespaced(),
+            ..Resource::new(kind.api_version(), kind.plural(), kind.name(), verbs)
+        }
+    }
+
+    fn part(&self, subresource: &'static str, verbs: &'static str, body: &str) -> Resource {
+        let plain =
+            Resource::new(&self.api_version, &self.plural, if body.is_empty() { &self.kind } else { body }, verbs);
+        Resource { subresource, singular: String::new(), is_namespaced: self.is_namespaced, ..plain }
+    }
+
+    /// The resource, followed by `status` and `scale` if it has them.
+    fn with_parts(self, has_status: bool, has_scale: bool) -> Vec<Resource> {
+        let parts =
+            [has_status.then(|| self.part("status", EDIT, "")), has_scale.then(|| self.part("scale", EDIT, SCALE))];
+        [Some(self)].into_iter().chain(parts).flatten().collect()
+    }
 }
 
-/// Checks that the resource of a call exists and has the call's verb.
-pub fn check(call: &Call, path: &str) -> Result<(), Failure> {
+fn built_in() -> Vec<Resource> {
+    let stored = Kind::ALL.map(|kind| Resource::of_kind(kind).with_parts(kind.has_status(), kind.has_scale()));
+    let parts =
+        SUBRESOURCES.map(|(kind, subresource, verbs, body)| Resource::of_kind(kind).part(subresource, verbs, body));
+    let reviews = Review::ALL.map(|review| {
+        let (group, plural, kind) = review.names();
+        Resource {
+            is_namespaced: review == Review::LocalSubjectAccess,
+            ..Resource::new(format!("{group}/v1"), plural, kind, "create")
+        }
+    });
+    let metrics = [(Kind::Node, "NodeMetrics"), (Kind::Pod, "PodMetrics")].map(|(measured, kind)| Resource {
+        is_namespaced: measured.namespaced(),
+        ..Resource::new(format!("{METRICS}/v1beta1"), measured.plural(), kind, "get list")
+    });
+    let events = Resource { api_version: NEW_EVENTS.into(), ..Resource::of_kind(Kind::Event) };
+    let bindings = Resource { is_namespaced: true, ..Resource::new("v1", "bindings", "Binding", "create") };
+    stored.into_iter().flatten().chain(parts).chain(reviews).chain([events, bindings]).chain(metrics).collect()
+}
+
+/// The resource of one version of a custom kind, and its subresources.
+pub fn custom(served: &Served) -> Vec<Resource> {
+    let (definition, version) = (&served.definition, served.version());
+    let list = |name: &str| elements(&definition.names[name]).iter().map(|one| text(one).to_owned()).collect();
+    let resource = Resource {
+        singular: text(&definition.names["singular"]).to_owned(),
+        short_names: list("shortNames"),
+        categories: list("categories"),
+        is_namespaced: definition.is_namespaced,
+        ..Resource::new(&version.api_version, definition.plural(), definition.kind(), ALL_VERBS)
+    };
+    resource.with_parts(version.has_status, version.scale.is_some())
+}
+
+/// Checks that the resource of a call exists and has the call's verb. `served` is its custom kind, if it has one.
+pub fn check(call: &Call, served: Option<&Served>, path: &str) -> Result<(), Failure> {
     let is_meant = |one: &&Resource| {
         one.plural == call.resource && one.subresource == call.subresource && one.api_version == call.api_version
     };
-    let Some(resource) = RESOURCES.iter().find(is_meant) else {
-        let mut failure = Failure::nothing_at(path);
-        failure.message.extend(Kind::missing(&call.resource).map(|why| format!(": {why}")));
-        return Err(failure);
-    };
+    let custom = served.map(custom);
+    let resource =
+        custom.as_ref().unwrap_or(&BUILT_IN).iter().find(is_meant).ok_or_else(|| Failure::nothing_at(path))?;
     let is_of_all_namespaces = call.name.is_empty() && matches!(call.verb, "list" | "watch");
     let is_right_scope = if call.namespace.is_empty() {
         !resource.is_namespaced || is_of_all_namespaces

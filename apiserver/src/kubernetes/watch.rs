@@ -8,22 +8,19 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use minipod_proto::{
-    Kind,
-    v1::{WatchRequest, watch_event::Type},
-};
+use minipod_proto::v1::watch_event::Type;
 use serde_json::json;
 
 use super::{
     KubernetesApi, Request,
-    form::{Form, object_of, write},
-    read::PIECE_BYTES,
+    form::{Form, write},
+    read::{objects, piece_length},
+    target::Target,
     until_refused,
 };
 use crate::{
     cache::{Cut, Delivery, Subscription},
     error::ApiError,
-    registry::Registry,
     rest::{Answer, Call, Failure, answer},
 };
 
@@ -33,7 +30,12 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 const LONGEST: Duration = Duration::from_secs(24 * 3_600);
 
 impl KubernetesApi {
-    pub(super) async fn watch(&self, kind: Kind, call: Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn watch(
+        self: Arc<Self>,
+        target: Target,
+        call: Call,
+        request: Request,
+    ) -> Result<Answer, Failure> {
         let query = &call.query;
         let marks_initial_events = query.is_on("sendInitialEvents");
         let resumed = query.number("resourceVersion")?.filter(|_| !marks_initial_events).unwrap_or(0);
@@ -42,17 +44,11 @@ impl KubernetesApi {
         } else {
             resumed - i64::from(resumed > 1)
         };
-        let after = |revision| WatchRequest {
-            kind: kind.name().into(),
-            namespace: call.namespace.clone(),
-            label_selector: query.text("labelSelector").into(),
-            field_selector: call.field_selector(),
-            revision,
-        };
-        let mut subscription = self.objects.subscribe(kind, &after(from)).await;
+        let filter = target.filter(&call)?;
+        let mut subscription = self.objects.subscribe(target.kind, filter.clone(), from).await;
         if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) {
             // The history may begin exactly at the client's revision.
-            subscription = self.objects.subscribe(kind, &after(resumed)).await;
+            subscription = self.objects.subscribe(target.kind, filter, resumed).await;
         }
         let subscription = match subscription {
             // Clients expect this error as an event.
@@ -73,8 +69,8 @@ impl KubernetesApi {
         };
         let form = Form::wanted(request.headers(), query);
         let watch = Watch {
-            registry: Arc::clone(&self.registry),
-            kind,
+            api: Arc::clone(&self),
+            target,
             form,
             subscription,
             waiting: VecDeque::new(),
@@ -96,8 +92,8 @@ impl KubernetesApi {
 
 /// An open watch.
 struct Watch {
-    registry: Arc<Registry>,
-    kind: Kind,
+    api: Arc<KubernetesApi>,
+    target: Target,
     form: Form,
     subscription: Subscription,
     /// Events that have not been written yet.
@@ -128,23 +124,34 @@ impl Watch {
                 },
                 else => {}
             }
-            while out.len() < PIECE_BYTES
-                && let Some(delivery) = self.waiting.pop_front()
-            {
-                self.write_event(&mut out, &delivery);
-            }
+            self.write_events(&mut out).await.map_err(|error| Some(error.into()))?;
         }
         Ok(out.into())
     }
 
-    fn write_event(&mut self, out: &mut Vec<u8>, delivery: &Delivery) {
-        let Some(entry) = &delivery.entry else { return self.write_bookmark(out, delivery.revision) };
-        if self.known_revision.take() == Some(entry.revision) {
-            return;
+    /// Writes the next of the waiting events.
+    async fn write_events(&mut self, out: &mut Vec<u8>) -> Result<(), ApiError> {
+        if let Some(served) = &mut self.target.served {
+            // With an outdated definition, the client would not get new fields.
+            let newest = self.api.extensions.served(&served.version().api_version, served.definition.plural()).await?;
+            newest.into_iter().for_each(|newest| *served = newest);
         }
-        out.extend(format!(r#"{{"type":"{}","object":"#, delivery.kind.as_str_name()).as_bytes());
-        self.form.write_one(out, self.kind, object_of(self.kind, entry), self.registry.now());
-        out.extend(b"}\n");
+        let count = piece_length(self.waiting.iter().map(|delivery| delivery.entry.as_ref()));
+        let deliveries: Vec<Delivery> = self.waiting.drain(..count).collect();
+        let entries: Vec<_> = deliveries.iter().filter_map(|delivery| delivery.entry.clone()).collect();
+        let mut objects = objects(&self.api.extensions, &self.target, &entries).await?.into_iter();
+        for delivery in deliveries {
+            match delivery.entry.and_then(|entry| Some((entry.revision, objects.next()?))) {
+                None => self.write_bookmark(out, delivery.revision),
+                Some((revision, _)) if self.known_revision.take() == Some(revision) => {}
+                Some((_, object)) => {
+                    out.extend(format!(r#"{{"type":"{}","object":"#, delivery.kind.as_str_name()).as_bytes());
+                    self.form.write_one(out, &self.target, object, self.api.registry.now());
+                    out.extend(b"}\n");
+                }
+            }
+        }
+        Ok(())
     }
 
     fn write_bookmark(&mut self, out: &mut Vec<u8>, revision: i64) {
@@ -155,7 +162,7 @@ impl Watch {
         let (kind, version) = match self.form {
             _ if !self.has_bookmarks => return,
             Form::Metadata => ("PartialObjectMetadata", "meta.k8s.io/v1"),
-            _ => (self.kind.name(), self.kind.api_version()),
+            _ => (self.target.name(), self.target.api_version()),
         };
         let object = json!({"kind": kind, "apiVersion": version, "metadata": metadata});
         write(out, &json!({"type": Type::Bookmark.as_str_name(), "object": object}));

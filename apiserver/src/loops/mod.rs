@@ -2,7 +2,7 @@
 //!
 //! | task | what it does |
 //! |---|---|
-//! | [`namespaces`] | creates the namespace `default`, and empties deleted namespaces |
+//! | [`namespaces`] | creates the namespace `default`, and empties deleted namespaces and custom kinds |
 //! | [`budgets`] | keeps the status of disruption budgets up to date |
 //! | [`claims`] | removes deleted volume claims and their data |
 //! | [`contact`] | marks silent nodes and their pods as not ready, and calls [`lost`] |

@@ -1,4 +1,5 @@
-//! Creates the namespace `default`. Deletes the objects of deleted namespaces, and then removes the namespaces.
+//! Creates the namespace `default`. Deletes the objects of deleted namespaces and of deleted CustomResourceDefinitions,
+//! and then removes these too.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +8,7 @@ use minipod_daemon::backoff::Backoff;
 use minipod_proto::Kind;
 
 use crate::{
-    cache::Filter,
+    cache::{Cache, Filter, OfKind},
     entry::Entry,
     error::ApiError,
     registry::{Registry, Verdict, namespace::ensure_default},
@@ -25,18 +26,21 @@ pub async fn run(registry: Arc<Registry>) {
         tracing::debug!(%error, "namespace default is not there yet");
         tokio::time::sleep(backoff.next_wait()).await;
     }
-    let Ok(filter) = Filter::everything(Kind::Namespace) else { return };
+    tokio::join!(follow(&registry, Kind::Namespace), follow(&registry, Kind::CustomResourceDefinition));
+}
+
+/// Empties and removes the deleted objects of a kind.
+async fn follow(registry: &Registry, kind: Kind) {
+    let Ok(filter) = Filter::everything(kind) else { return };
     loop {
-        // With a watch, this task does not poll while no namespace is being deleted.
-        let Ok(mut changes) = registry.cache.subscribe(Kind::Namespace, filter.clone(), 0) else { continue };
+        // With a watch, this task does not poll while nothing is being deleted.
+        let Ok(mut changes) = registry.cache.subscribe(kind, filter.clone(), 0) else { continue };
         loop {
-            let terminating: Vec<Arc<Entry>> = {
-                let (all, _) = registry.cache.list(Kind::Namespace, &filter);
-                all.into_iter().filter(|entry| entry.object.meta().deletion_timestamp.is_some()).collect()
-            };
+            let mut terminating = registry.cache.all(kind);
+            terminating.retain(|entry| entry.object.meta().deletion_timestamp.is_some());
             for entry in &terminating {
-                if let Err(error) = empty(&registry, &entry.key, entry.revision).await {
-                    tracing::warn!(namespace = entry.key, %error, "a namespace that is deleted cannot be emptied yet");
+                if let Err(error) = empty(registry, kind, entry).await {
+                    tracing::warn!(%kind, name = entry.key, %error, "an object that is deleted cannot be emptied yet");
                 }
             }
             if terminating.is_empty() {
@@ -51,13 +55,22 @@ pub async fn run(registry: Arc<Registry>) {
     }
 }
 
-async fn empty(registry: &Registry, namespace: &str, marked_at: i64) -> Result<(), ApiError> {
+/// The objects in a namespace, or those of a definition, by kind.
+fn contents(cache: &Cache, kind: Kind, name: &str) -> Result<Vec<OfKind>, ApiError> {
+    if kind == Kind::CustomResourceDefinition {
+        let (plural, group) = name.split_once('.').unwrap_or_default();
+        let filter = Filter { collection: format!("{group}/{plural}/"), ..Filter::everything(Kind::Custom)? };
+        return Ok(vec![(Kind::Custom, cache.list(Kind::Custom, &filter).0)]);
+    }
+    Ok(cache.in_namespace(name))
+}
+
+async fn empty(registry: &Registry, kind: Kind, marked: &Entry) -> Result<(), ApiError> {
     // The creation of an object fails if its namespace has changed meanwhile, so no object appears after the namespace
     // is marked for deletion. A cache that shows the mark therefore shows all objects of the namespace.
-    registry.cache.reach(marked_at).await?;
+    registry.cache.reach(marked.revision).await?;
     let mut failed = None;
-    for kind in Kind::ALL.into_iter().filter(|kind| kind.namespaced()) {
-        let (mut left, _) = registry.cache.list(kind, &Filter::parse(kind, namespace, "", "")?);
+    for (kind, mut left) in contents(&registry.cache, kind, &marked.key)? {
         left.retain(|entry| entry.object.meta().deletion_timestamp.is_none());
         let deletions =
             stream::iter(left).map(|entry| registry.delete_seen(kind, entry)).buffer_unordered(CONCURRENT_DELETIONS);
@@ -68,15 +81,19 @@ async fn empty(registry: &Registry, namespace: &str, marked_at: i64) -> Result<(
     if let Some(error) = failed {
         return Err(error);
     }
-    if registry.cache.namespace_in_use(namespace) {
+    registry.catch_up().await?;
+    let is_in_use = match kind {
+        Kind::Namespace => registry.cache.namespace_in_use(&marked.key),
+        _ => contents(&registry.cache, kind, &marked.key)?.iter().any(|(_, left)| !left.is_empty()),
+    };
+    if is_in_use {
         return Ok(());
     }
-    let gone = registry
-        .modify(Kind::Namespace, namespace, |object| {
-            Ok(if object.meta().finalizers.is_empty() { Verdict::Remove } else { Verdict::Keep })
-        })
-        .await;
-    match gone {
+    let gone = registry.modify(kind, &marked.key, |object| {
+        let is_done = object.meta().uid == marked.object.meta().uid && object.meta().finalizers.is_empty();
+        Ok(if is_done { Verdict::Remove } else { Verdict::Keep })
+    });
+    match gone.await {
         Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
         Err(error) => Err(error),
     }

@@ -41,9 +41,7 @@ pub fn prepare(object: &mut Object, now: Time) -> Result<Kind, ApiError> {
             "metadata.resourceVersion: {given:?}, but a new object has none; leave it empty"
         )));
     }
-    defaults::apply(object);
-    documents::prepare(object);
-    object.set_type();
+    set_defaults(object);
     let uid = uuid::Uuid::new_v4();
     if let Some(meta) = object.meta_mut() {
         if meta.name.is_empty() && !meta.generate_name.is_empty() {
@@ -54,6 +52,9 @@ pub fn prepare(object: &mut Object, now: Time) -> Result<Kind, ApiError> {
         meta.deletion_timestamp = None;
         meta.deletion_grace_period_seconds = None;
         meta.generation = 1;
+        if !meta.managed_fields_json.is_empty() {
+            meta.managed_fields_json = super::owners::cleaned(&meta.managed_fields_json);
+        }
     }
     match &mut object.kind {
         Some(object::Kind::Pod(pod)) => {
@@ -75,9 +76,16 @@ pub fn prepare(object: &mut Object, now: Time) -> Result<Kind, ApiError> {
         }
         Some(object::Kind::PodDisruptionBudget(budget)) => budget.status = Some(PodDisruptionBudgetStatus::default()),
         Some(object::Kind::PersistentVolumeClaim(claim)) => claim.place(None),
+        Some(object::Kind::Document(document)) => documents::begin(document),
         _ => {}
     }
     Ok(kind)
+}
+
+/// Sets the defaults of an object. Those of a custom resource come from its definition, and are not set here.
+pub fn set_defaults(object: &mut Object) {
+    defaults::apply(object);
+    documents::prepare(object);
 }
 
 fn generated_name(stem: &str, random: &[u8; 16]) -> String {
@@ -123,7 +131,7 @@ pub fn validate_ephemeral(old: &Object, new: &Object) -> Result<(), ApiError> {
 ///
 /// # Errors
 /// When there are problems.
-pub(super) fn problems<P: ToString>(problems: &[P]) -> Result<(), ApiError> {
+pub(crate) fn problems<P: ToString>(problems: &[P]) -> Result<(), ApiError> {
     if problems.is_empty() {
         return Ok(());
     }

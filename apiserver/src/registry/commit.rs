@@ -260,7 +260,7 @@ impl Registry {
                     match extra_item.filter(|_| guard.is_none()) {
                         Some(namespace) => self.cache.reach(namespace.revision).await?,
                         None if guarded && guard.is_none() => {
-                            let (namespace, _) = key.split_once('/').unwrap_or_default();
+                            let namespace = keys::namespace_of(kind, key).unwrap_or_default();
                             return Err(ApiError::NotFound { kind: Kind::Namespace, key: namespace.to_owned() });
                         }
                         None => {}

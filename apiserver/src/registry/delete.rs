@@ -1,15 +1,42 @@
 //! Deletes objects. An object that cannot go at once is only *marked*: it gets a `metadata.deletionTimestamp`. For
 //! example, a running pod is marked with the end of its grace period, and removed when its node has stopped it.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use minipod_proto::{
     Kind,
-    v1::{DeleteRequest, DeleteResponse, GetRequest, Object, Time, object},
+    v1::{DeleteRequest, DeleteResponse, Object, Time, object},
 };
 
-use super::{ATTEMPTS, Registry, Verdict, Written, namespace::DEFAULT_NAMESPACE, update::check_preconditions};
+use super::{
+    ATTEMPTS, Registry, Verdict, Written, dependents::ORPHAN, namespace::DEFAULT_NAMESPACE, update::check_preconditions,
+};
 use crate::{entry::Entry, error::ApiError, keys, storage::Guard};
+
+/// The options of a deletion.
+#[derive(Debug, Default)]
+pub struct Deletion {
+    /// The time between TERM and KILL; `None`: that of the pod.
+    pub grace_period_seconds: Option<i64>,
+    /// The uid that the object must have; empty: any.
+    pub uid: String,
+    /// The resourceVersion that the object must have; empty: any.
+    pub resource_version: String,
+    /// Whether nothing may change.
+    pub dry_run: bool,
+    /// Whether the objects that it owns are freed, so that no garbage collector deletes them.
+    pub frees_dependents: bool,
+}
+
+impl Deletion {
+    /// The kind, the key and the options of a request.
+    pub(crate) fn of(request: DeleteRequest) -> Result<(Kind, String, Deletion), ApiError> {
+        let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version } = request;
+        let (kind, deletion) =
+            (keys::kind(&kind)?, Deletion { grace_period_seconds, uid, resource_version, ..Deletion::default() });
+        Ok((kind, keys::object_key(kind, &namespace, &name)?, deletion))
+    }
+}
 
 impl Registry {
     /// Removes an object, or marks it for deletion if something else must end first.
@@ -17,42 +44,47 @@ impl Registry {
     /// # Errors
     /// When the object does not exist, or does not have the uid and resourceVersion of the request.
     pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteResponse, ApiError> {
-        let kind = keys::kind(&request.kind)?;
-        let key = keys::object_key(kind, &request.namespace, &request.name)?;
-        let now = self.now();
-        let decide_deletion = |object: &Object, is_orphan: bool| {
-            check_preconditions(object, &request.uid, &request.resource_version)?;
-            decide(object, if is_orphan { Some(0) } else { request.grace_period_seconds }, now)
-        };
-        let written = self.end(kind, &key, decide_deletion).await?;
-        Ok(DeleteResponse { object: Some(written.object), gone: written.gone })
+        let (kind, key, deletion) = Deletion::of(request)?;
+        self.delete_by_key(kind, &key, &deletion).await
     }
 
-    /// Returns the object as [`Registry::delete`] would leave it, and changes nothing.
-    ///
-    /// # Errors
     /// As [`Registry::delete`].
-    pub async fn try_delete(&self, request: DeleteRequest) -> Result<Object, ApiError> {
-        let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version } = request;
-        let object = self.get(GetRequest { kind, namespace, name }).await?;
-        check_preconditions(&object, &uid, &resource_version)?;
-        Ok(match decide(&object, grace_period_seconds, self.now())? {
-            Verdict::Put(marked) => *marked,
-            Verdict::Keep | Verdict::Remove => object,
-        })
+    pub(crate) async fn delete_by_key(
+        &self,
+        kind: Kind,
+        key: &str,
+        how: &Deletion,
+    ) -> Result<DeleteResponse, ApiError> {
+        let now = self.now();
+        let decide_deletion = |object: &Object, is_orphan: bool| {
+            check_preconditions(object, &how.uid, &how.resource_version)?;
+            let mut object = Cow::Borrowed(object);
+            if how.frees_dependents && !object.meta().finalizers.iter().any(|name| name == ORPHAN) {
+                object.to_mut().meta_mut().into_iter().for_each(|meta| meta.finalizers.push(ORPHAN.into()));
+            }
+            decide(&object, if is_orphan { Some(0) } else { how.grace_period_seconds }, now)
+        };
+        let (object, gone) = if how.dry_run {
+            let object = self.get_by_key(kind, key).await?;
+            match decide_deletion(&object, false)? {
+                Verdict::Put(marked) => (*marked, false),
+                verdict => (object, matches!(verdict, Verdict::Remove)),
+            }
+        } else {
+            let Written { object, gone, .. } = self.end(kind, key, decide_deletion).await?;
+            if how.frees_dependents {
+                Box::pin(self.free_dependents(kind, &object)).await?;
+            }
+            (object, gone)
+        };
+        Ok(DeleteResponse { object: Some(object), gone })
     }
 
     /// Deletes an object by its name, like a request of a client. Returns the error, if there is one. An object that is
     /// gone already is no error.
     pub(crate) async fn delete_seen(&self, kind: Kind, entry: Arc<Entry>) -> Option<ApiError> {
-        let meta = entry.object.meta();
-        let request = DeleteRequest {
-            kind: kind.name().into(),
-            namespace: meta.namespace.clone(),
-            name: meta.name.clone(),
-            ..DeleteRequest::default()
-        };
-        self.delete(request).await.err().filter(|error| !matches!(error, ApiError::NotFound { .. }))
+        let deleted = self.delete_by_key(kind, &entry.key, &Deletion::default()).await;
+        deleted.err().filter(|error| !matches!(error, ApiError::NotFound { .. }))
     }
 
     /// Removes a pod whose node was deleted. If the node exists again, the pod stays.
@@ -124,12 +156,13 @@ fn waits_for_node(object: &Object) -> bool {
 }
 
 /// Whether something must be removed before an object that is being deleted: the containers of a pod, the objects in a
-/// namespace, or the data of a claim. The part of the system that does this then also removes the object.
+/// namespace or of a custom kind, or the data of a claim. The part of the system that does this then also removes the
+/// object.
 pub(super) fn goes_last(object: &Object) -> bool {
     match &object.kind {
         Some(object::Kind::Namespace(_)) => true,
         Some(object::Kind::PersistentVolumeClaim(claim)) => claim.node().is_some(),
-        _ => waits_for_node(object),
+        _ => waits_for_node(object) || object.kind_of() == Some(Kind::CustomResourceDefinition),
     }
 }
 
@@ -156,9 +189,7 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<V
             namespace.status.get_or_insert_default().phase = "Terminating".into();
             Ok(mark(&namespace.into(), 0, now))
         }
-        // The data must be deleted first, see `loops::claims`.
-        Some(object::Kind::PersistentVolumeClaim(_)) if goes_last(object) => Ok(mark(object, 0, now)),
-        _ if object.meta().finalizers.is_empty() => Ok(Verdict::Remove),
+        _ if object.meta().finalizers.is_empty() && !goes_last(object) => Ok(Verdict::Remove),
         _ => Ok(mark(object, 0, now)),
     }
 }

@@ -10,10 +10,12 @@ mod accounts;
 pub mod admission;
 mod commit;
 pub mod delete;
+mod dependents;
 mod documents;
 mod evict;
 mod lost;
 pub mod namespace;
+pub mod owners;
 mod pod_security;
 mod resize;
 mod update;
@@ -21,6 +23,7 @@ mod write_batcher;
 
 pub(crate) use commit::{decode_ledger, encode};
 pub(crate) use lost::successor;
+pub(crate) use update::{check_stated, target};
 
 use std::sync::Arc;
 
@@ -43,7 +46,7 @@ use crate::{
 };
 
 /// Maximum number of attempts for a write while others change the same object.
-const ATTEMPTS: u32 = 32;
+pub(crate) const ATTEMPTS: u32 = 32;
 
 /// Maximum number of names that are tried for one generateName.
 pub(crate) const NAME_ATTEMPTS: u32 = 8;
@@ -81,6 +84,28 @@ pub enum Changed {
     Status,
     /// The debug containers of a pod (`ephemeralContainers`).
     DebugContainers,
+}
+
+impl Changed {
+    /// The part that a request for this subresource changes.
+    #[must_use]
+    pub fn by(subresource: &str) -> Changed {
+        match subresource {
+            "status" | "approval" => Changed::Status,
+            "ephemeralcontainers" => Changed::DebugContainers,
+            _ => Changed::Spec,
+        }
+    }
+
+    /// The subresource for this part.
+    #[must_use]
+    pub fn subresource(self) -> &'static str {
+        match self {
+            Changed::Spec => "",
+            Changed::Status => "status",
+            Changed::DebugContainers => "ephemeralcontainers",
+        }
+    }
 }
 
 /// The result of a write.
@@ -126,7 +151,7 @@ impl Stored {
     }
 
     /// Decodes the object.
-    fn object(&self) -> Result<Object, ApiError> {
+    pub(crate) fn object(&self) -> Result<Object, ApiError> {
         let Stored { kind, key, value, revision, .. } = self;
         let decoded = Object::decode_inner(*kind, value);
         let mut object = decoded.map_err(|source| ApiError::Corrupt { kind: kind.name(), key: key.clone(), source })?;
@@ -241,11 +266,12 @@ impl Registry {
         let kind = admission::prepare(&mut object, self.now())?;
         if kind == Kind::Pod && admission::resolve_priority(&mut object, &self.cache).is_err() {
             // Another API server may have created the priority class a moment ago.
-            self.cache.reach(self.storage.revision().await?).await?;
+            self.catch_up().await?;
             admission::resolve_priority(&mut object, &self.cache)?;
         }
         admission::validate(&object)?;
-        let key = keys::object_key(kind, &object.meta().namespace, &object.meta().name)?;
+        // Validation has checked the names.
+        let key = object.key();
         self.resolve_account(&mut object).await?;
         self.check_pod_security(&object).await?;
         Ok((kind, key, object))
@@ -257,9 +283,18 @@ impl Registry {
     /// When the object does not exist, or the store cannot be read.
     pub async fn get(&self, request: GetRequest) -> Result<Object, ApiError> {
         let kind = keys::kind(&request.kind)?;
-        let key = keys::object_key(kind, &request.namespace, &request.name)?;
-        let entry = self.read(kind, &key).await?;
-        entry.map(|entry| entry.object).ok_or(ApiError::NotFound { kind, key })
+        self.get_by_key(kind, &keys::object_key(kind, &request.namespace, &request.name)?).await
+    }
+
+    /// As [`Registry::get`].
+    pub(crate) async fn get_by_key(&self, kind: Kind, key: &str) -> Result<Object, ApiError> {
+        let entry = self.read(kind, key).await?;
+        entry.map(|entry| entry.object).ok_or_else(|| ApiError::NotFound { kind, key: key.to_owned() })
+    }
+
+    /// Waits until the cache has all that was written before the call.
+    pub(crate) async fn catch_up(&self) -> Result<(), ApiError> {
+        self.cache.reach(self.storage.revision().await?).await
     }
 
     /// Reads an object from the store.

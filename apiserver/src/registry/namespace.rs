@@ -13,16 +13,24 @@ use crate::{error::ApiError, keys, storage::Guard};
 /// The namespace that always exists.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
+/// The namespaces that every cluster of Kubernetes has. Charts and controllers rely on them, so each is created when
+/// the first object is put into it.
+const WELL_KNOWN: [&str; 4] = [DEFAULT_NAMESPACE, "kube-system", "kube-public", "kube-node-lease"];
+
 /// Creates the namespace `default` unless it exists.
 ///
 /// # Errors
 /// When the store cannot be written.
 pub async fn ensure_default(registry: &Registry) -> Result<(), ApiError> {
+    ensure(registry, DEFAULT_NAMESPACE).await
+}
+
+async fn ensure(registry: &Registry, name: &str) -> Result<(), ApiError> {
     // `encryption` must run before `default` is created. It turns on the encryption of Secrets in a new cluster, and it
     // takes a cluster for new only while this namespace is missing.
     registry.storage.encryption().await?;
     let mut namespace = Namespace::default();
-    namespace.metadata.get_or_insert_default().name = DEFAULT_NAMESPACE.into();
+    namespace.metadata.get_or_insert_default().name = name.into();
     let request = CreateRequest { object: Some(Object::from(namespace)), dry_run: false };
     match registry.create(request).await {
         Ok(_) | Err(ApiError::Exists { .. }) => Ok(()),
@@ -33,14 +41,13 @@ pub async fn ensure_default(registry: &Registry) -> Result<(), ApiError> {
 impl Registry {
     /// A guard on the namespace of a new object, which fails if the namespace is deleted meanwhile.
     pub(crate) async fn namespace_guard(&self, kind: Kind, key: &str) -> Result<Option<Guard>, ApiError> {
-        let Some((namespace, _)) = key.split_once('/').filter(|_| kind.namespaced()) else { return Ok(None) };
+        let Some(namespace) = keys::namespace_of(kind, key) else { return Ok(None) };
         let mut known = self.cache.get(Kind::Namespace, namespace);
         if known.is_none() {
             known = self.read(Kind::Namespace, namespace).await?.map(Arc::new);
         }
-        if known.is_none() && namespace == DEFAULT_NAMESPACE {
-            // The store is new, and the server has not created this namespace yet. Clients should not notice that.
-            Box::pin(ensure_default(self)).await?;
+        if known.is_none() && WELL_KNOWN.contains(&namespace) {
+            Box::pin(ensure(self, namespace)).await?;
             known = self.read(Kind::Namespace, namespace).await?.map(Arc::new);
         }
         let known = known.map(|entry| (entry.object.meta().deletion_timestamp.is_some(), entry.revision));

@@ -11,7 +11,7 @@ use super::{Registry, admission};
 use crate::{
     error::ApiError,
     notes::{self, Violation},
-    pod_security::{Level, Policy, decide, is_significant},
+    pod_security::{Level, Outcome, Policy, decide, is_significant},
 };
 
 impl Registry {
@@ -29,6 +29,7 @@ impl Registry {
         if object.kind_of() == Some(Kind::Namespace) {
             return admission::problems(&Policy::of(&object.meta().labels, self.pod_security).1);
         }
+        self.warn_of_template(object);
         let Some(pod) = object.as_pod() else { return Ok(()) };
         let namespace = match self.cache.get(Kind::Namespace, pod.namespace()) {
             Some(known) => Some(known),
@@ -50,12 +51,31 @@ impl Registry {
             let added: Vec<String> = wrong(new).iter().map(ToString::to_string).collect();
             return admission::problems(&added.into_iter().filter(|wrong| !known.contains(wrong)).collect::<Vec<_>>());
         }
+        if old.meta().generation != new.meta().generation {
+            self.warn_of_template(new);
+        }
         let (Some(old), Some(new)) = (old.as_pod(), new.as_pod()) else { return Ok(()) };
         if !is_significant(old.spec(), new.spec()) {
             return Ok(());
         }
         let namespace = self.cache.get(Kind::Namespace, new.namespace());
         namespace.map_or(Ok(()), |namespace| self.check_in(&namespace.object, new))
+    }
+
+    /// Warns if the pods of a workload would violate the standard. Its author never sees the refusals of these pods.
+    fn warn_of_template(&self, workload: &Object) {
+        let Some(example) = workload.as_document().and_then(minipod_kube_schema::rules::example_pod) else { return };
+        if let (Some(pod), Some(namespace)) =
+            (example.as_pod(), self.cache.get(Kind::Namespace, &workload.meta().namespace))
+        {
+            let (policy, _) = Policy::of(&namespace.object.meta().labels, self.pod_security);
+            let Outcome { refuse, warnings, .. } = decide(&policy, pod);
+            notes::add(|notes| {
+                notes
+                    .warnings
+                    .extend(warnings.into_iter().chain(refuse.map(|why| format!("its pods are refused: {why}"))))
+            });
+        }
     }
 
     fn check_in(&self, namespace: &Object, pod: &Pod) -> Result<(), ApiError> {

@@ -1,11 +1,11 @@
 //! Changes existing objects. The spec and the status change by separate requests.
 
 use minipod_proto::{
-    Kind, defaults, manifest, node_loss,
-    v1::{Object, PatchRequest, Time, UpdateRequest, object},
+    Kind, defaults, node_loss,
+    v1::{Object, Time, UpdateRequest, object},
 };
 
-use super::{ANY_WRITE, Changed, MayWrite, Registry, Verdict, Written, admission, documents};
+use super::{Changed, MayWrite, Registry, Verdict, Written, admission, documents, owners};
 use crate::{error::ApiError, keys};
 
 impl Registry {
@@ -15,40 +15,7 @@ impl Registry {
     /// When the given object is invalid, or the object does not exist or has changed.
     pub async fn update(&self, request: UpdateRequest, may_write: MayWrite<'_>) -> Result<Object, ApiError> {
         let (kind, key, given) = target(request.object)?;
-        self.change(kind, &key, (request.dry_run, may_write), |old| with_new_spec(old, given.clone(), self.now())).await
-    }
-
-    /// Replaces only the status.
-    ///
-    /// # Errors
-    /// When the kind has no status, or the object does not exist or has changed.
-    pub async fn update_status(&self, request: UpdateRequest) -> Result<Object, ApiError> {
-        let (kind, key, given) = target(request.object)?;
-        self.change(kind, &key, (request.dry_run, ANY_WRITE), |old| with_new_status(old, given.clone())).await
-    }
-
-    /// Replaces only the debug containers of a pod (`ephemeralContainers`). New ones may be added; present ones cannot
-    /// change.
-    ///
-    /// # Errors
-    /// When the object is not a pod, the pod has ended, or the new list is invalid.
-    pub async fn update_ephemeral(&self, request: UpdateRequest) -> Result<Object, ApiError> {
-        let (kind, key, given) = target(request.object)?;
-        self.change(kind, &key, (request.dry_run, ANY_WRITE), |old| with_new_debug_containers(old, given.clone())).await
-    }
-
-    /// Applies a JSON merge patch. If the patch has a resourceVersion, that must be the newest.
-    ///
-    /// # Errors
-    /// When the patch or its result is invalid, or the object does not exist or has changed.
-    pub async fn patch(&self, request: PatchRequest, may_write: MayWrite<'_>) -> Result<Object, ApiError> {
-        let kind = keys::kind(&request.kind)?;
-        let key = keys::object_key(kind, &request.namespace, &request.name)?;
-        let part = if request.status { Changed::Status } else { Changed::Spec };
-        let patch = |old: &Object| {
-            manifest::merge_patch(old, &request.merge_patch).map_err(|problems| ApiError::Invalid(problems.to_string()))
-        };
-        self.rewrite((kind, &key, part), (false, may_write), patch).await
+        self.rewrite((kind, &key, Changed::Spec), (request.dry_run, may_write), |_| Ok(given.clone())).await
     }
 
     /// Replaces a part of an object with that of the object which `edit` makes of it. If the object has changed
@@ -101,14 +68,18 @@ impl Registry {
                 Verdict::Keep | Verdict::Remove => old.object,
             });
         }
-        let Written { object, .. } = self.modify(kind, key, decide).await?;
+        let Written { mut object, gone, .. } = self.modify(kind, key, decide).await?;
+        // An update removes an object only by taking its last finalizer.
+        object.meta_mut().into_iter().filter(|_| gone).for_each(|meta| meta.finalizers.clear());
         Ok(object)
     }
 }
 
-fn target(object: Option<Object>) -> Result<(Kind, String, Object), ApiError> {
+/// The kind and the key of an object in a request.
+pub(crate) fn target(object: Option<Object>) -> Result<(Kind, String, Object), ApiError> {
     let mut object = object.ok_or_else(|| ApiError::Invalid("object: missing".into()))?;
-    let kind = object.kind_of().ok_or_else(|| ApiError::Invalid("object: of a kind that is not known here".into()))?;
+    let kind = object.kind_of().filter(|kind| *kind != Kind::Custom);
+    let kind = kind.ok_or_else(|| ApiError::Invalid("object: of a kind that is not known here".into()))?;
     if kind.namespaced()
         && let Some(meta) = object.meta_mut()
         && meta.namespace.is_empty()
@@ -120,7 +91,7 @@ fn target(object: Option<Object>) -> Result<(Kind, String, Object), ApiError> {
 }
 
 /// Checks the uid and resourceVersion of a given object against the stored one.
-fn check_stated(old: &Object, given: &Object) -> Result<(), ApiError> {
+pub(crate) fn check_stated(old: &Object, given: &Object) -> Result<(), ApiError> {
     let (old, stated) = (old, given.meta());
     check_preconditions(old, &stated.uid, &stated.resource_version)
 }
@@ -149,9 +120,7 @@ pub(super) fn check_preconditions(object: &Object, uid: &str, revision: &str) ->
 /// Takes the status from `old`, and everything else from `new`.
 fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, ApiError> {
     check_stated(old, &new)?;
-    defaults::apply(&mut new);
-    documents::prepare(&mut new);
-    new.set_type();
+    admission::set_defaults(&mut new);
     keep_metadata(old, &mut new);
     match (&old.kind, &mut new.kind) {
         (Some(object::Kind::Pod(old)), Some(object::Kind::Pod(new))) => {
@@ -193,6 +162,7 @@ fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, Ap
         (Some(object::Kind::PersistentVolumeClaim(old)), Some(object::Kind::PersistentVolumeClaim(new))) => {
             new.place(old.node());
         }
+        (Some(object::Kind::Document(old)), Some(object::Kind::Document(new))) => documents::carry_over(old, new),
         _ => {}
     }
     admission::validate_update(old, &new)?;
@@ -206,7 +176,11 @@ fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, Ap
     if finalizers_removed && old.meta().deletion_timestamp.is_some() && !super::delete::goes_last(old) {
         return Ok(Verdict::Remove);
     }
-    Ok(if *old == new { Verdict::Keep } else { Verdict::put(new) })
+    Ok(put_if_changed(old, new))
+}
+
+fn put_if_changed(old: &Object, new: Object) -> Verdict {
+    if owners::is_same_but_for_times(old, &new) { Verdict::Keep } else { Verdict::put(new) }
 }
 
 /// Takes the debug containers from `given`, and everything else from `old`.
@@ -227,10 +201,6 @@ fn with_new_debug_containers(old: &Object, mut given: Object) -> Result<Verdict,
     let mut new = old.clone();
     if let Some(object::Kind::Pod(pod)) = &mut new.kind {
         pod.spec_mut().ephemeral_containers = given.spec.unwrap_or_default().ephemeral_containers;
-        // kubectl sends `resources: {}`, which sets nothing.
-        for container in &mut pod.spec_mut().ephemeral_containers {
-            container.resources.take_if(|resources| *resources == Default::default());
-        }
     }
     admission::validate_ephemeral(old, &new)?;
     if *old == new {
@@ -246,17 +216,28 @@ fn with_new_debug_containers(old: &Object, mut given: Object) -> Result<Verdict,
 fn with_new_status(old: &Object, new: Object) -> Result<Verdict, ApiError> {
     check_stated(old, &new)?;
     let mut object = old.clone();
+    if let Some(meta) = object.meta_mut() {
+        meta.managed_fields_json = owners::replacing(old.meta(), new.meta());
+    }
+    let kind = old.kind_of().unwrap_or(Kind::Custom);
     match (&mut object.kind, new.kind) {
         (Some(object::Kind::Pod(pod)), Some(object::Kind::Pod(new))) => {
             pod.status = Some(super::merge_status(pod, new.status.unwrap_or_default()));
         }
         (Some(object::Kind::Node(node)), Some(object::Kind::Node(new))) => node.status = new.status,
-        _ => {
-            let kind = old.kind_of().map_or("this kind", Kind::name);
-            return Err(ApiError::Invalid(format!("a {kind} has no status that could be written")));
+        // The caller has put the new status into the stored content, because it knows the definition.
+        (Some(object::Kind::Document(stored)), Some(object::Kind::Document(new))) if kind == Kind::Custom => {
+            (stored.api_version, stored.content) = (new.api_version, new.content);
         }
+        (Some(object::Kind::Document(stored)), Some(object::Kind::Document(new))) if kind.has_status() => {
+            // The controller of Deployments writes the number of the revision together with the status.
+            stored.meta_mut().annotations.clone_from(&new.meta().annotations);
+            documents::set_status(stored, documents::status(&new));
+            admission::validate_update(old, &object)?;
+        }
+        _ => return Err(ApiError::Invalid(format!("a {kind} has no status that could be written"))),
     }
-    Ok(if *old == object { Verdict::Keep } else { Verdict::put(object) })
+    Ok(put_if_changed(old, object))
 }
 
 /// Keeps the metadata that only the server changes.
@@ -271,6 +252,7 @@ fn keep_metadata(old: &Object, new: &mut Object) {
         meta.deletion_grace_period_seconds = stored.deletion_grace_period_seconds;
         meta.generation = stored.generation;
         meta.traceparent.clone_from(&stored.traceparent);
+        meta.managed_fields_json = owners::replacing(stored, meta);
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use http_body::Frame;
+use minipod_kube_schema::owners::Conflict;
 use minipod_proto::Kind;
 use serde_json::{Value as Json, json};
 use tonic::{Code, Status, body::Body, codegen::http};
@@ -60,6 +61,24 @@ pub fn success() -> Json {
     json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
 }
 
+/// The answer to a creation that leaves no object, such as an eviction.
+#[must_use]
+pub fn created() -> Answer {
+    let mut status = success();
+    status["code"] = 201.into();
+    json(201, &status)
+}
+
+/// The `details` of a `Status` about an object.
+#[must_use]
+pub fn details(group: &str, kind: &str, name: &str) -> Json {
+    if group.is_empty() {
+        json!({"name": name, "kind": kind})
+    } else {
+        json!({"name": name, "group": group, "kind": kind})
+    }
+}
+
 /// The HTTP code and Kubernetes' reason for a code of gRPC.
 #[must_use]
 pub fn code_and_reason(code: Code) -> (u16, &'static str) {
@@ -88,14 +107,14 @@ pub struct Failure {
     reason: &'static str,
     /// The text for the user.
     pub message: String,
-    /// The object that the request is about.
-    object: Option<(Kind, String)>,
+    /// Kubernetes' `details`: the object that the request is about, and the causes.
+    details: Option<Box<Json>>,
 }
 
 impl Failure {
     /// A failure with an HTTP code, and Kubernetes' word for the reason.
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Failure {
-        Failure { code, reason, message: message.into(), object: None }
+        Failure { code, reason, message: message.into(), details: None }
     }
 
     /// The request has a wrong form.
@@ -121,35 +140,42 @@ impl Failure {
 
     /// The failure of a write of an object. If the object is invalid, each line of the error names a field.
     #[must_use]
-    pub fn of_write(error: ApiError, kind: Kind, name: &str) -> Failure {
-        match error {
-            ApiError::Invalid(message) => {
-                Failure { code: 422, reason: "Invalid", message, object: Some((kind, name.to_owned())) }
-            }
-            other => other.into(),
-        }
+    pub fn of_write(error: ApiError, (group, kind): (&str, &str), name: &str) -> Failure {
+        let ApiError::Invalid(message) = error else { return error.into() };
+        let causes = message.lines().map(|line| line.split_once(": ").unwrap_or(("", line)));
+        let causes =
+            causes.map(|(field, text)| json!({"reason": "FieldValueInvalid", "message": text, "field": field}));
+        let mut details = details(group, kind, name);
+        details["causes"] = causes.collect();
+        let message = format!("{kind} {name:?} is invalid: {}", message.replace('\n', "; "));
+        Failure { code: 422, reason: "Invalid", message, details: Some(Box::new(details)) }
+    }
+
+    /// The failure of a server-side apply, in Kubernetes' words.
+    fn of_conflicts(conflicts: &[Conflict]) -> Failure {
+        let cause = |Conflict { owner, field }: &Conflict| json!({"reason": "FieldManagerConflict", "message": format!("conflict with {owner}"), "field": field});
+        let lines = conflicts.chunk_by(|a, b| a.owner == b.owner).map(|some| {
+            let fields: Vec<&str> = some.iter().map(|conflict| conflict.field.as_str()).collect();
+            format!("conflicts with {}:\n- {}", some[0].owner, fields.join("\n- "))
+        });
+        let message = match conflicts {
+            [Conflict { owner, field }] => format!("Apply failed with 1 conflict: conflict with {owner}: {field}"),
+            _ => format!("Apply failed with {} conflicts: {}", conflicts.len(), lines.collect::<Vec<_>>().join("\n")),
+        };
+        let details = json!({"causes": conflicts.iter().map(cause).collect::<Json>()});
+        Failure { code: 409, reason: "Conflict", message, details: Some(Box::new(details)) }
     }
 
     /// The object of the kind `Status`.
     #[must_use]
     pub fn status(&self) -> Json {
-        let Failure { code, reason, message, object } = self;
+        let Failure { code, reason, message, details } = self;
         let mut status = json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {},
             "status": "Failure", "message": message, "reason": reason, "code": code,
         });
-        let Some((kind, name)) = object else { return status };
-        status["details"] = json!({"name": name, "kind": kind.plural()});
-        if !kind.group().is_empty() {
-            status["details"]["group"] = kind.group().into();
-        }
-        if *code == 422 {
-            let causes = message.lines().map(|line| line.split_once(": ").unwrap_or(("", line)));
-            let causes =
-                causes.map(|(field, text)| json!({"reason": "FieldValueInvalid", "message": text, "field": field}));
-            status["details"]["causes"] = causes.collect();
-            status["details"]["kind"] = kind.name().into();
-            status["message"] = format!("{kind} {name:?} is invalid: {}", message.replace('\n', "; ")).into();
+        if let Some(details) = details {
+            status["details"] = Json::clone(details);
         }
         status
     }
@@ -173,13 +199,22 @@ impl From<ApiError> for Failure {
         // These two messages have Kubernetes' words, because scripts look for them.
         let about = |kind: Kind, key: &str, (code, reason), words: &str| {
             let name = key.rsplit('/').next().unwrap_or(key);
-            let resource = format!("{}.{}", kind.plural(), kind.group());
-            let message = format!("{} {name:?} {words}", resource.trim_end_matches('.'));
-            Failure { code, reason, message, object: Some((kind, name.to_owned())) }
+            let (group, plural) = match key.split('/').collect::<Vec<_>>()[..] {
+                [group, plural, ..] if kind == Kind::Custom => (group, plural),
+                _ => (kind.group(), kind.plural()),
+            };
+            let message = format!("{} {name:?} {words}", format!("{plural}.{group}").trim_end_matches('.'));
+            Failure { code, reason, message, details: Some(Box::new(details(group, plural, name))) }
         };
         let (code, reason) = match &error {
             ApiError::NotFound { kind, key } => return about(*kind, key, (404, "NotFound"), "not found"),
             ApiError::Exists { kind, key } => return about(*kind, key, (409, "AlreadyExists"), "already exists"),
+            ApiError::Conflicts(conflicts) => return Failure::of_conflicts(conflicts),
+            ApiError::Refused { code: 400, .. } => (400, "BadRequest"),
+            ApiError::Refused { code: 403, .. } => (403, "Forbidden"),
+            ApiError::Refused { code: 422, .. } => (422, "Invalid"),
+            ApiError::Refused { code: 500, .. } => (500, "InternalError"),
+            ApiError::Refused { code, .. } => (*code, ""),
             ApiError::Expired(_) | ApiError::Store(StoreError::Compacted { .. }) => (410, "Expired"),
             ApiError::TooLarge(_) | ApiError::Store(StoreError::TooLarge { .. }) => (413, "RequestEntityTooLarge"),
             ApiError::StoreFull(_) | ApiError::Store(StoreError::Full { .. }) => (507, "InsufficientStorage"),

@@ -16,6 +16,8 @@ use super::{Failure, answer::JSON};
 /// Time limit for a whole body.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const YAML: &str = "application/yaml";
+/// The media type of a server-side apply.
+pub const APPLY: &str = "application/apply-patch+yaml";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 /// The media type of a request's body, without its parameters. JSON is the default.
@@ -50,7 +52,7 @@ pub async fn object(request: Request<Body>, kind: &str) -> Result<Json, Failure>
     let parsed = match media_type(&head.headers) {
         _ if body.is_empty() => Ok(serde_json::Map::new().into()),
         JSON => serde_json::from_slice(&body).map_err(|error| error.to_string()),
-        YAML => std::str::from_utf8(&body)
+        YAML | APPLY => std::str::from_utf8(&body)
             .map_err(|error| error.to_string())
             .and_then(|text| manifest::parse_value(text).map_err(|problems| problems.to_string())),
         PROTOBUF => minipod_kube_schema::protobuf::to_json(&body),

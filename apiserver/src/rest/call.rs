@@ -7,8 +7,8 @@ use tonic::codegen::http::{Method, Uri};
 use super::Query;
 
 /// The parts of objects that have a URL of their own.
-const SUBRESOURCES: [&str; 10] =
-    ["attach", "binding", "ephemeralcontainers", "eviction", "exec", "log", "portforward", "resize", "status", "token"];
+const SUBRESOURCES: &str =
+    "approval attach binding ephemeralcontainers eviction exec log portforward proxy resize scale status token";
 
 /// A request about objects.
 #[derive(Debug, Clone)]
@@ -25,6 +25,8 @@ pub struct Call {
     pub namespace: String,
     /// Empty if the call is not about one object.
     pub name: String,
+    /// For the subresource `proxy`: the rest of the path after it, as the client has sent it.
+    pub rest: String,
     /// The parameters.
     pub query: Query,
 }
@@ -33,26 +35,27 @@ impl Call {
     /// The call of a request; `None` if the request is not about objects.
     #[must_use]
     pub fn parse(method: &Method, uri: &Uri) -> Option<Call> {
-        let parts = uri.path().strip_prefix('/')?.trim_end_matches('/').split('/');
+        let (path, rest) = split_at_proxy(uri.path());
+        let parts = path.strip_prefix('/')?.trim_end_matches('/').split('/');
         let parts: Vec<_> = parts.map(|part| percent_decode_str(part).decode_utf8().ok()).collect::<Option<_>>()?;
         let parts: Vec<&str> = parts.iter().map(AsRef::as_ref).collect();
         if parts.iter().any(|part| part.is_empty() || part.contains('/')) {
             return None;
         }
         let (api_version, parts) = match parts.as_slice() {
-            ["api", version, rest @ ..] => ((*version).to_owned(), rest),
-            ["apis", group, version, rest @ ..] => (format!("{group}/{version}"), rest),
+            ["api", version, more @ ..] => ((*version).to_owned(), more),
+            ["apis", group, version, more @ ..] => (format!("{group}/{version}"), more),
             _ => return None,
         };
         let (namespace, parts) = match parts {
             ["namespaces", _] | ["namespaces", _, "status"] => ("", parts),
-            ["namespaces", namespace, rest @ ..] => (*namespace, rest),
+            ["namespaces", namespace, more @ ..] => (*namespace, more),
             _ => ("", parts),
         };
         let (resource, name, subresource) = match *parts {
             [resource] => (resource, "", ""),
             [resource, name] => (resource, name, ""),
-            [resource, name, part] => (resource, name, SUBRESOURCES.into_iter().find(|known| *known == part)?),
+            [resource, name, part] => (resource, name, SUBRESOURCES.split(' ').find(|known| *known == part)?),
             _ => return None,
         };
         let query = Query::parse(uri.query().unwrap_or_default());
@@ -69,8 +72,8 @@ impl Call {
             ("DELETE", false) => "delete",
             _ => return None,
         };
-        let [resource, namespace, name] = [resource, namespace, name].map(str::to_owned);
-        Some(Call { verb, api_version, resource, subresource, namespace, name, query })
+        let [resource, namespace, name, rest] = [resource, namespace, name, rest].map(str::to_owned);
+        Some(Call { verb, api_version, resource, subresource, namespace, name, rest, query })
     }
 
     /// The API group; empty for Kubernetes' core.
@@ -103,6 +106,12 @@ impl Call {
     }
 }
 
+/// Splits `/api/v1/namespaces/NS/pods/NAME/proxy/REST` before `/REST`. Any other path has no rest.
+fn split_at_proxy(path: &str) -> (&str, &str) {
+    let split = path.match_indices('/').nth(7).map(|(slash, _)| path.split_at(slash));
+    split.filter(|(path, _)| path.starts_with("/api/v1/namespaces/") && path.ends_with("/proxy")).unwrap_or((path, ""))
+}
+
 /// Whether requests for this part of a pod switch to WebSocket or SPDY.
 fn is_stream(subresource: &str) -> bool {
     matches!(subresource, "exec" | "attach" | "portforward")
@@ -122,6 +131,7 @@ mod tests {
             ("PUT /api/v1/namespaces/a/status", "update v1 namespaces/status in  a"),
             ("GET /api/v1/namespaces/a/pods/b/log?watch=1", "get v1 pods/log in a b"),
             ("GET /api/v1/namespaces/a/pods/b/exec", "create v1 pods/exec in a b"),
+            ("POST /api/v1/namespaces/a/services/b:c/proxy/d//%2F", "create v1 services/proxy in a b:c"),
             ("DELETE /apis/policy/v1/namespaces/a/budgets", "deletecollection policy/v1 budgets/ in a "),
             ("PATCH /apis/rbac/v1/roles/system%3Anode", "patch rbac/v1 roles/ in  system:node"),
             ("GET /api/v1/namespaces/a%2Fb/pods", ""),

@@ -4,6 +4,7 @@
 pub mod answer;
 pub mod body;
 mod call;
+pub mod operations;
 mod query;
 
 pub use answer::{Answer, Failure};

@@ -27,6 +27,7 @@ use super::{Config, Parts, StartError, StoreAt, upgrades};
 use crate::{
     auth::{door::Connection, guard::GuardLayer},
     binding::Binder,
+    extensions::Extensions,
     kubernetes::{KubernetesApi, KubernetesLayer},
     nodes::{RouteTable, register::Registrar, session},
     services::{
@@ -45,6 +46,7 @@ use crate::{
         timelines::TimelinesApi,
         usage::UsageApi,
         versions::VersionsApi,
+        writes::Writes,
     },
     tunnels::relay::RelayApi,
 };
@@ -102,10 +104,17 @@ pub fn services(
     let tunnels = || Arc::clone(&parts.tunnels);
     let recorder = || parts.recorder.clone();
     let binder = Arc::new(Binder::new(registry(), recorder(), Arc::clone(&parts.metrics)));
-    let objects = Arc::new(ObjectsApi::new(registry(), Arc::clone(&binder), recorder(), Arc::clone(&parts.access)));
+    let writes = Arc::new(Writes {
+        registry: registry(),
+        binder: Arc::clone(&binder),
+        recorder: recorder(),
+        access: Arc::clone(&parts.access),
+        extensions: Arc::new(Extensions::new(registry(), tunnels())),
+    });
+    let objects = Arc::new(ObjectsApi::new(registry(), Arc::clone(&writes)));
     let scheduling = SchedulingApi::new(registry(), Arc::clone(&binder), recorder());
     let explaining = ExplainingApi::new(registry());
-    let pod_access = PodAccessApi::new(registry(), tunnels());
+    let pod_access = PodAccessApi::new(Arc::clone(&writes), tunnels());
     let images = ImagesApi::new(registry(), tunnels());
     let stores = StoresApi::new(registry(), parts.members.clone());
     let reflection = tonic_reflection::server::Builder::configure()
@@ -138,12 +147,13 @@ pub fn services(
     }
     let kubernetes = KubernetesApi {
         registry: registry(),
-        access: Arc::clone(&parts.access),
+        extensions: Arc::clone(&writes.extensions),
         objects,
-        binder,
         identities,
-        pods: PodAccessApi::new(registry(), tunnels()),
+        pods: PodAccessApi::new(Arc::clone(&writes), tunnels()),
         usage: UsageApi::new(registry(), tunnels()),
+        metrics: Arc::clone(&parts.metrics),
+        writes,
     };
     Ok(Services(services.routes(), KubernetesLayer(Arc::new(kubernetes))))
 }

@@ -27,7 +27,8 @@ use tonic::{
 use super::{
     REQUEST_LIMIT_BYTES, frames,
     nodes::NodesApi,
-    objects::{Creator, EventStream, ObjectsApi},
+    objects::{EventStream, ObjectsApi},
+    writes::Creator,
 };
 use crate::wire::{Encoded, EncodedEvent, EncodedList, EncodedObject};
 

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::streams::{FIRST_MESSAGE, READY, pump_data};
+use crate::tunnels::streams::{FIRST_MESSAGE, READY, pump_data};
 use crate::{
     cache::Filter,
     error::ApiError,

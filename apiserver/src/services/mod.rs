@@ -12,10 +12,10 @@ pub mod objects;
 pub mod pod_access;
 pub mod scheduling;
 pub mod stores;
-pub(crate) mod streams;
 pub mod timelines;
 pub mod usage;
 pub mod versions;
 pub mod withheld;
 
 pub use crate::wire::REQUEST_LIMIT_BYTES;
+pub mod writes;

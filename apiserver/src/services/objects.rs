@@ -3,10 +3,8 @@
 use std::{pin::Pin, sync::Arc};
 
 use futures_util::StreamExt;
-use minipod_daemon::trace::{self, PodName, Span};
-use minipod_identity::User;
 use minipod_proto::{
-    Kind, Resource, names,
+    Kind, manifest, names,
     v1::{
         CreateManyRequest, CreateManyResponse, CreateRequest, CreateResult, DeleteRequest, DeleteResponse,
         EvictRequest, GetRequest, ListRequest, ListResponse, Object, PatchRequest, ResizeRequest, UpdateRequest,
@@ -15,19 +13,18 @@ use minipod_proto::{
 };
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, wrappers::ReceiverStream};
-use tonic::{Request, Response, Status, codegen::http::HeaderMap};
+use tonic::{Request, Response, Status};
 
+use super::writes::{Creator, Writes};
 use crate::{
-    auth::{Access, Caller, roles},
-    binding::Binder,
+    auth::Caller,
     cache::{Cache, Filter, Subscription},
     entry::Entry,
     error::ApiError,
-    events::Recorder,
+    extensions::{Attempt, Operation},
     keys,
-    nodes::ORPHAN_GRACE,
     planted::Bug,
-    registry::{Registry, Stored},
+    registry::{self, Changed, Registry, Stored, delete::Deletion},
     storage::{self, StoreError},
     wire::{self, EncodedEvent, EncodedList, EncodedObject},
 };
@@ -50,90 +47,31 @@ const READY_EVENTS: usize = 32;
 /// Number of objects in one read of the store, for the later pages of a list.
 const READ_AT_ONCE: i64 = 500;
 
+/// The owner of the fields that a client changes through gRPC, in `managedFields`.
+const GRPC: &str = "minipod-grpc";
+
 /// The events of a watch.
 pub type EventStream = ReceiverStream<Result<EncodedEvent, Status>>;
-
-/// The sender of a request to create objects.
-pub struct Creator {
-    user: Arc<User>,
-    /// The trace that the request belongs to; empty if the request names none.
-    traceparent: String,
-}
-
-impl Creator {
-    /// The sender of this request.
-    pub fn of<T>(request: &Request<T>) -> Creator {
-        Creator::new(Caller::of(request).user, request.metadata().as_ref())
-    }
-
-    /// The sender of a request with these headers.
-    pub fn new(user: Arc<User>, headers: &HeaderMap) -> Creator {
-        let header = headers.get(trace::HEADER).and_then(|value| value.to_str().ok());
-        Creator { user, traceparent: header.unwrap_or_default().to_owned() }
-    }
-}
 
 /// The service Objects.
 pub struct ObjectsApi {
     registry: Arc<Registry>,
-    binder: Arc<Binder>,
-    recorder: Recorder,
-    access: Arc<Access>,
+    writes: Arc<Writes>,
 }
 
 impl ObjectsApi {
-    /// Makes the service. `binder` creates pods that name their node.
-    pub fn new(registry: Arc<Registry>, binder: Arc<Binder>, recorder: Recorder, access: Arc<Access>) -> ObjectsApi {
-        ObjectsApi { registry, binder, recorder, access }
+    /// Makes the service.
+    pub fn new(registry: Arc<Registry>, writes: Arc<Writes>) -> ObjectsApi {
+        ObjectsApi { registry, writes }
     }
 
-    /// After a write of an RBAC role or binding, waits until this server's authorization uses it. So the change applies
-    /// to the caller's next request.
-    pub(crate) async fn apply_roles(&self, written: Option<Kind>) {
-        if !written.is_some_and(|kind| roles::KINDS.contains(&kind)) {
-            return;
-        }
-        // Boxed, so that this future does not enlarge the futures of all other writes.
-        let reached = Box::pin(async { self.registry.cache.reach(self.registry.storage.revision().await?).await });
-        match reached.await {
-            Ok(()) => self.access.roles.refresh(),
-            Err(error) => tracing::warn!(%error, "a change of the roles is stored, and counts only later"),
-        }
-    }
-
-    /// Deletes an object. For a node it also records an event, because the node's pods are removed with it.
-    pub(crate) async fn delete_with_event(&self, request: DeleteRequest) -> Result<DeleteResponse, ApiError> {
-        let kind = Kind::from_name(&request.kind);
-        let deleted = self.registry.delete(request).await?;
-        self.apply_roles(kind).await;
-        if let Some(node) = deleted.object.as_ref().filter(|_| deleted.gone).and_then(Object::as_node) {
-            let seconds = ORPHAN_GRACE.as_secs();
-            let message = format!("the Node object was deleted; its pods are removed after {seconds} s");
-            self.recorder.of_node(node.meta(), ("Warning", "NodeDeleted", message));
-        }
-        Ok(deleted)
-    }
-
-    async fn create_stored(&self, mut request: CreateRequest, creator: &Creator) -> Result<Stored, ApiError> {
-        if let Some(object) = &request.object {
-            self.access.may_write(&creator.user, None, object)?;
-        }
-        let span = begin_trace(&mut request, &creator.traceparent);
-        let pod = request.object.as_ref().and_then(Object::as_pod);
-        let stored = if pod.is_some_and(|pod| pod.node_name().is_some()) {
-            // Boxed, because this future is the larger one and rarely needed. Without the box, every creation would
-            // need as much memory.
-            Box::pin(self.binder.create(request)).await
-        } else {
-            self.registry.create_stored(request).await
-        };
-        let stored = stored.inspect_err(|error| span.fail(error))?;
-        if span.is_on() {
-            let (namespace, name) = stored.key.split_once('/').unwrap_or_default();
-            span.set_pod(PodName { namespace, name, uid: &stored.uid });
-        }
-        self.apply_roles(Some(stored.kind)).await;
-        Ok(stored)
+    /// Changes a part of an object.
+    async fn update_part(&self, request: Request<UpdateRequest>, part: Changed) -> Result<Response<Object>, Status> {
+        let (user, UpdateRequest { object, dry_run }) = (Caller::of(&request).user, request.into_inner());
+        let (kind, key, given) = registry::target(object)?;
+        let attempt =
+            Attempt { subresource: part.subresource(), dry_run, ..Attempt::new(&user, Operation::Update, kind) };
+        Ok(Response::new(self.writes.update(&attempt, &key, Some(GRPC), |_| Ok(given.clone())).await?))
     }
 
     /// Creates an object.
@@ -141,7 +79,7 @@ impl ObjectsApi {
     /// # Errors
     /// As [`Registry::create`], and when the object would grant rights that the user lacks.
     pub async fn create_encoded(&self, request: CreateRequest, creator: &Creator) -> Result<EncodedObject, ApiError> {
-        let stored = self.create_stored(request, creator).await?;
+        let stored = self.writes.create(request, creator).await?;
         Ok(EncodedObject { kind: stored.kind, inner: stored.inner() })
     }
 
@@ -162,7 +100,7 @@ impl ObjectsApi {
             )));
         }
         let results = futures_util::stream::iter(objects).map(|object| async move {
-            created(self.create_stored(CreateRequest { object: Some(object), dry_run }, creator).await)
+            created(self.writes.create(CreateRequest { object: Some(object), dry_run }, creator).await)
         });
         Ok(CreateManyResponse { results: results.buffered(CREATE_AT_ONCE).collect().await })
     }
@@ -172,13 +110,20 @@ impl ObjectsApi {
     /// # Errors
     /// When the request is invalid, the store cannot be read, or the store does not keep the list's revision any more.
     pub async fn page(&self, request: ListRequest) -> Result<EncodedList, ApiError> {
-        self.page_within(request, LIST_LIMIT_BYTES).await
-    }
-
-    /// As [`ObjectsApi::page`], with another limit on the bytes of the page.
-    pub(crate) async fn page_within(&self, request: ListRequest, max_bytes: usize) -> Result<EncodedList, ApiError> {
         let kind = keys::kind(&request.kind)?;
         let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
+        self.page_of(kind, &filter, &request, LIST_LIMIT_BYTES).await
+    }
+
+    /// As [`ObjectsApi::page`], with a limit on the bytes of the page. The kind and the selectors of `request` do not
+    /// count.
+    pub(crate) async fn page_of(
+        &self,
+        kind: Kind,
+        filter: &Filter,
+        request: &ListRequest,
+        max_bytes: usize,
+    ) -> Result<EncodedList, ApiError> {
         if request.limit < 0 {
             return Err(ApiError::Invalid(format!("limit: {} is negative; 0 stands for everything", request.limit)));
         }
@@ -186,7 +131,7 @@ impl ObjectsApi {
         let mut page = PageBuilder { items: Vec::new(), limit, bytes_left: max_bytes, full: false };
         if !request.r#continue.is_empty() {
             let token = Token::parse(&request.r#continue)?;
-            return self.later_page(kind, &filter, &token, page).await;
+            return self.later_page(kind, filter, &token, page).await;
         }
         if !request.allow_stale {
             let now = self.registry.storage.revision().await?;
@@ -195,7 +140,7 @@ impl ObjectsApi {
             self.registry.cache.reach(1).await?;
         }
         let cache = &self.registry.cache;
-        let (items, revision) = cache.completely(kind, &request.namespace, || cache.list(kind, &filter))?;
+        let (items, revision) = cache.completely(kind, &filter.namespace, || cache.list(kind, filter))?;
         for entry in items {
             page.take(entry);
             if page.full {
@@ -214,8 +159,8 @@ impl ObjectsApi {
         token: &Token,
         mut page: PageBuilder,
     ) -> Result<EncodedList, ApiError> {
-        let prefix = keys::range_prefix(kind, &filter.namespace);
-        let store_key = keys::object(kind, &token.key);
+        let prefix = keys::kind_prefix(kind) + &filter.prefix();
+        let store_key = if token.key.is_empty() { prefix.clone().into_bytes() } else { keys::object(kind, &token.key) };
         if !store_key.starts_with(prefix.as_bytes()) {
             return Err(ApiError::Invalid(
                 "continue: the token belongs to another list; repeat the list's other parameters".into(),
@@ -255,46 +200,42 @@ impl ObjectsApi {
     /// When the request is invalid, or the changes since its revision are no longer kept.
     pub async fn open_watch(&self, request: WatchRequest) -> Result<EventStream, ApiError> {
         let kind = keys::kind(&request.kind)?;
-        let subscription = self.subscribe(kind, &request).await?;
+        let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
+        let subscription = self.subscribe(kind, filter, request.revision).await?;
         let (sender, receiver) = mpsc::channel(READY_EVENTS);
         tokio::spawn(forward(kind, Arc::clone(&self.registry.cache), subscription, sender));
         Ok(ReceiverStream::new(receiver))
     }
 
     /// Begins a watch in the cache.
-    pub(crate) async fn subscribe(&self, kind: Kind, request: &WatchRequest) -> Result<Subscription, ApiError> {
-        let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
-        if request.revision < 0 {
-            return Err(ApiError::Invalid(format!(
-                "revision: {} is negative; 0 begins with what there is",
-                request.revision
-            )));
+    pub(crate) async fn subscribe(&self, kind: Kind, filter: Filter, revision: i64) -> Result<Subscription, ApiError> {
+        if revision < 0 {
+            return Err(ApiError::Invalid(format!("revision: {revision} is negative; 0 begins with what there is")));
         }
         if let Some(error) = futures_util::FutureExt::now_or_never(self.registry.cache.until_left()) {
             return Err(error);
         }
-        if request.revision == 0 {
+        if revision == 0 {
             let now = self.registry.storage.revision().await?;
             self.registry.cache.reach(now).await?;
         } else {
             // Wait until the cache has loaded the store for the first time. Before that, it would refuse a watch that
             // it can serve a moment later.
             self.registry.cache.reach(1).await?;
-            if self.registry.cache.revision() < request.revision {
+            if self.registry.cache.revision() < revision {
                 let now = self.registry.storage.revision().await?;
                 // If the client's revision is later than that of the store, it comes from a store that was lost. A
                 // watch on the present store would be silent until the store reaches that revision.
-                if now < request.revision {
-                    let known = request.revision;
+                if now < revision {
                     return Err(ApiError::Expired(format!(
-                        "the store is at revision {now}, not at {known}; list again"
+                        "the store is at revision {now}, not at {revision}; list again"
                     )));
                 }
             }
         }
         let cache = &self.registry.cache;
-        let after = request.revision + i64::from(request.revision > 0 && Bug::WatchStartsLate.is_planted());
-        cache.completely(kind, &request.namespace, || cache.subscribe(kind, filter, after))?
+        let after = revision + i64::from(revision > 0 && Bug::WatchStartsLate.is_planted());
+        cache.completely(kind, &filter.namespace, || cache.subscribe(kind, filter.clone(), after))?
     }
 }
 
@@ -349,21 +290,6 @@ async fn forward(
     }
 }
 
-/// Begins the trace of a new pod, and writes its traceparent into the pod. `caller` is the request's traceparent.
-fn begin_trace(request: &mut CreateRequest, caller: &str) -> Span {
-    let is_traced = !request.dry_run && request.object.as_ref().is_some_and(|object| object.as_pod().is_some());
-    let span = if is_traced { Span::first("create pod", caller) } else { Span::default() };
-    // The field is always overwritten, because a client may send a copy of another pod.
-    if let Some(meta) = request.object.as_mut().and_then(Object::meta_mut) {
-        meta.traceparent = match (is_traced, span.is_on()) {
-            (false, _) => String::new(),
-            (true, false) => trace::passed_on(caller),
-            (true, true) => span.traceparent(),
-        };
-    }
-    span
-}
-
 /// A page of a list while it is filled.
 struct PageBuilder {
     items: Vec<Arc<Entry>>,
@@ -391,7 +317,8 @@ impl PageBuilder {
     }
 }
 
-/// The content of a continue token: the revision of the list, and the last key of the previous page.
+/// The content of a continue token: the revision of the list, and the last key of the previous page. Without a key,
+/// the token gives the first page.
 struct Token {
     revision: i64,
     key: String,
@@ -405,7 +332,9 @@ impl Token {
     fn parse(text: &str) -> Result<Token, ApiError> {
         let parts = text.split_once('/').and_then(|(revision, key)| Some((revision.parse::<i64>().ok()?, key)));
         match parts {
-            Some((revision, key)) if revision > 0 && key.split('/').all(|part| names::path_segment(part).is_ok()) => {
+            Some((revision, key))
+                if revision > 0 && (key.is_empty() || key.split('/').all(|part| names::path_segment(part).is_ok())) =>
+            {
                 Ok(Token { revision, key: key.to_owned() })
             }
             _ => {
@@ -438,39 +367,42 @@ impl objects_server::Objects for ObjectsApi {
     }
 
     async fn update(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
-        let user = Caller::of(&request).user;
-        let may_write = |old: Option<&Object>, new: &Object| self.access.may_write(&user, old, new);
-        let object = self.registry.update(request.into_inner(), &may_write).await?;
-        self.apply_roles(object.kind_of()).await;
-        Ok(Response::new(object))
+        self.update_part(request, Changed::Spec).await
     }
 
     async fn update_status(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
-        Ok(Response::new(self.registry.update_status(request.into_inner()).await?))
+        self.update_part(request, Changed::Status).await
     }
 
     async fn update_ephemeral_containers(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
-        Ok(Response::new(self.registry.update_ephemeral(request.into_inner()).await?))
+        self.update_part(request, Changed::DebugContainers).await
     }
 
     async fn patch(&self, request: Request<PatchRequest>) -> Result<Response<Object>, Status> {
-        let user = Caller::of(&request).user;
-        let may_write = |old: Option<&Object>, new: &Object| self.access.may_write(&user, old, new);
-        let object = self.registry.patch(request.into_inner(), &may_write).await?;
-        self.apply_roles(object.kind_of()).await;
-        Ok(Response::new(object))
+        let (user, request) = (Caller::of(&request).user, request.into_inner());
+        let (kind, part) = (keys::kind(&request.kind)?, if request.status { Changed::Status } else { Changed::Spec });
+        let key = keys::object_key(kind, &request.namespace, &request.name)?;
+        let patch = |old: &Object| {
+            manifest::merge_patch(old, &request.merge_patch).map_err(|problems| ApiError::Invalid(problems.to_string()))
+        };
+        let attempt = Attempt { subresource: part.subresource(), ..Attempt::new(&user, Operation::Update, kind) };
+        Ok(Response::new(self.writes.update(&attempt, &key, Some(GRPC), patch).await?))
     }
 
     async fn resize(&self, request: Request<ResizeRequest>) -> Result<Response<Object>, Status> {
-        Ok(Response::new(self.registry.resize(request.into_inner()).await?))
+        let user = Caller::of(&request).user;
+        Ok(Response::new(self.writes.resize(&user, request.into_inner()).await?))
     }
 
     async fn delete(&self, request: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
-        Ok(Response::new(self.delete_with_event(request.into_inner()).await?))
+        let user = Caller::of(&request).user;
+        let (kind, key, deletion) = Deletion::of(request.into_inner())?;
+        Ok(Response::new(self.writes.delete(&Attempt::new(&user, Operation::Delete, kind), &key, &deletion).await?))
     }
 
     async fn evict(&self, request: Request<EvictRequest>) -> Result<Response<DeleteResponse>, Status> {
-        Ok(Response::new(self.registry.evict(request.into_inner()).await?))
+        let user = Caller::of(&request).user;
+        Ok(Response::new(self.writes.evict(&user, request.into_inner()).await?))
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {

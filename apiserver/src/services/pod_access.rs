@@ -4,36 +4,46 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use minipod_identity::User;
 use minipod_proto::{
-    Kind,
+    Kind, Resource,
     v1::{
         AttachStart, CopyFrame, CopyStart, ExecFrame, ExecStart, LogChunk, LogsRequest, Pod, PortFrame, PortStart,
         copy_frame, exec_frame, open_stream::Request as RequestKind, pod_access_server, port_frame,
         tunnel_frame::Frame,
     },
 };
+use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::streams::{FIRST_MESSAGE, Input, Output, READY, connect, pump_data};
-use crate::{error::ApiError, keys, registry::Registry, tunnels::Tunnels};
+use super::writes::Writes;
+use crate::tunnels::streams::{FIRST_MESSAGE, Input, Output, READY, connect, pump_data};
+use crate::{
+    auth::Caller,
+    error::ApiError,
+    extensions::{Attempt, Operation},
+    keys,
+    tunnels::{Tunnel, Tunnels},
+};
 
 /// The service PodAccess.
 pub struct PodAccessApi {
-    registry: Arc<Registry>,
+    writes: Arc<Writes>,
     tunnels: Arc<Tunnels>,
 }
 
 impl PodAccessApi {
     /// Makes the service. Its requests reach the agents through `tunnels`.
-    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>) -> PodAccessApi {
-        PodAccessApi { registry, tunnels }
+    pub fn new(writes: Arc<Writes>, tunnels: Arc<Tunnels>) -> PodAccessApi {
+        PodAccessApi { writes, tunnels }
     }
 
     /// Runs a program in a container.
     pub(crate) async fn open_exec(
         &self,
+        user: &User,
         mut start: ExecStart,
         input: impl Input<ExecFrame>,
     ) -> Result<Output<ExecFrame>, ApiError> {
@@ -41,30 +51,26 @@ impl PodAccessApi {
             return Err(ApiError::Invalid("start.command: empty; say what to run".into()));
         }
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
-        check_not_ended(&pod, &start.namespace, &start.pod)?;
         start.container = container;
-        let uid = &pod.metadata.unwrap_or_default().uid;
-        let tunnel = self.tunnels.open(&node, RequestKind::Exec(start), uid).await?;
-        Ok(connect(tunnel, input))
+        Ok(connect(self.enter(user, &pod, &node, RequestKind::Exec(start)).await?, input))
     }
 
     /// Connects to the input and output of a container's own program.
     pub(crate) async fn open_attach(
         &self,
+        user: &User,
         mut start: AttachStart,
         input: impl Input<ExecFrame>,
     ) -> Result<Output<ExecFrame>, ApiError> {
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
-        check_not_ended(&pod, &start.namespace, &start.pod)?;
         start.container = container;
-        let uid = &pod.metadata.unwrap_or_default().uid;
-        let tunnel = self.tunnels.open(&node, RequestKind::Attach(start), uid).await?;
-        Ok(connect(tunnel, input))
+        Ok(connect(self.enter(user, &pod, &node, RequestKind::Attach(start)).await?, input))
     }
 
     /// Connects to a port of a pod.
     pub(crate) async fn open_port(
         &self,
+        user: &User,
         start: PortStart,
         input: impl Input<PortFrame>,
     ) -> Result<Output<PortFrame>, ApiError> {
@@ -73,10 +79,20 @@ impl PodAccessApi {
             return Err(ApiError::Invalid(format!("start.port: {port} is not between 1 and 65535")));
         }
         let (pod, node) = self.find_pod(&start.namespace, &start.pod).await?;
-        check_not_ended(&pod, &start.namespace, &start.pod)?;
-        let uid = &pod.metadata.unwrap_or_default().uid;
-        let tunnel = self.tunnels.open(&node, RequestKind::Port(start), uid).await?;
-        Ok(connect(tunnel, input))
+        Ok(connect(self.enter(user, &pod, &node, RequestKind::Port(start)).await?, input))
+    }
+
+    /// Opens a tunnel for a request, if the pod has not ended and the webhooks allow it.
+    async fn enter(&self, user: &User, pod: &Pod, node: &str, request: RequestKind) -> Result<Tunnel, ApiError> {
+        let phase = &pod.status().phase;
+        if phase != "Running" && phase != "Pending" {
+            return Err(ApiError::Precondition(format!("pod {} has ended: {phase}", pod.key())));
+        }
+        let (subresource, mut options) = for_webhooks(&request);
+        options["apiVersion"] = "v1".into();
+        let attempt = Attempt { subresource, ..Attempt::new(user, Operation::Connect, Kind::Pod) };
+        self.writes.permit(&attempt, &pod.key(), || Some(options)).await?;
+        self.tunnels.open(node, request, pod.uid()).await
     }
 
     /// Finds a pod, its node and the container. A pod with one container needs no container name.
@@ -89,7 +105,7 @@ impl PodAccessApi {
     /// Finds a pod and its node.
     async fn find_pod(&self, namespace: &str, name: &str) -> Result<(Pod, String), ApiError> {
         let key = keys::object_key(Kind::Pod, namespace, name)?;
-        let entry = self.registry.read(Kind::Pod, &key).await?;
+        let entry = self.writes.registry.read(Kind::Pod, &key).await?;
         let pod = entry
             .and_then(|entry| Pod::try_from(entry.object).ok())
             .ok_or(ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
@@ -99,12 +115,19 @@ impl PodAccessApi {
     }
 }
 
-fn check_not_ended(pod: &Pod, namespace: &str, name: &str) -> Result<(), ApiError> {
-    let phase = &pod.status().phase;
-    if phase == "Running" || phase == "Pending" {
-        return Ok(());
+/// The subresource and the options that webhooks see for a request. A copy counts as exec, as it does with kubectl.
+fn for_webhooks(request: &RequestKind) -> (&'static str, serde_json::Value) {
+    let exec = |container: &str, command: &[String]| {
+        ("exec", json!({"kind": "PodExecOptions", "container": container, "command": command}))
+    };
+    match request {
+        RequestKind::Exec(start) => exec(&start.container, &start.command),
+        RequestKind::Copy(start) => {
+            exec(&start.container, &["tar".to_owned(), String::from_utf8_lossy(&start.path).into_owned()])
+        }
+        RequestKind::Attach(start) => ("attach", json!({"kind": "PodAttachOptions", "container": start.container})),
+        _ => ("portforward", json!({"kind": "PodPortForwardOptions"})),
     }
-    Err(ApiError::Precondition(format!("pod {namespace}/{name} has ended: {phase}")))
 }
 
 fn container_of(pod: &Pod, key: &str, wanted: &str) -> Result<String, ApiError> {
@@ -145,27 +168,27 @@ impl pod_access_server::PodAccess for PodAccessApi {
     }
 
     async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::ExecStream>, Status> {
-        let mut inbound = request.into_inner();
+        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
         let start: ExecStart = match first {
             Ok(Ok(Some(ExecFrame { frame: Some(exec_frame::Frame::Start(start)) }))) => start,
             _ => return Err(ApiError::Invalid("frame: an exec begins with start".into()).into()),
         };
-        Ok(Response::new(self.open_exec(start, inbound).await?))
+        Ok(Response::new(self.open_exec(&user, start, inbound).await?))
     }
 
     async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::AttachStream>, Status> {
-        let mut inbound = request.into_inner();
+        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
         let start: AttachStart = match first {
             Ok(Ok(Some(ExecFrame { frame: Some(exec_frame::Frame::Attach(start)) }))) => start,
             _ => return Err(ApiError::Invalid("frame: an attach begins with attach".into()).into()),
         };
-        Ok(Response::new(self.open_attach(start, inbound).await?))
+        Ok(Response::new(self.open_attach(&user, start, inbound).await?))
     }
 
     async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<Self::CopyStream>, Status> {
-        let mut inbound = request.into_inner();
+        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
         let mut start: CopyStart = match first {
             Ok(Ok(Some(CopyFrame { frame: Some(copy_frame::Frame::Start(start)) }))) => start,
@@ -175,23 +198,20 @@ impl pod_access_server::PodAccess for PodAccessApi {
             return Err(ApiError::Invalid("start.path: empty; say which file or directory".into()).into());
         }
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
-        check_not_ended(&pod, &start.namespace, &start.pod)?;
         start.container = container;
-        let uid = &pod.metadata.unwrap_or_default().uid;
-        let tunnel = self.tunnels.open(&node, RequestKind::Copy(start), uid).await?;
-        Ok(Response::new(connect(tunnel, inbound)))
+        Ok(Response::new(connect(self.enter(&user, &pod, &node, RequestKind::Copy(start)).await?, inbound)))
     }
 
     async fn port_forward(
         &self,
         request: Request<Streaming<PortFrame>>,
     ) -> Result<Response<Self::PortForwardStream>, Status> {
-        let mut inbound = request.into_inner();
+        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
         let start: PortStart = match first {
             Ok(Ok(Some(PortFrame { frame: Some(port_frame::Frame::Start(start)) }))) => start,
             _ => return Err(ApiError::Invalid("frame: a connection begins with start".into()).into()),
         };
-        Ok(Response::new(self.open_port(start, inbound).await?))
+        Ok(Response::new(self.open_port(&user, start, inbound).await?))
     }
 }

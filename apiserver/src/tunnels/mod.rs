@@ -6,6 +6,7 @@
 //! node's session, this one relays the request to it ([`relay`]).
 
 pub mod relay;
+pub mod streams;
 
 use std::{
     collections::HashMap,

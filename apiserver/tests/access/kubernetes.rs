@@ -29,11 +29,15 @@ impl User<'_> {
 
     /// `request` is a method and a path. The body of a PATCH is a merge patch unless `media_type` names another kind.
     async fn send(&self, request: &str, media_type: &str, body: String) -> http::Response<Body> {
+        self.send_body(request, media_type, Body::new(body)).await
+    }
+
+    async fn send_body(&self, request: &str, media_type: &str, body: Body) -> http::Response<Body> {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let media_type =
             if method == "PATCH" && media_type == JSON { "application/merge-patch+json" } else { media_type };
         let request = http::Request::builder().method(method).uri(path).header("content-type", media_type);
-        let request = request.header("authorization", format!("Bearer {}", self.token)).body(Body::new(body));
+        let request = request.header("authorization", format!("Bearer {}", self.token)).body(body);
         let channel = self.secure.channel(&Credentials::none(self.secure.trust()));
         channel.oneshot(request.expect("a request")).await.expect("an answer")
     }
@@ -56,7 +60,8 @@ async fn every_call_needs_its_right() {
     let secure = Secure::start().await;
     let nobody = User { secure: &secure, token: secure.account("nobody").await };
     let mut refused = 0;
-    for path in ["/api/v1", "/apis/policy/v1", "/apis/rbac.authorization.k8s.io/v1", "/apis/metrics.k8s.io/v1beta1"] {
+    let groups = "apps/v1 apiextensions.k8s.io/v1 events.k8s.io/v1 metrics.k8s.io/v1beta1 policy/v1 rbac.authorization.k8s.io/v1";
+    for path in groups.split(' ').map(|group| format!("/apis/{group}")).chain(["/api/v1".to_owned()]) {
         let (_, list) = nobody.ask(&format!("GET {path}"), json!({})).await;
         for resource in list["resources"].as_array().expect("resources") {
             let name = resource["name"].as_str().expect("a name");
@@ -94,10 +99,10 @@ async fn every_call_needs_its_right() {
         (&viewer, "GET /metrics".into(), json!({}), 403),
         (&editor, format!("POST {MAPS}"), json!({"metadata": {"name": "a"}}), 201),
         (&editor, format!("POST {MAPS}"), json!({"metadata": {"name": "b", "namespace": "other"}}), 400),
-        (&editor, format!("POST {MAPS}"), role.clone(), 422),
+        (&editor, format!("POST {MAPS}?fieldValidation=Strict"), role.clone(), 400),
         (&editor, format!("PUT {MAPS}/a"), json!({"metadata": {"name": "b"}}), 400),
-        (&editor, format!("PATCH {MAPS}/a"), json!({"metadata": {"namespace": "other"}}), 422),
-        (&editor, format!("PATCH {MAPS}/a"), json!({"kind": "Secret"}), 422),
+        (&editor, format!("PATCH {MAPS}/a"), json!({"metadata": {"namespace": "other"}}), 400),
+        (&editor, format!("PATCH {MAPS}/a"), json!({"kind": "Secret"}), 400),
         (&admin, format!("POST {roles}"), role.clone(), 403),
         (&admin, format!("POST {roles}"), json!({"metadata": {"name": "r"}}), 201),
         (&admin, format!("PATCH {roles}/r"), role.clone(), 403),
@@ -115,6 +120,41 @@ async fn every_call_needs_its_right() {
         String::from_utf8_lossy(&events).lines().last().is_some_and(|last| last.contains(r#""code":403"#)),
         "{events:?}"
     );
+}
+
+#[tokio::test]
+async fn an_apply_needs_the_rights_of_what_it_does() {
+    let secure = Secure::start().await;
+    let rules = "rules: [{verbs: [patch], apiGroups: ['', rbac.authorization.k8s.io], resources: [configmaps, roles]}]";
+    secure.add(object("ClusterRole", "name: patcher", rules)).await;
+    secure.add(object("ConfigMap", "name: old", "")).await;
+    secure.add(object("Role", "name: old", "")).await;
+    let user = User::with_role(&secure, "patcher", "default").await;
+    let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, rules: [{verbs: ['*'], apiGroups: ['*'], resources: ['*']}]}";
+    for (path, body, code) in [
+        (format!("{MAPS}/old"), "{apiVersion: v1, kind: ConfigMap, data: {a: b}}", 200),
+        (format!("{MAPS}/new"), "{apiVersion: v1, kind: ConfigMap}", 403),
+        ("/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles/old".into(), role, 403),
+    ] {
+        let request = format!("PATCH {path}?fieldManager=a&force=true");
+        let (found, answer) = user.lines(&request, "application/apply-patch+yaml", body.into()).await;
+        assert_eq!(found, code, "{path}: {answer:?}");
+    }
+}
+
+#[tokio::test]
+async fn endless_and_slow_clients_do_not_hold_up_others() {
+    let secure = Secure::start().await;
+    let user = User::with_role(&secure, "cluster-admin", "").await;
+    let unread = user.send(&format!("GET {MAPS}?watch=1"), JSON, String::new()).await;
+    for number in 0..20 {
+        let map = json!({"metadata": {"name": format!("m{number}")}, "data": {"a": "x".repeat(500_000)}});
+        assert_eq!(user.ask(&format!("POST {MAPS}"), map).await.0, 201);
+    }
+    let piece = || Ok::<_, tonic::Status>(http_body::Frame::data(bytes::Bytes::from_static(&[b' '; 4096])));
+    let endless = http_body_util::StreamBody::new(tokio_stream::iter(std::iter::repeat_with(piece)));
+    assert_eq!(user.send_body(&format!("POST {MAPS}"), JSON, Body::new(endless)).await.status(), 413);
+    assert_eq!(unread.status(), 200);
 }
 
 #[tokio::test]
@@ -181,7 +221,7 @@ async fn wrong_input_gets_a_clear_error() {
         (&format!("PUT {MAPS}"), JSON, "{}".into(), 405, "verbs"),
         ("DELETE /api/v1/configmaps", JSON, String::new(), 404, "belong to a namespace"),
         ("DELETE /api/v1/namespaces", JSON, String::new(), 405, "verbs"),
-        ("GET /apis/apps/v1/deployments", JSON, String::new(), 404, "no workload controllers"),
+        ("GET /apis/example.com/v1/widgets", JSON, String::new(), 404, "nothing at"),
         ("GET /api/v1/namespaces/default/pods/a/exec", JSON, String::new(), 400, "websocket"),
     ] {
         let (found, lines) = user.lines(request, media_type, body).await;

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use clap::ValueEnum;
 
-use crate::view::jsonpath::{Path, Template};
+use minipod_columns::jsonpath::{Path, Template};
 
 /// The error for an unknown format.
 const FORMATS: &str = "want wide, json, yaml, name, jsonpath=TEMPLATE or custom-columns=TITLE:PATH,…";

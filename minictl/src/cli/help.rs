@@ -8,12 +8,12 @@ const EXAMPLES: &str = include_str!("examples.txt");
 const GROUPS: [(&str, &str); 8] = [
     ("Try minipod on this machine", "up down demo"),
     ("Create and change objects", "apply run create edit patch label annotate replace resize delete"),
-    ("Look at objects", "get describe events top wait"),
+    ("Look at objects", "get describe events top wait api-resources explain"),
     ("Find a fault", "why timeline fit check"),
     ("Work in containers", "logs exec attach cp port-forward debug"),
     ("Manage nodes", "node cordon uncordon drain evict image"),
     ("Manage the cluster", "init token join uninstall auth secrets store"),
-    ("Set up minictl", "config completion version"),
+    ("Set up minictl", "config kubeconfig completion version"),
 ];
 
 const EXIT_CODES: &str = "\

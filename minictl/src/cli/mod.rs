@@ -16,6 +16,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::commands::annotate;
+use crate::commands::api_resources::{self, ApiResourcesArgs};
 use crate::commands::apply::{self, ApplyArgs};
 use crate::commands::attach::{self, AttachArgs};
 use crate::commands::auth::{self, AuthCommand};
@@ -35,11 +36,13 @@ use crate::commands::edit::{self, EditArgs};
 use crate::commands::events::{self, EventsArgs};
 use crate::commands::evict::{self, EvictArgs};
 use crate::commands::exec::{self, ExecArgs};
+use crate::commands::explain::{self, ExplainArgs};
 use crate::commands::fit::{self, FitArgs};
 use crate::commands::get::{self, GetArgs};
 use crate::commands::image::{self, ImageCommand};
 use crate::commands::init::{self, InitArgs};
 use crate::commands::join::{self, JoinArgs};
+use crate::commands::kubeconfig::{self, KubeconfigArgs};
 use crate::commands::label::{self, LabelArgs};
 use crate::commands::logs::{self, LogsArgs};
 use crate::commands::node::{self, NodeCommand};
@@ -100,6 +103,12 @@ enum Command {
     Events(EventsArgs),
     /// Show an object in detail, with its events.
     Describe(TargetArgs),
+    /// List the kinds of objects.
+    ApiResources(ApiResourcesArgs),
+    /// Describe the fields of a kind.
+    Explain(ExplainArgs),
+    /// Give your login to kubectl, helm and other tools.
+    Kubeconfig(KubeconfigArgs),
     /// Say why a pod is pending, or not ready.
     Why(WhyArgs),
     /// Show how long each stage of a pod's start took, in milliseconds.
@@ -240,6 +249,9 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Wait(options) => wait::run(&connect()?, options).await,
         Command::Events(options) => events::run(&connect()?, options).await,
         Command::Describe(options) => describe::run(&connect()?, options).await,
+        Command::ApiResources(options) => api_resources::run(&connect()?, options).await,
+        Command::Explain(options) => explain::run(&connect()?, options).await,
+        Command::Kubeconfig(options) => kubeconfig::run(&connect()?, options),
         Command::Why(options) => why::run(&connect()?, options).await,
         Command::Timeline(options) => timeline::run(&connect()?, options).await,
         Command::Top(command) => top::run(&connect()?, command).await,

@@ -1,20 +1,24 @@
 //! `delete`: removes objects or marks them for deletion, and waits until they are gone.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{ArgAction, Args};
-use minipod_client::DeleteOptions;
+use minipod_client::{DeleteOptions, HttpRequest};
 use minipod_proto::Kind;
-use minipod_proto::v1::{Node, Object};
+use minipod_proto::v1::{Document, Node, Object, ObjectMeta};
 
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{self, print, print_stderr};
 use crate::error::CliError;
+use crate::resources::{self, Catalog};
 use crate::targets::{self, ChosenObject, SelectArgs};
 use crate::view::text;
 use crate::{manifests, waiting};
+
+/// Pause between two looks at a custom resource that waits for its finalizers.
+const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
@@ -56,13 +60,21 @@ pub struct DeleteArgs {
 /// Deletes all objects, then waits for all of them.
 pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), CliError> {
     let grace_seconds = grace_seconds(options)?;
-    let objects = choose(connection, options).await?;
+    let (objects, custom) = choose(connection, options).await?;
     if options.force {
         print_stderr!(
             "warning: the objects are removed at once; what runs of them on a node that cannot be reached runs on"
         );
     }
-    let (all, mut errors, mut ending) = (objects.len(), Vec::new(), Vec::new());
+    let (all, mut errors, mut ending) = (objects.len() + custom.len(), Vec::new(), Vec::new());
+    // Custom resources go first, because their finalizers need an operator that the same manifests may describe.
+    let mut catalog = Catalog::default();
+    for object in custom {
+        match delete_custom(connection, &mut catalog, &object, options).await {
+            Err(CliError::Client(error)) if error.is_not_found() && options.ignore_not_found => {}
+            deleted => errors.extend(deleted.err()),
+        }
+    }
     for ChosenObject { kind, namespace, name, .. } in objects {
         let how = DeleteOptions { grace_seconds, ..DeleteOptions::default() };
         match connection.client.delete_object(kind, &namespace, &name, &how).await {
@@ -94,17 +106,71 @@ fn grace_seconds(options: &DeleteArgs) -> Result<Option<i64>, CliError> {
     }
 }
 
-/// The objects of the manifests, or those that the command line names or selects.
-async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<Vec<ChosenObject>, CliError> {
+/// The objects of the manifests, or those that the command line names or selects. The second list has the custom
+/// resources among them.
+async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<ChosenObject>, Vec<Object>), CliError> {
     if !options.files.is_empty() {
-        let objects = manifests::read(connection, &options.files, options.recursive)?;
-        return Ok(objects.into_iter().filter_map(ChosenObject::of).collect());
+        let objects = manifests::read_with_custom(connection, &options.files, options.recursive)?;
+        let (known, custom): (Vec<_>, _) = objects.into_iter().partition(|object| object.kind_of().is_some());
+        return Ok((known.into_iter().filter_map(ChosenObject::of).collect(), custom));
     }
-    let chosen = targets::choose(connection, &options.targets, &options.select, options.all).await?;
-    if chosen.is_empty() {
+    let chosen = match resources::custom(connection, &options.targets).await {
+        None => (targets::choose(connection, &options.targets, &options.select, options.all).await?, Vec::new()),
+        Some((resource, names)) => {
+            targets::check_choice(&resource.plural, &names, &options.select, options.all)?;
+            let named = |name: String| {
+                let metadata = Some(ObjectMeta { name, ..ObjectMeta::default() });
+                Document {
+                    api_version: resource.api_version.clone(),
+                    kind: resource.kind.clone(),
+                    metadata,
+                    ..Document::default()
+                }
+                .into()
+            };
+            match names.is_empty() {
+                true => (Vec::new(), resource.objects(connection, &[], &options.select).await?),
+                false => (Vec::new(), names.into_iter().map(named).collect()),
+            }
+        }
+    };
+    if chosen.0.is_empty() && chosen.1.is_empty() {
         print_stderr!("nothing is selected");
     }
     Ok(chosen)
+}
+
+/// Deletes a custom resource, and waits until its finalizers are done.
+async fn delete_custom(
+    connection: &Connection,
+    catalog: &mut Catalog,
+    object: &Object,
+    options: &DeleteArgs,
+) -> Result<(), CliError> {
+    let ((resource, namespace), name) = (catalog.place(connection, object).await?, &object.meta().name);
+    if name.is_empty() {
+        return Err(CliError::usage(format!("a {} has no name", resource.kind), "give it one in metadata.name"));
+    }
+    let get = HttpRequest::get(resource.path(&namespace, name, &[]));
+    let mut left = resource.send(connection, "delete", name, &HttpRequest { method: "DELETE", ..get.clone() }).await?;
+    let (what, start) = (format!("{} {:?}", resource.kind.to_ascii_lowercase(), text::line(name)), Instant::now());
+    print(&format!("{what} deleted\n"))?;
+    while options.wait && !left["metadata"]["deletionTimestamp"].is_null() {
+        if !options.timeout.is_zero() && start.elapsed() > options.timeout {
+            let last = format!("it has the finalizers {}", left["metadata"]["finalizers"]);
+            return Err(CliError::Waited {
+                what: format!("the end of {what}"),
+                seconds: options.timeout.as_secs(),
+                last,
+            });
+        }
+        tokio::time::sleep(POLL).await;
+        left = match resource.send(connection, "get", name, &get).await {
+            Err(error) if error.is_not_found() => break,
+            left => left?,
+        };
+    }
+    Ok(())
 }
 
 /// Waits until all of these objects are gone.

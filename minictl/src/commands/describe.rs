@@ -10,13 +10,18 @@ use super::events;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
+use crate::resources;
 use crate::targets::{self, TargetArgs};
 use crate::view::{describe, text};
 
 /// Prints a page for each object.
 pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), CliError> {
-    let mut objects = Vec::new();
-    for target in targets::parse(&options.targets)? {
+    let (mut objects, targets) = match resources::custom(connection, &options.targets).await {
+        Some((resource, names)) => (resource.objects(connection, &names, &options.select).await?, Vec::new()),
+        None => (Vec::new(), targets::parse(&options.targets)?),
+    };
+    for target in targets {
+        target.warn_if_idle();
         let namespace = if target.kind.namespaced() { connection.scope(options.select.all_namespaces) } else { "" };
         if target.names.is_empty() {
             let query = Query::namespace(namespace)

@@ -2,6 +2,7 @@
 //! A command with subcommands has a folder.
 
 pub mod annotate;
+pub mod api_resources;
 pub mod apply;
 pub mod attach;
 pub mod auth;
@@ -21,11 +22,13 @@ pub mod edit;
 pub mod events;
 pub mod evict;
 pub mod exec;
+pub mod explain;
 pub mod fit;
 pub mod get;
 pub mod image;
 pub mod init;
 pub mod join;
+pub mod kubeconfig;
 pub mod label;
 pub mod logs;
 pub mod node;

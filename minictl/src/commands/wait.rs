@@ -11,9 +11,9 @@ use crate::connection::Connection;
 use crate::console::print;
 use crate::error::CliError;
 use crate::targets::{self, ChosenObject, SelectArgs};
-use crate::view::jsonpath::{Path, join};
 use crate::view::text;
 use crate::{objects, waiting};
+use minipod_columns::jsonpath::{Path, join};
 
 #[derive(Debug, Args)]
 pub struct WaitArgs {

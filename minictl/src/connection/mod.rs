@@ -3,12 +3,12 @@
 
 pub mod config_file;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use minipod_client::{
-    Client, ClientError, Credentials, Impersonation, KUBECONFIG_VARIABLE, Kubeconfig, Options, SERVER_VARIABLE,
-    local_server,
+    Client, ClientError, Credentials, DEFAULT_SERVER, Impersonation, KUBECONFIG_VARIABLE, Kubeconfig, LOCAL_ADMIN,
+    Options, SERVER_VARIABLE, find_login, local_server,
 };
 use minipod_daemon::trace;
 use minipod_identity::credentials::Secret;
@@ -70,6 +70,8 @@ pub struct Connection {
     /// Whether the namespace comes from `--namespace`.
     pub has_namespace_flag: bool,
     options: Options,
+    /// The login from `--kubeconfig` or from the context.
+    chosen_login: Option<minipod_client::Login>,
 }
 
 /// Makes the connection for a command. The first call to the API servers opens it.
@@ -86,12 +88,14 @@ pub fn open(args: &ConnectionArgs) -> Result<Connection, CliError> {
         (None, Some(login)) => login.server.clone(),
         (None, None) => local_server(),
     };
-    let options = options(args, &servers, login.map(|login| login.credentials))?;
+    let (credentials, chosen_login) = login.map(|login| (login.credentials, login.whole)).unzip();
+    let options = options(args, &servers, credentials)?;
     Ok(Connection {
         client: Client::new(&options)?,
         namespace: namespace.unwrap_or_else(|| "default".to_owned()),
         has_namespace_flag: namespace_flag(args).is_some(),
         options,
+        chosen_login,
     })
 }
 
@@ -137,6 +141,22 @@ fn traceparent() -> Option<String> {
 }
 
 impl Connection {
+    /// The login that this connection uses. For the port without a login, it is that of this machine's administrator.
+    pub fn login(&self) -> Option<minipod_client::Login> {
+        let (server, admin) = (self.options.servers.first()?, Path::new(LOCAL_ADMIN));
+        let found = self.chosen_login.clone().or_else(|| find_login(server, self.options.config.as_deref()));
+        let local = || Kubeconfig::read(admin).ok()?.login(None, admin).ok().filter(|_| server == DEFAULT_SERVER);
+        let mut login = found.or_else(local)?;
+        if server.starts_with("https://") {
+            login.server.clone_from(server);
+        }
+        if let Some(token) = &self.options.token {
+            (login.certificate, login.token) = (None, Some(token.0.clone()));
+        }
+        login.namespace.clone_from(&self.namespace);
+        Some(login)
+    }
+
     /// The namespace to list. Empty: all namespaces.
     pub fn scope(&self, all_namespaces: bool) -> &str {
         if all_namespaces { "" } else { &self.namespace }
@@ -159,6 +179,7 @@ struct Login {
     server: String,
     credentials: Credentials,
     namespace: Option<String>,
+    whole: minipod_client::Login,
 }
 
 impl Login {
@@ -172,8 +193,8 @@ impl Login {
         let file = Kubeconfig::read(&found.path).map_err(|error| wrong(&error))?;
         let login = file.login(found.context.as_deref(), &found.path).map_err(|error| wrong(&error))?;
         let credentials = Credentials::of(&login).map_err(|error| wrong(&error))?;
-        let namespace = Some(login.namespace).filter(|namespace| !namespace.is_empty());
-        Ok(Login { server: login.server, credentials, namespace })
+        let namespace = Some(login.namespace.clone()).filter(|namespace| !namespace.is_empty());
+        Ok(Login { server: login.server.clone(), credentials, namespace, whole: login })
     }
 }
 

@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 pub use minipod_proto::manifest::for_creation;
-use minipod_proto::manifest::{self, MAX_BYTES, Problem};
+use minipod_proto::manifest::{self, MAX_FILE_BYTES, Problem};
 use minipod_proto::v1::Object;
 use minipod_proto::validate;
 
@@ -23,10 +23,22 @@ const MAX_FILES: usize = 10_000;
 /// Reads the objects of all files, in order. A file can also be a directory, or `-` for standard input. `recursive`
 /// includes subdirectories. Objects without a namespace get that of the connection.
 pub fn read(connection: &Connection, files: &[String], recursive: bool) -> Result<Vec<Object>, CliError> {
+    let objects = read_with_custom(connection, files, recursive)?;
+    match objects.iter().find(|object| object.kind_of().is_none()) {
+        Some(custom) => {
+            let message = format!("{} is a custom resource, which this command does not take", objects::name(custom));
+            Err(CliError::usage(message, "use apply, create or delete"))
+        }
+        None => Ok(objects),
+    }
+}
+
+/// Same as [`read`], and also reads custom resources. They have no known kind, and get no namespace here.
+pub fn read_with_custom(connection: &Connection, files: &[String], recursive: bool) -> Result<Vec<Object>, CliError> {
     read_in_namespace(files, recursive, &connection.namespace, connection.has_namespace_flag)
 }
 
-/// Same as [`read`], without a connection. `is_fixed`: an object with another namespace is an error.
+/// Same as [`read_with_custom`], without a connection. `is_fixed`: an object with another namespace is an error.
 pub fn read_in_namespace(
     files: &[String],
     recursive: bool,
@@ -37,7 +49,7 @@ pub fn read_in_namespace(
     for file in files {
         for (name, text) in texts(file, recursive)? {
             let wrong = |problems| CliError::Manifest { source_name: name.clone(), problems };
-            for mut object in manifest::parse(&text).map_err(wrong)? {
+            for mut object in manifest::parse_all(&text, check_fields).map_err(wrong)? {
                 set_namespace(&mut object, namespace, is_fixed).map_err(|problem| wrong(problem.into()))?;
                 objects.push(object);
             }
@@ -48,6 +60,17 @@ pub fn read_in_namespace(
         return Err(CliError::usage(format!("no objects in {}", files.join(", ")), hint));
     }
     Ok(objects)
+}
+
+/// Checks an object of one of Kubernetes' kinds against the official schema.
+fn check_fields(object: &Object) -> Vec<Problem> {
+    let Some(mut document) = object.as_document().cloned() else { return Vec::new() };
+    // The server does not take the status from a manifest, so an export from a newer cluster may have more in it.
+    let mut json = document.to_json();
+    objects::remove_field(&mut json, &["status"]);
+    document.set_content(json);
+    minipod_kube_schema::defaults::apply(&mut document);
+    minipod_kube_schema::rules::problems(None, &document)
 }
 
 /// Splits objects into groups, without changing their order. The objects of a group can be created in one call. Pods
@@ -138,14 +161,14 @@ fn directory(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError> {
 
 /// Reads the text of one file. `name` and `path` are for errors.
 fn text(name: &str, path: &Path, input: impl Read) -> Result<String, CliError> {
-    // Reads only as much as the parser needs to notice a text above its limit, `MAX_BYTES`. That is a little more than
+    // Reads only as much as the parser needs to notice a text above its limit. That is a little more than
     // twice the limit, because UTF-16 can take twice the bytes of UTF-8.
     let mut bytes = Vec::new();
-    input.take(2 * MAX_BYTES as u64 + 4).read_to_end(&mut bytes).map_err(CliError::file("read", path))?;
+    input.take(2 * MAX_FILE_BYTES as u64 + 4).read_to_end(&mut bytes).map_err(CliError::file("read", path))?;
     match encoding::decode_named(name, &bytes) {
         // The file is larger than the part that was read, which may end in the middle of a character. The parser will
         // report that the file is too large.
-        Err(_) if bytes.len() > 2 * MAX_BYTES => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(_) if bytes.len() > 2 * MAX_FILE_BYTES => Ok(String::from_utf8_lossy(&bytes).into_owned()),
         text => text,
     }
 }

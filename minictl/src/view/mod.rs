@@ -3,7 +3,6 @@
 pub mod columns;
 pub mod describe;
 pub mod explanation;
-pub mod jsonpath;
 pub mod outlook;
 pub mod table;
 pub mod text;

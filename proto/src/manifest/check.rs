@@ -17,7 +17,7 @@ use crate::{
     quantity::Quantity,
     schema::{Cardinality, Field, Message, Value},
     unsupported,
-    v1::{MicroTime, Time},
+    v1::{MicroTime, Object, Time},
 };
 
 /// The object types (protobuf messages) in which the checker looks for an unknown field. If one of them has the field,
@@ -33,6 +33,8 @@ pub(super) struct Checker {
     /// Whether the checker is inside a Secret's data. Error messages must not quote these values, because they end up
     /// in logs.
     is_secret: bool,
+    /// If it is set, custom resources are read too, see [`super::parse_all`].
+    pub more_checks: Option<fn(&Object) -> Vec<Problem>>,
     pub problems: Problems,
 }
 
@@ -79,8 +81,45 @@ impl Checker {
 
     /// The JSON value of an object of this kind. It is complete only if the checker has found no problems.
     pub(super) fn object(&mut self, kind: Kind, node: &Node) -> Json {
-        let message = crate::schema::message(kind.name());
-        message.map_or(Json::Null, |message| self.message(message, node))
+        match crate::schema::message(kind.name()) {
+            Some(message) => self.message(message, node),
+            None => self.open_object(node),
+        }
+    }
+
+    /// The JSON value of an object of which this crate knows only the metadata.
+    fn open_object(&mut self, node: &Node) -> Json {
+        let Tree::Map(map) = &node.tree else { return self.wrong(node, "a map") };
+        self.duplicates(map);
+        let field = |(key, value): &(Key, Node)| {
+            let meta =
+                crate::schema::message("ObjectMeta").filter(|_| key.name == "metadata" && value.tree != Tree::Null);
+            let json = self.within(&segment(key), |checker| match meta {
+                Some(meta) => checker.message(meta, value),
+                None => {
+                    checker.nested_duplicates(value);
+                    value.to_value()
+                }
+            });
+            (key.name.clone(), json)
+        };
+        map.iter().map(field).collect()
+    }
+
+    fn nested_duplicates(&mut self, node: &Node) {
+        match &node.tree {
+            Tree::Map(map) => {
+                self.duplicates(map);
+                map.iter()
+                    .for_each(|(key, value)| self.within(&segment(key), |checker| checker.nested_duplicates(value)));
+            }
+            Tree::List(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    self.within(&format!("[{index}]"), |checker| checker.nested_duplicates(item));
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Reports duplicate keys.

@@ -1,7 +1,7 @@
 //! Reads JSON into a tree that keeps line numbers and duplicate keys, so that the module `check` can report them.
 //! serde_json keeps neither, and only reads the strings and numbers here.
 
-use super::tree::{Key, MAX_DEPTH, MAX_DOCUMENTS, MAX_NODES, Node, Tree, at, too_deep, too_many};
+use super::tree::{Key, MAX_DEPTH, MAX_DOCUMENTS, Node, Tree, at, max_nodes, too_deep, too_many};
 use crate::problem::Problem;
 
 /// Reads a text that consists of one JSON value.
@@ -67,8 +67,8 @@ impl<'a> Reader<'a> {
 
     fn value(&mut self, depth: usize) -> Result<Node, Problem> {
         self.nodes += 1;
-        if self.nodes > MAX_NODES {
-            return Err(too_many(self.line));
+        if self.nodes > max_nodes(self.text) {
+            return Err(too_many(self.line, max_nodes(self.text)));
         }
         let next = self.peek();
         let line = u32::try_from(self.line).unwrap_or(u32::MAX);

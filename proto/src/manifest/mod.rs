@@ -20,10 +20,10 @@ use self::{check::Checker, tree::Map};
 pub use self::{
     export::for_creation,
     print::{to_json, to_yaml, value_to_yaml},
-    tree::{MAX_BYTES, MAX_DEPTH, MAX_DOCUMENTS},
+    tree::{MAX_BYTES, MAX_DEPTH, MAX_DOCUMENTS, MAX_FILE_BYTES},
 };
 pub use crate::problem::{Problem, Problems};
-use crate::{Kind, problem::near, unsupported, v1::Object};
+use crate::{Kind, problem::near, v1::Object};
 
 /// Reads all objects of a YAML or JSON text. It may have several documents and lists (`kind: List`, `kind: PodList`).
 ///
@@ -33,17 +33,41 @@ use crate::{Kind, problem::near, unsupported, v1::Object};
 /// All problems at once: unknown kinds and fields, fields that minipod does not support, wrong types and duplicate
 /// keys. A syntax error or an exceeded limit is reported alone.
 pub fn parse(text: &str) -> Result<Vec<Object>, Problems> {
-    if text.len() > MAX_BYTES {
-        return Err(tree::too_large().into());
-    }
-    let documents = documents(&spaces::without_marks(text))?;
+    read(text, Checker::default())
+}
+
+/// As [`parse`], and also reads custom resources: they become documents of an unknown kind. `more_checks` gets each
+/// object whose fields this crate lacks ([`Kind::is_open`]), and its problems get their line numbers.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_all(text: &str, more_checks: fn(&Object) -> Vec<Problem>) -> Result<Vec<Object>, Problems> {
     let mut checker = Checker::default();
+    checker.more_checks = Some(more_checks);
+    read(text, checker)
+}
+
+fn read(text: &str, mut checker: Checker) -> Result<Vec<Object>, Problems> {
+    if text.len() > MAX_FILE_BYTES {
+        return Err(tree::too_large(MAX_FILE_BYTES).into());
+    }
     let mut objects = Vec::new();
-    for document in &documents {
-        read_document(&mut checker, document, None, &mut objects);
+    for document in documents(&spaces::without_marks(text))? {
+        read_document(&mut checker, &document, None, &mut objects);
     }
     checker.problems.into_result()?;
     Ok(objects)
+}
+
+/// Makes an object of this kind from its JSON form, and checks it as strictly as a manifest.
+///
+/// # Errors
+/// As [`parse`].
+pub fn from_value(kind: Kind, json: Json) -> Result<Object, Problems> {
+    let mut checker = Checker::default();
+    let object = read_manifest_or_export(&mut checker, kind, &Node::from_value(json, 0)?);
+    checker.problems.into_result()?;
+    object.ok_or_else(|| Problem::new("", format!("want a {kind}")).into())
 }
 
 /// Reads one YAML or JSON document without a schema, for configuration files. An empty text gives null. If a key occurs
@@ -53,7 +77,7 @@ pub fn parse(text: &str) -> Result<Vec<Object>, Problems> {
 /// A syntax error, an exceeded limit, or more than one document.
 pub fn parse_value(text: &str) -> Result<Json, Problems> {
     if text.len() > MAX_BYTES {
-        return Err(tree::too_large().into());
+        return Err(tree::too_large(MAX_BYTES).into());
     }
     match documents(&spaces::without_marks(text))?.as_slice() {
         [] => Ok(Json::Null),
@@ -85,8 +109,12 @@ fn read_document(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, ob
         return objects.extend(read_manifest_or_export(checker, item_kind, node));
     }
     let Some((kind, kind_line)) = kind else {
-        return checker.problem(node.line, "kind is missing: want one of ".to_owned() + &kinds());
+        return checker.problem(node.line, format!("kind is missing: {WANTED_KIND}"));
     };
+    let group = api_version.as_ref().and_then(|(text, _)| text.split_once('/')).map(|(group, _)| group);
+    if checker.more_checks.is_some() && group.is_some_and(Kind::is_custom_group) {
+        return objects.extend(read_manifest_or_export(checker, Kind::Custom, node));
+    }
     if let Some(kind) = Kind::from_name(&kind) {
         match api_version {
             Some((found, line)) if found != kind.api_version() => checker.within("apiVersion", |checker| {
@@ -142,18 +170,13 @@ fn text_field(checker: &mut Checker, map: &Map, name: &str) -> Option<(String, u
     }
 }
 
-fn kinds() -> String {
-    Kind::ALL.map(Kind::name).join(", ")
-}
+const WANTED_KIND: &str = "want a kind such as Pod or ConfigMap; `minictl api-resources` lists all";
 
 fn unknown_kind(kind: &str) -> String {
-    if let Some(why) = unsupported::foreign_kind(kind) {
-        return format!("found {kind:?}, known to Kubernetes, not supported by minipod: {why}");
-    }
     let found = crate::problem::quoted(kind);
     match near(kind, Kind::ALL.iter().map(|kind| kind.name())) {
         Some(suggestion) => format!("found {found}, did you mean {suggestion}?"),
-        None => format!("found {found}, want one of {}", kinds()),
+        None => format!("found {found}, {WANTED_KIND}"),
     }
 }
 
@@ -173,7 +196,13 @@ fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
         return None;
     }
     match Object::from_json(kind, json) {
-        Ok(object) => Some(object),
+        Ok(object) => {
+            let more_checks = checker.more_checks.filter(|_| kind != Kind::Custom && kind.is_open());
+            for Problem { path, message, .. } in more_checks.map(|check| check(&object)).unwrap_or_default() {
+                checker.within(&path, |checker| checker.problem(node.line_of(&path), message));
+            }
+            Some(object)
+        }
         // This happens only if the schema and the Rust types disagree, and both are generated from the same .proto
         // files.
         Err(error) => {
@@ -200,7 +229,7 @@ pub(crate) fn problems(kind: Kind, json: Json) -> Vec<Problem> {
 /// The patch is not a JSON object, exceeds a limit, or changes apiVersion or kind. Or the result is not a valid object.
 pub fn merge_patch(object: &Object, patch_json: &[u8]) -> Result<Object, Problems> {
     if patch_json.len() > MAX_BYTES {
-        return Err(tree::too_large().into());
+        return Err(tree::too_large(MAX_BYTES).into());
     }
     let Some(kind) = object.kind_of() else { return Err(Problem::new("kind", "the object has no known kind").into()) };
     let text = std::str::from_utf8(patch_json)

@@ -1,6 +1,6 @@
 use std::time::{Duration, Instant};
 
-use super::{tree::MAX_NODES, *};
+use super::*;
 use crate::v1::{ConfigMap, Pod, object};
 
 const REFUSED: &str = include_str!("../../testdata/manifests-refused.txt");
@@ -206,7 +206,9 @@ fn spaces_of_web_pages_are_named() {
 
 #[test]
 fn limits() {
-    assert!(refused(&" ".repeat(MAX_BYTES + 1)).contains("larger than 3 MiB"));
+    assert!(refused(&" ".repeat(MAX_FILE_BYTES + 1)).contains("larger than 64 MiB"));
+    let largest = "---\n{apiVersion: v1, kind: Secret, metadata: {name: a}}\n".repeat(MAX_DOCUMENTS);
+    assert_eq!(parse(&largest).map(|objects| objects.len()), Ok(100_000));
     for (open, inner) in [("[", ""), ("{a: ", ""), ("- ", "x"), ("? ", "x"), ("{\"a\":", ""), ("[", "]")] {
         for count in [MAX_DEPTH + 1, 200_000] {
             let said = refused(&(open.repeat(count) + inner));
@@ -217,9 +219,9 @@ fn limits() {
     let deep = format!("{{\"a\":{}1{}}}", "[".repeat(MAX_DEPTH), "]".repeat(MAX_DEPTH));
     assert!(refused(&deep).contains("nested more than 64 deep"), "{}", refused(&deep));
     for document in ["---\na\n", "{}\n"] {
-        assert!(refused(&document.repeat(MAX_DOCUMENTS + 1)).contains("more than 1000 documents"), "{document}");
+        assert!(refused(&document.repeat(MAX_DOCUMENTS + 1)).contains("more than 100000 documents"), "{document}");
     }
-    assert!(refused(&format!("[{}]", "a,".repeat(MAX_NODES + 1))).contains("more than 500000 values"));
+    assert!(refused(&format!("[{}]", "a,".repeat(500_001))).contains("more than 500000 values"));
     // Nine levels with nine aliases each would expand to 387 million values.
     let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
     for level in 1..9 {

@@ -4,17 +4,25 @@ use serde_json::Value;
 
 use crate::problem::Problem;
 
-/// Maximum size of one input. An API server accepts messages of up to 4 MiB, so an object of this size still fits.
+/// Maximum size of a manifest, which may have many objects.
+pub const MAX_FILE_BYTES: usize = 64 << 20;
+/// Maximum size of any other input. An API server accepts messages of up to 4 MiB, so such an object fits.
 pub const MAX_BYTES: usize = 3 << 20;
 /// Maximum depth of nesting. The deepest field of a pod is at about 15.
 pub const MAX_DEPTH: usize = 64;
 /// Maximum number of documents in one input.
-pub const MAX_DOCUMENTS: usize = 1000;
-/// Maximum number of values in one input, including the copies that YAML aliases (`*name`) make. So many values need
-/// about 40 MB of memory.
-pub(super) const MAX_NODES: usize = 500_000;
-/// Maximum number of text bytes that YAML aliases may copy.
-pub(super) const MAX_COPIED_BYTES: usize = 8 << 20;
+pub const MAX_DOCUMENTS: usize = 100_000;
+
+/// Maximum number of values in a text, including the copies that YAML aliases (`*name`) make. A value needs about 80
+/// bytes of memory.
+pub(super) fn max_nodes(text: &str) -> usize {
+    (text.len() / 4).max(500_000)
+}
+
+/// Maximum number of bytes that the YAML aliases of a text may copy.
+pub(super) fn max_copied_bytes(text: &str) -> usize {
+    text.len().max(8 << 20)
+}
 
 /// A value with its line number.
 #[derive(Debug, Clone, PartialEq)]
@@ -87,6 +95,23 @@ impl Node {
         }
     }
 
+    /// The line of the field with a path such as `spec.ports[0].name`, or else that of the nearest value above it.
+    pub(super) fn line_of(&self, path: &str) -> u32 {
+        let (mut node, mut line) = (self, self.line);
+        for step in path.split(['.', '[']).map(|step| step.trim_end_matches(']')) {
+            let next = match &node.tree {
+                Tree::Map(map) => map.iter().find(|(key, _)| key.name == step).map(|(key, next)| (next, key.line)),
+                Tree::List(items) => {
+                    step.parse().ok().and_then(|at: usize| items.get(at)).map(|next| (next, next.line))
+                }
+                _ => None,
+            };
+            let Some(next) = next else { break };
+            (node, line) = next;
+        }
+        line
+    }
+
     /// Depth of nesting: 1 for a scalar.
     pub(super) fn height(&self) -> usize {
         1 + match &self.tree {
@@ -122,10 +147,10 @@ pub(super) fn too_deep(line: usize) -> Problem {
     at(line, format!("nested more than {MAX_DEPTH} deep"))
 }
 
-pub(super) fn too_large() -> Problem {
-    at(0, format!("larger than {} MiB, the most that one input may have", MAX_BYTES >> 20))
+pub(super) fn too_large(limit: usize) -> Problem {
+    at(0, format!("larger than {} MiB, the most that one input may have", limit >> 20))
 }
 
-pub(super) fn too_many(line: usize) -> Problem {
-    at(line, format!("more than {MAX_NODES} values (aliases counted as what they stand for)"))
+pub(super) fn too_many(line: usize, limit: usize) -> Problem {
+    at(line, format!("more than {limit} values (aliases counted as what they stand for)"))
 }

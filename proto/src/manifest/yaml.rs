@@ -8,7 +8,7 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 use super::{
     plain::resolve,
     spaces,
-    tree::{Key, MAX_COPIED_BYTES, MAX_DEPTH, MAX_DOCUMENTS, MAX_NODES, Map, Node, Tree, at, too_deep, too_many},
+    tree::{Key, MAX_DEPTH, MAX_DOCUMENTS, Map, Node, Tree, at, max_copied_bytes, max_nodes, too_deep, too_many},
 };
 use crate::problem::Problem;
 
@@ -17,7 +17,8 @@ use crate::problem::Problem;
 /// # Errors
 /// The first syntax error, or a limit that the text exceeds.
 pub(super) fn read(text: &str) -> Result<Vec<Node>, Problem> {
-    let mut reader = Reader::default();
+    let mut reader =
+        Reader { max_nodes: max_nodes(text), max_copied_bytes: max_copied_bytes(text), ..Reader::default() };
     let mut parser = Parser::new_from_str(text);
     while let Some(event) = parser.next_event() {
         let (event, span) = event.map_err(|error| {
@@ -68,7 +69,9 @@ struct Reader {
     stack: Vec<Open>,
     anchors: HashMap<usize, Anchored>,
     nodes: usize,
+    max_nodes: usize,
     copied_bytes: usize,
+    max_copied_bytes: usize,
 }
 
 /// A collection that is not complete yet.
@@ -175,8 +178,8 @@ impl Reader {
     fn charge(&mut self, nodes: usize, bytes: usize, line: usize) -> Result<(), Problem> {
         self.nodes = self.nodes.saturating_add(nodes);
         self.copied_bytes = self.copied_bytes.saturating_add(bytes);
-        if self.nodes > MAX_NODES || self.copied_bytes > MAX_COPIED_BYTES {
-            return Err(too_many(line));
+        if self.nodes > self.max_nodes || self.copied_bytes > self.max_copied_bytes {
+            return Err(too_many(line, self.max_nodes));
         }
         Ok(())
     }

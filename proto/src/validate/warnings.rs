@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::walk::Walk;
 use crate::{
-    claims,
+    Kind, claims,
     problem::Problem,
     quantity::Quantity,
     resources::{EPHEMERAL_STORAGE, MEMORY},
@@ -28,6 +28,7 @@ pub fn warnings(object: &Object) -> Vec<Problem> {
         }
         _ => {}
     }
+    walk.problems.extend(object.kind_of().and_then(Kind::idle_warning).map(|warning| Problem::new("", warning)));
     walk.problems
 }
 

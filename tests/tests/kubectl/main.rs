@@ -3,6 +3,8 @@
 //! `cargo xtask test` uses Debian's kubectl 1.20. `cargo xtask judge` names the directory of newer programs in the
 //! variable `MINIPOD_JUDGES`.
 
+mod differential;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -70,6 +72,8 @@ impl Shell {
                 wrong.push(format!("{}\n  succeeded: {has_succeeded}, output: {output:.1500}", step.join("\n")));
             }
         }
+        // A story leaves the process id of each program that it starts in the background.
+        self.run("cat *.pid | xargs kill");
         assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
         self.cluster.local.stop().expect("taken down");
     }
@@ -87,7 +91,10 @@ async fn kubectl_works_with_running_pods() {
 
 #[tokio::test]
 async fn the_commands_of_the_page_work() {
-    let commands = PAGE.lines().filter(|line| line.starts_with("kubectl ")).map(|line| format!("$ {line}\n"));
+    let commands = PAGE
+        .lines()
+        .filter(|line| line.starts_with("kubectl ") || line.starts_with("minictl "))
+        .map(|line| format!("$ {line}\n"));
     let story: String = commands.collect();
     assert!(story.lines().count() > 5, "{story}");
     Shell::start().await.play(&story);
@@ -102,4 +109,20 @@ async fn the_library_for_python_works() {
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
 async fn new_clients_work() {
     Shell::start().await.play(include_str!("new.txt"));
+}
+
+#[tokio::test]
+async fn kubectl_and_minictl_work_with_all_kinds() {
+    Shell::start().await.play(include_str!("kinds.txt"));
+}
+
+#[tokio::test]
+async fn webhooks_in_a_pod_change_and_refuse_writes() {
+    Shell::start().await.play(include_str!("webhooks.txt"));
+}
+
+#[tokio::test]
+#[ignore = "needs the programs that `cargo xtask judge` installs"]
+async fn the_controllers_of_kubernetes_and_helm_work() {
+    Shell::start().await.play(include_str!("controllers.txt"));
 }

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     kubernetes::{KubernetesApi, Request},
     rest::{Answer, Call, Failure, answer},
-    services::streams::Output,
+    tunnels::streams::Output,
 };
 
 const V4: &str = "v4.channel.k8s.io";
@@ -46,17 +46,23 @@ enum Channel {
 
 impl KubernetesApi {
     pub(in crate::kubernetes) async fn exec(&self, call: &Call, request: Request) -> Result<Answer, Failure> {
-        let upgrade = Upgrade::accept(request, &[V5, V4], V4)?;
+        let (user, upgrade) = (crate::kubernetes::user(&request)?, Upgrade::accept(request, &[V5, V4], V4)?);
         let [stdin, stdout, stderr, tty] = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.is_on(name));
         let (namespace, pod, container) =
             (call.namespace.clone(), call.name.clone(), call.query.text("container").into());
         let (to_node, input) = to_node();
         let output = if call.subresource == "exec" {
             let command = call.query.all("command").map(str::to_owned).collect();
-            self.pods.open_exec(ExecStart { namespace, pod, container, command, stdin, tty, size: None }, input).await?
+            self.pods
+                .open_exec(&user, ExecStart { namespace, pod, container, command, stdin, tty, size: None }, input)
+                .await?
         } else {
             self.pods
-                .open_attach(AttachStart { namespace, pod, container, stdin, size: None, from_start: true }, input)
+                .open_attach(
+                    &user,
+                    AttachStart { namespace, pod, container, stdin, size: None, from_start: true },
+                    input,
+                )
                 .await?
         };
         let channels = [

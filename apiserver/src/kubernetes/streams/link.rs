@@ -27,7 +27,7 @@ use tonic::{
 use crate::{
     kubernetes::{Request, until_refused},
     rest::{Answer, Failure},
-    services::streams::READY,
+    tunnels::streams::READY,
 };
 
 const SPDY: &str = "SPDY/3.1";

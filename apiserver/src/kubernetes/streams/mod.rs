@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::services::streams::READY;
+use crate::tunnels::streams::READY;
 
 /// Sends a client's messages on to a node.
 type ToNode<T> = mpsc::Sender<Result<T, Status>>;

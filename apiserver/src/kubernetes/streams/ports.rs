@@ -7,6 +7,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
+use minipod_identity::User;
 use minipod_proto::v1::{PortFrame, PortStart, port_frame::Frame};
 use minipod_spdy as spdy;
 use tokio::{sync::mpsc, task::JoinSet};
@@ -18,9 +19,9 @@ use super::{
     to_node,
 };
 use crate::{
-    kubernetes::{KubernetesApi, Request},
+    kubernetes::{KubernetesApi, Request, user},
     rest::{Answer, Call, Failure},
-    services::streams::Input,
+    tunnels::streams::Input,
 };
 
 const IN_SPDY: &str = "portforward.k8s.io";
@@ -39,11 +40,11 @@ impl KubernetesApi {
         call: Call,
         request: Request,
     ) -> Result<Answer, Failure> {
-        let upgrade = Upgrade::accept(request, &[SPDY_IN_WEBSOCKET, CHANNELS], IN_SPDY)?;
+        let (user, upgrade) = (user(&request)?, Upgrade::accept(request, &[SPDY_IN_WEBSOCKET, CHANNELS], IN_SPDY)?);
         let ports = call.query.all("ports").flat_map(|ports| ports.split(','));
         let ports = ports.map(|port| port.parse().map_err(|_| Failure::found("ports", port, "a number up to 65535")));
         let ports: Vec<u16> = ports.collect::<Result<_, _>>()?;
-        let pod = Pod { api: self, namespace: call.namespace, name: call.name };
+        let pod = Pod { api: self, user, namespace: call.namespace, name: call.name };
         match upgrade.websocket {
             Some(CHANNELS) if !(1..=MAX_PORTS).contains(&ports.len()) => {
                 Err(Failure::bad_request(format!("ports: found {} ports: want 1 to {MAX_PORTS}", ports.len())))
@@ -58,6 +59,7 @@ impl KubernetesApi {
 #[derive(Clone)]
 struct Pod {
     api: Arc<KubernetesApi>,
+    user: Arc<User>,
     namespace: String,
     name: String,
 }
@@ -159,7 +161,7 @@ impl Pod {
         mut encode: impl FnMut(Option<&[u8]>) -> Option<Bytes>,
     ) -> Result<(), String> {
         let start = PortStart { namespace: self.namespace.clone(), pod: self.name.clone(), port: port.into() };
-        let mut output = self.api.pods.open_port(start, input).await.map_err(|error| error.to_string())?;
+        let mut output = self.api.pods.open_port(&self.user, start, input).await.map_err(|error| error.to_string())?;
         while let Some(next) = output.next().await {
             let message = match next.map_err(|status| status.message().to_owned())?.frame {
                 Some(Frame::Data(data)) => encode(Some(&data)),

@@ -1,10 +1,12 @@
 //! `apply`: creates or updates objects, so that they are as in their manifests.
 //!
 //! [`merge`] compares the manifest with the object on the server. The annotation of [`last_applied`] keeps the manifest
-//! for the next `apply`.
+//! for the next `apply`. With `--server-side`, and for all kinds whose fields minictl does not know, the server merges
+//! instead: see [`server_side`].
 
 mod last_applied;
 mod merge;
+mod server_side;
 
 use std::collections::HashSet;
 
@@ -18,6 +20,7 @@ use crate::args::dry_run;
 use crate::connection::Connection;
 use crate::console::{self, print, print_stderr};
 use crate::error::CliError;
+use crate::resources::Catalog;
 use crate::{manifests, objects};
 use merge::PreparedManifest;
 
@@ -37,30 +40,45 @@ pub struct ApplyArgs {
     #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
+    /// Let the server merge, and refuse to change fields that another client has set.
+    #[arg(long)]
+    pub server_side: bool,
+    /// With --server-side: change such fields anyway.
+    #[arg(long, requires = "server_side")]
+    pub force_conflicts: bool,
+    /// The name under which the server records who has set the fields.
+    #[arg(long, value_name = "NAME", default_value = "minictl")]
+    pub field_manager: String,
 }
 
 /// Applies every object. Continues after an error, and fails at the end.
 pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), CliError> {
-    let objects = manifests::read(connection, &options.files, options.recursive)?;
+    let objects = manifests::read_with_custom(connection, &options.files, options.recursive)?;
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
     let all = objects.len();
     // A dry run stores no service account, so the server refuses the pods that use a new one of the same manifests.
     let is_unstored = |object: &&Object| options.dry_run && object.kind_of() == Some(Kind::ServiceAccount);
     let unstored_accounts: HashSet<String> = objects.iter().filter(is_unstored).map(Object::key).collect();
-    let mut errors = Vec::new();
+    let (mut errors, mut catalog) = (Vec::new(), Catalog::default());
     for group in manifests::creation_groups(objects) {
         // Several new pods are created in one call. A dry run cannot use this shortcut, because its creation may
         // succeed for a pod that exists already. `apply_one` then reads each object to find out whether it exists.
         let created = match options.dry_run {
-            false if group.len() > 1 => create_missing(connection, &group).await,
+            false if group.len() > 1 && !options.server_side => create_missing(connection, &group).await,
             _ => vec![false; group.len()],
         };
         for (object, created) in group.into_iter().zip(created) {
             let name = objects::name(&object);
-            let done = if created { Ok("created") } else { apply_one(connection, &object, options.dry_run).await };
+            let is_server_side = options.server_side || object.kind_of().is_none_or(Kind::is_open);
+            let done = match created {
+                true => Ok("created"),
+                false if is_server_side => server_side::apply(connection, &mut catalog, &object, options).await,
+                false => apply_one(connection, &object, options.dry_run).await,
+            };
             match done {
                 Ok(word) => {
-                    if word != "unchanged" {
+                    // After a server-side apply, the server sends these warnings itself.
+                    if word != "unchanged" && !is_server_side {
                         manifests::warn(&object);
                     }
                     print(&format!("{name} {word}{}\n", if options.dry_run { " (dry run)" } else { "" }))?;
@@ -68,6 +86,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
                 Err(error) if missing_account(&object, &error).is_some_and(|key| unstored_accounts.contains(&key)) => {
                     print(&format!("{name} created (dry run)\n"))?;
                 }
+                Err(error) if is_server_side => errors.push(error),
                 Err(error) => errors.push(explain(connection, &object, error).await),
             }
         }
@@ -98,10 +117,7 @@ async fn apply_one(connection: &Connection, object: &Object, dry_run: bool) -> R
         return Err(CliError::usage("an object of unknown kind", "compare the versions: minictl version"));
     };
     let meta = object.meta().clone();
-    if meta.name.is_empty() {
-        let hint = "apply needs metadata.name; with metadata.generateName use: minictl create -f FILE";
-        return Err(CliError::usage(format!("a {kind} has no name"), hint));
-    }
+    check_name(object)?;
     let manifest = PreparedManifest::new(object);
     let mut retries = 0;
     loop {
@@ -135,6 +151,14 @@ async fn apply_one(connection: &Connection, object: &Object, dry_run: bool) -> R
             Err(error) => return Err(error.into()),
         }
     }
+}
+
+fn check_name(object: &Object) -> Result<(), CliError> {
+    if object.meta().name.is_empty() {
+        let hint = "apply needs metadata.name; with metadata.generateName use: minictl create -f FILE";
+        return Err(CliError::usage(format!("a {} has no name", object.kind_of().unwrap_or(Kind::Custom)), hint));
+    }
+    Ok(())
 }
 
 /// Sends the patch for the object `live`.

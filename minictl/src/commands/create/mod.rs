@@ -5,6 +5,7 @@ mod object;
 mod roles;
 
 use clap::{Args, Subcommand};
+use minipod_client::HttpRequest;
 use minipod_proto::manifest;
 use minipod_proto::v1::Object;
 
@@ -12,6 +13,7 @@ use crate::args::{DryRun, SimpleFormat};
 use crate::connection::Connection;
 use crate::console::{self, print};
 use crate::error::CliError;
+use crate::resources::{self, Catalog};
 use crate::{manifests, objects};
 use login::NewLogin;
 use object::NewObject;
@@ -71,7 +73,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
         Some(New::Login(new)) => return login::run(connection, new, options.output).await,
         Some(New::Access(new)) => vec![roles::make(new, &connection.namespace)?],
         Some(New::Object(new)) => vec![object::make(new, &connection.namespace)?],
-        None => manifests::read(connection, &options.files, options.recursive)?,
+        None => manifests::read_with_custom(connection, &options.files, options.recursive)?,
     };
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
     objects.iter().for_each(manifests::warn);
@@ -80,7 +82,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     // always go to the server, which checks them.
     let is_sent = options.new.is_none() || options.dry_run != DryRun::Client;
     let mut printer = Printer { format: options.output, dry_run: options.dry_run.is_on(), has_printed: false };
-    let mut errors = Vec::new();
+    let (mut errors, mut catalog) = (Vec::new(), Catalog::default());
     for group in manifests::creation_groups(objects) {
         // A group of several objects consists of pods, which one call can create. That call returns only names, so it
         // is used only if the output needs no more.
@@ -94,15 +96,35 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
             continue;
         }
         for object in group {
-            let created =
-                if is_sent { connection.client.create_object(object, printer.dry_run).await } else { Ok(object) };
+            let created = match object.kind_of() {
+                _ if !is_sent => Ok(object),
+                Some(_) => connection.client.create_object(object, printer.dry_run).await.map_err(CliError::from),
+                None => create_custom(connection, &mut catalog, &object, printer.dry_run).await,
+            };
             match created {
                 Ok(created) => printer.print(&created)?,
-                Err(error) => errors.push(error.into()),
+                Err(error) => errors.push(error),
             }
         }
     }
     console::report_all(errors, all)
+}
+
+async fn create_custom(
+    connection: &Connection,
+    catalog: &mut Catalog,
+    object: &Object,
+    dry_run: bool,
+) -> Result<Object, CliError> {
+    let (resource, namespace) = catalog.place(connection, object).await?;
+    let parameters =
+        [("fieldManager", "minictl"), ("fieldValidation", "Strict"), ("dryRun", if dry_run { "All" } else { "" })];
+    let request = HttpRequest {
+        method: "POST",
+        body: objects::json(object).to_string(),
+        ..HttpRequest::get(resource.path(&namespace, "", &parameters))
+    };
+    resources::object(&resource.send(connection, "create", &object.meta().name, &request).await?)
 }
 
 /// Prints the created objects.

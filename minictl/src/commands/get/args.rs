@@ -9,7 +9,7 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::targets::TargetArgs;
 use crate::view::columns::Columns;
-use crate::view::jsonpath::Path;
+use minipod_columns::jsonpath::Path;
 
 #[derive(Debug, Default, Args)]
 pub struct GetArgs {

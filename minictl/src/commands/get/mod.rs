@@ -1,6 +1,7 @@
 //! `get`: prints objects as a table, as JSON or YAML, once or after each change.
 
 mod args;
+mod custom;
 mod sort;
 mod tables;
 mod watch;
@@ -14,13 +15,17 @@ use crate::args::{Format, SimpleFormat};
 use crate::connection::Connection;
 use crate::console::{self, print, print_stderr};
 use crate::error::CliError;
-use crate::objects;
 use crate::targets::{self, Target};
 use crate::view::text;
+use crate::{objects, resources};
 
 /// Prints the chosen objects, or watches them.
 pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliError> {
+    if let Some((resource, names)) = resources::custom(connection, &options.target.targets).await {
+        return custom::run(connection, options, &resource, &names).await;
+    }
     let targets = targets::parse(&options.target.targets)?;
+    targets.iter().for_each(Target::warn_if_idle);
     if options.watch || options.watch_only {
         let [target] = targets.as_slice() else {
             return Err(CliError::usage(

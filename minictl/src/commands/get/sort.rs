@@ -7,7 +7,7 @@ use minipod_proto::v1::Object;
 use serde_json::Value;
 
 use crate::objects;
-use crate::view::jsonpath::Path;
+use minipod_columns::jsonpath::Path;
 
 /// Sorts objects by a value. Objects without this value come first.
 pub fn sort(objects: &mut Vec<Object>, by: &Path) {

@@ -13,8 +13,8 @@ use crate::error::CliError;
 use crate::objects;
 use crate::targets::Target;
 use crate::view::columns;
-use crate::view::jsonpath::{self, Path};
 use crate::view::table::Table;
+use minipod_columns::jsonpath::{self, Path};
 
 /// A table without rows for objects of a kind.
 pub fn empty(options: &GetArgs, kind: Kind) -> Table {

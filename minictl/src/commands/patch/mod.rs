@@ -7,6 +7,8 @@ use std::path::Path;
 
 use clap::{ArgAction, Args, ValueEnum};
 use minipod_client::ClientError;
+use minipod_kube_schema::Message;
+use minipod_proto::Kind;
 use minipod_proto::manifest::{self, Problem, Problems};
 use minipod_proto::v1::Object;
 use serde_json::Value;
@@ -77,6 +79,7 @@ pub async fn run(connection: &Connection, options: &PatchArgs) -> Result<(), Cli
         let merged = |patch: &Value| manifest::merge_patch(&live, patch.to_string().as_bytes());
         let patched = match options.kind {
             PatchType::Merge => merged(&patch),
+            PatchType::Strategic if kind.is_open() => apply_strategic(*kind, &live, &patch),
             PatchType::Strategic => merged(&strategic::to_merge_patch("", Some(&objects::json(&live)), &patch)),
             PatchType::Json => apply_operations(&live, &patch),
         };
@@ -114,6 +117,14 @@ fn read(options: &PatchArgs) -> Result<(String, String), CliError> {
         }
         (None, Some(file)) => Ok((file.to_owned(), encoding::read(Path::new(file))?)),
     }
+}
+
+/// Applies a strategic merge patch by the rules of Kubernetes.
+fn apply_strategic(kind: Kind, live: &Object, patch: &Value) -> Result<Object, Problems> {
+    let message = Message::of(kind).ok_or_else(|| Problem::new("", format!("a {kind} takes no strategic patch")))?;
+    let patched = minipod_kube_schema::strategic::apply(message, objects::json(live), patch.clone());
+    let patched = patched.map_err(|why| Problem::new("", why))?;
+    manifest::from_value(kind, patched)
 }
 
 /// Applies a JSON patch (RFC 6902): all operations or none.

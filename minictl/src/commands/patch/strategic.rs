@@ -1,4 +1,7 @@
 //! Strategic patches: a list of named elements changes element by element.
+//!
+//! This is simpler than Kubernetes' patch: it replaces lists such as `finalizers`, and puts new elements last. Scripts
+//! rely on that. So only kinds that came later get Kubernetes' own rules.
 
 use serde_json::Value;
 

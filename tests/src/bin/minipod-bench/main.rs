@@ -3,6 +3,7 @@
 //! writes a JSON file.
 
 mod failover;
+mod kubernetes_api;
 mod login;
 mod up;
 
@@ -62,6 +63,8 @@ enum Bench {
         #[arg(long, default_value = ".")]
         dir: PathBuf,
     },
+    /// Pods through Kubernetes' HTTP API, beside a real control plane of Kubernetes.
+    KubernetesApi,
     /// The cost of TLS, of roles and of the token in each pod.
     Login,
     /// From `minictl up` to the first running pod.
@@ -105,6 +108,7 @@ async fn main() -> ExitCode {
             let show = |figures: measure::Figures| figures.iter().for_each(|(key, value)| figure(key, *value));
             ("apiserver", scale::measure::run(nodes.into(), &dir, show).await)
         }
+        Bench::KubernetesApi => ("kubernetes-api", kubernetes_api::run().await),
         Bench::Up => ("up", up::run()),
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),

@@ -1,5 +1,7 @@
 //! Starts a control plane without nodes: store, API server and scheduler, each as a process that listens on loopback.
 
+mod kubernetes;
+
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -59,20 +61,9 @@ impl Plane {
     /// # Errors
     /// When a process cannot be started. The error contains the process's log.
     pub fn start(store: Store, port: Port, parent: &Path) -> Result<Plane, String> {
-        let dir = parent.join(format!("e2e-{}-{}", std::process::id(), free_port()));
-        fs::create_dir_all(&dir).map_err(|error| format!("create {}: {error}", dir.display()))?;
-        let metrics = format!("127.0.0.1:{}", free_port());
-        let mut plane = Plane {
-            processes: Vec::new(),
-            dir,
-            admin: Target::default(),
-            user: Target::default(),
-            metrics,
-            apiserver_arguments: Vec::new(),
-            logins: None,
-        };
+        let mut plane = Plane::empty(parent)?;
         let store = match store {
-            Store::Etcd => plane.start_etcd()?,
+            Store::Etcd => vec![format!("--store=etcd://{}", plane.start_etcd()?), plane.flag("data-dir", "apiserver")],
             Store::Embedded => vec!["--store=embedded".to_owned(), plane.flag("data-dir", "store")],
         };
         let port_file = plane.dir.join("port");
@@ -85,6 +76,21 @@ impl Plane {
         let metrics = format!("--metrics-listen={}", plane.metrics);
         plane.spawn("scheduler", &bin_dir().join("minipod-scheduler"), &[server, metrics])?;
         Ok(plane)
+    }
+
+    fn empty(parent: &Path) -> Result<Plane, String> {
+        let dir = parent.join(format!("e2e-{}-{}", std::process::id(), free_port()));
+        fs::create_dir_all(&dir).map_err(|error| format!("create {}: {error}", dir.display()))?;
+        let metrics = format!("127.0.0.1:{}", free_port());
+        Ok(Plane {
+            processes: Vec::new(),
+            dir,
+            admin: Target::default(),
+            user: Target::default(),
+            metrics,
+            apiserver_arguments: Vec::new(),
+            logins: None,
+        })
     }
 
     /// Chooses the API server's address and, for the secure port, writes the clients' kubeconfig files. Returns the
@@ -154,6 +160,16 @@ impl Plane {
         value.ok_or_else(|| format!("{name} is not among the scheduler's metrics"))
     }
 
+    /// The administrator's kubeconfig file, if the API server has a secure port.
+    pub fn admin_kubeconfig(&self) -> PathBuf {
+        self.dir.join("admin.conf")
+    }
+
+    /// The resident memory of all processes, in MB.
+    pub fn resident_mb(&self) -> f64 {
+        self.processes.iter().filter_map(|(_, child)| kernel::rss_kb(child.id())).sum::<u64>() as f64 / 1024.0
+    }
+
     /// The CPU time of every process until now, in seconds. The last entry, `load`, is this process.
     pub fn cpu_seconds(&self) -> Vec<(&'static str, f64)> {
         let pids = self.processes.iter().map(|(name, child)| (*name, child.id()));
@@ -161,7 +177,8 @@ impl Plane {
         all.map(|(name, pid)| (name, kernel::cpu_ticks(pid).unwrap_or(0) as f64 / TICKS_PER_S)).collect()
     }
 
-    fn start_etcd(&mut self) -> Result<Vec<String>, String> {
+    /// Starts etcd, and returns its address.
+    fn start_etcd(&mut self) -> Result<String, String> {
         let (client, peer) = (free_port(), free_port());
         let (client, peer) = (format!("127.0.0.1:{client}"), format!("127.0.0.1:{peer}"));
         let arguments = [
@@ -177,7 +194,7 @@ impl Plane {
         ];
         self.spawn("etcd", Path::new("etcd"), &arguments)?;
         self.wait("etcd", || TcpStream::connect(&client).ok())?;
-        Ok(vec![format!("--store=etcd://{client}"), self.flag("data-dir", "apiserver")])
+        Ok(client)
     }
 
     fn flag(&self, name: &str, file: &str) -> String {

@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::Status;
 
-use crate::tunnels::{Tunnel, frame};
+use super::{Tunnel, frame};
 
 /// Maximum number of messages that wait for a user in this server. Further messages wait in the connections, and
 /// finally on the node.

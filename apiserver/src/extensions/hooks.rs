@@ -1,0 +1,154 @@
+//! Decides which admission webhooks get a request, by their rules and selectors.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use minipod_identity::User;
+use minipod_kube_schema::{elements, rules, text};
+use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
+use serde_json::Value as Json;
+
+use super::{Extensions, Served};
+
+/// The kinds of requests that a webhook can get.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names are Kubernetes'")]
+pub enum Operation {
+    Create,
+    Update,
+    Delete,
+    /// exec, attach and port-forward.
+    Connect,
+}
+
+impl Operation {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Operation::Create => "CREATE",
+            Operation::Update => "UPDATE",
+            Operation::Delete => "DELETE",
+            Operation::Connect => "CONNECT",
+        }
+    }
+}
+
+/// Says who wants to do what to which kind of object.
+#[derive(Clone, Copy)]
+pub struct Attempt<'a> {
+    /// The caller.
+    pub user: &'a User,
+    /// The action.
+    pub operation: Operation,
+    /// The kind of the object.
+    pub kind: Kind,
+    /// For a custom resource: the version that the caller uses.
+    pub served: Option<&'a Served>,
+    /// The part of the object, such as `status`; empty for the object itself.
+    pub subresource: &'static str,
+    /// Whether nothing may change.
+    pub dry_run: bool,
+}
+
+impl<'a> Attempt<'a> {
+    /// An attempt on a whole object of one of Kubernetes' kinds.
+    pub fn new(user: &'a User, operation: Operation, kind: Kind) -> Attempt<'a> {
+        Attempt { user, operation, kind, served: None, subresource: "", dry_run: false }
+    }
+
+    /// The `apiVersion` of the object.
+    pub fn api_version(&self) -> &'a str {
+        self.served.map_or(self.kind.api_version(), |served| &served.version().api_version)
+    }
+
+    /// The group, the version, the plural name and the kind.
+    pub(super) fn names(&self) -> [&'a str; 4] {
+        let (group, version) = self.api_version().rsplit_once('/').unwrap_or(("", self.api_version()));
+        let custom = self.served.map(|served| &*served.definition);
+        [
+            group,
+            version,
+            custom.map_or(self.kind.plural(), |it| it.plural()),
+            custom.map_or(self.kind.name(), |it| it.kind()),
+        ]
+    }
+}
+
+/// One webhook of a configuration.
+pub(super) struct Hook {
+    pub json: Json,
+    namespaces: LabelSelector,
+    objects: LabelSelector,
+}
+
+impl Hook {
+    fn read_all(configuration: &Json) -> Option<Vec<Hook>> {
+        let hook = |json: &Json| {
+            let [namespaces, objects] =
+                ["namespaceSelector", "objectSelector"].map(|name| rules::selector(&json[name]).ok());
+            Some(Hook { json: json.clone(), namespaces: namespaces?, objects: objects? })
+        };
+        elements(&configuration["webhooks"]).iter().map(hook).collect()
+    }
+
+    fn has_rule_for(&self, attempt: &Attempt) -> bool {
+        let [group, version, plural, _] = attempt.names();
+        let is_namespaced = attempt.served.map_or(attempt.kind.namespaced(), |served| served.definition.is_namespaced);
+        elements(&self.json["rules"]).iter().any(|rule| {
+            let has = |list: &str, wanted: &str| elements(&rule[list]).iter().any(|one| one == "*" || one == wanted);
+            let is_resource = |pattern: &Json| {
+                let (resource, part) = text(pattern).split_once('/').unwrap_or((text(pattern), ""));
+                (resource == "*" || resource == plural) && (part == "*" || part == attempt.subresource)
+            };
+            has("operations", attempt.operation.name())
+                && has("apiGroups", group)
+                && has("apiVersions", version)
+                && elements(&rule["resources"]).iter().any(is_resource)
+                && rule["scope"] != if is_namespaced { "Cluster" } else { "Namespaced" }
+        })
+    }
+
+    /// Whether the rules name the request. The inner value is the version in which the webhook wants a custom resource.
+    pub fn wants(&self, attempt: &Attempt) -> Option<Option<Served>> {
+        if self.has_rule_for(attempt) {
+            return Some(attempt.served.cloned());
+        }
+        let definition = &attempt.served.filter(|_| self.json["matchPolicy"] == "Equivalent")?.definition;
+        Served::all(definition).find(|other| self.has_rule_for(&Attempt { served: Some(other), ..*attempt })).map(Some)
+    }
+
+    /// Whether the selectors choose an object in one of its states. `namespace` has the labels of its namespace.
+    pub fn selects(&self, namespace: Option<&BTreeMap<String, String>>, states: [Option<&Object>; 2]) -> bool {
+        namespace.is_none_or(|labels| self.namespaces.matches(labels))
+            && states.into_iter().flatten().any(|object| self.objects.matches(&object.meta().labels))
+    }
+}
+
+impl Extensions {
+    /// The configurations of one of the two kinds, by name. No webhook gets a request about a configuration, so that
+    /// an operator can always delete a broken one.
+    pub(super) fn configurations(&self, of: Kind, attempt: &Attempt) -> Vec<Arc<Vec<Hook>>> {
+        let entries = self.registry.cache.all(of);
+        let is_exempt =
+            matches!(attempt.kind, Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration);
+        if entries.is_empty() || is_exempt {
+            return Vec::new();
+        }
+        if of == Kind::MutatingWebhookConfiguration { &self.mutating } else { &self.validating }
+            .of_all(&entries, Hook::read_all)
+    }
+
+    fn has_hooks_of(&self, of: Kind, attempt: &Attempt) -> bool {
+        self.configurations(of, attempt).iter().flat_map(|hooks| hooks.iter()).any(|hook| hook.wants(attempt).is_some())
+    }
+
+    /// Whether the rules of a validating webhook name a request.
+    pub fn validates(&self, attempt: &Attempt) -> bool {
+        self.has_hooks_of(Kind::ValidatingWebhookConfiguration, attempt)
+    }
+
+    /// Whether a request is about a custom resource, or the rules of a webhook name it.
+    pub fn concern(&self, attempt: &Attempt) -> bool {
+        attempt.served.is_some()
+            || self.validates(attempt)
+            || self.has_hooks_of(Kind::MutatingWebhookConfiguration, attempt)
+    }
+}

@@ -1,0 +1,17 @@
+//! Custom resources: kinds of objects that users define with a CustomResourceDefinition. The crate does no I/O.
+//!
+//! - [`definition`] checks a CustomResourceDefinition, and computes its status.
+//! - [`Definition`] and [`Version`] hold what the API server needs to serve the kind.
+//! - `shape.rs` removes unknown fields and sets defaults. `check.rs` compares an object with its schema.
+//! - [`cel`] runs rules in the Common Expression Language.
+#![forbid(unsafe_code)]
+
+pub mod cel;
+mod check;
+pub mod definition;
+mod served;
+mod shape;
+#[cfg(test)]
+mod tests;
+
+pub use served::{Column, Definition, Scale, Version};

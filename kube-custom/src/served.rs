@@ -1,0 +1,189 @@
+//! The names, versions and schemas of a custom kind, read from a valid CustomResourceDefinition.
+
+use minipod_columns::jsonpath::{self, Path};
+use minipod_kube_schema::{Trail, elements, text};
+use minipod_proto::{problem::Problem, v1::Time};
+use serde_json::{Value as Json, json};
+
+use crate::{cel, check::Checker, check::Compiled, definition, shape};
+
+/// A kind that a user has defined.
+#[derive(Debug)]
+pub struct Definition {
+    /// The API group.
+    pub group: String,
+    /// `spec.names`, with `plural`, `kind` and others.
+    pub names: Json,
+    /// Whether its objects belong to a namespace.
+    pub is_namespaced: bool,
+    /// All versions, also those that are not served. There is at least one.
+    pub versions: Vec<Version>,
+    /// The position of the version in which objects are stored.
+    pub stored: usize,
+    /// The `clientConfig` of the webhook that converts between versions. Without one, only `apiVersion` changes.
+    pub converter: Option<Json>,
+}
+
+/// One version of a custom kind.
+#[derive(Debug)]
+pub struct Version {
+    /// The group and the version, such as `example.com/v1`.
+    pub api_version: String,
+    /// Whether clients can use this version.
+    pub is_served: bool,
+    /// The OpenAPI schema. It lacks the descriptions, which are most of its size.
+    pub schema: Json,
+    /// Whether the status changes only by requests of its own.
+    pub has_status: bool,
+    /// The fields for `kubectl scale`.
+    pub scale: Option<Scale>,
+    /// The columns of its table, after the name.
+    pub columns: Vec<Column>,
+    /// The fields that a field selector may name, such as `spec.color`.
+    pub selectable: Vec<String>,
+    /// The warning for clients of a deprecated version.
+    pub warning: Option<String>,
+    has_rules: bool,
+    compiled: Compiled,
+}
+
+/// The paths of the fields that `kubectl scale` reads and writes.
+#[derive(Debug, Clone)]
+pub struct Scale {
+    /// The wanted number of replicas.
+    pub wanted: String,
+    /// The present number of replicas.
+    pub present: String,
+    /// The label selector as text; empty if there is none.
+    pub selector: String,
+}
+
+/// A column of a table.
+#[derive(Debug)]
+pub struct Column {
+    /// The column as Kubernetes' `Table` describes it.
+    pub description: Json,
+    path: Path,
+}
+
+impl Definition {
+    /// Reads a CustomResourceDefinition; `None` if it has no version.
+    #[must_use]
+    pub fn read(json: &Json) -> Option<Definition> {
+        let (spec, conversion) = (&json["spec"], &json["spec"]["conversion"]);
+        let (group, versions) = (text(&spec["group"]), elements(&spec["versions"]));
+        Some(Definition {
+            stored: versions.iter().position(|version| version["storage"] == true)?,
+            versions: versions
+                .iter()
+                .map(|version| Version::read(group, text(&spec["names"]["kind"]), version))
+                .collect(),
+            group: group.to_owned(),
+            names: spec["names"].clone(),
+            is_namespaced: spec["scope"] == "Namespaced",
+            converter: (conversion["strategy"] == "Webhook").then(|| conversion["webhook"]["clientConfig"].clone()),
+        })
+    }
+
+    /// The name of the kind.
+    #[must_use]
+    pub fn kind(&self) -> &str {
+        text(&self.names["kind"])
+    }
+
+    /// The name in URLs.
+    #[must_use]
+    pub fn plural(&self) -> &str {
+        text(&self.names["plural"])
+    }
+
+    /// The position of the version with this `apiVersion`.
+    #[must_use]
+    pub fn position(&self, api_version: &str) -> Option<usize> {
+        self.versions.iter().position(|version| version.api_version == api_version)
+    }
+}
+
+impl Version {
+    fn read(group: &str, kind: &str, version: &Json) -> Version {
+        let api_version = format!("{group}/{}", text(&version["name"]));
+        let (mut schema, mut has_rules) = (version["schema"]["openAPIV3Schema"].clone(), false);
+        definition::each_schema(&mut Trail::default(), &mut schema, true, &mut |_, schema, _| {
+            schema.as_object_mut().map(|schema| schema.swap_remove("description"));
+            has_rules |= !schema[cel::RULES].is_null();
+        });
+        let path = |json: &Json| text(json).trim_start_matches('.').to_owned();
+        let scale = version["subresources"].get("scale").map(|scale| Scale {
+            wanted: path(&scale["specReplicasPath"]),
+            present: path(&scale["statusReplicasPath"]),
+            selector: path(&scale["labelSelectorPath"]),
+        });
+        let age = [json!({"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"})];
+        let columns = Some(elements(&version["additionalPrinterColumns"])).filter(|columns| !columns.is_empty());
+        let own_warning = version["deprecationWarning"].as_str().map(str::to_owned);
+        Version {
+            is_served: version["served"] == true,
+            has_status: version["subresources"]["status"].is_object(),
+            columns: columns.unwrap_or(&age).iter().map(Column::read).collect(),
+            selectable: elements(&version["selectableFields"]).iter().map(|field| path(&field["jsonPath"])).collect(),
+            warning: (version["deprecated"] == true)
+                .then(|| own_warning.unwrap_or_else(|| format!("{api_version} {kind} is deprecated"))),
+            compiled: Compiled::default(),
+            api_version,
+            schema,
+            scale,
+            has_rules,
+        }
+    }
+
+    /// Removes the fields that the schema lacks, and records them.
+    pub fn remove_unknown(&self, trail: &mut Trail, object: &mut Json) {
+        shape::remove_unknown(trail, &self.schema, object, true);
+    }
+
+    /// Removes the fields that the schema lacks, and sets the defaults.
+    pub fn complete(&self, object: &mut Json) {
+        self.remove_unknown(&mut Trail::default(), object);
+        shape::set_defaults(&self.schema, object);
+    }
+
+    /// The problems of a complete object. A value that is as in `old` has none, so that an object stays writable when
+    /// its schema becomes stricter. The call can block for [`cel::TIME_LIMIT`].
+    #[must_use]
+    pub fn problems(&self, old: Option<&Json>, new: &Json) -> Vec<Problem> {
+        let check = || {
+            let mut trail = Trail::default();
+            Checker::new(&self.compiled).value(&mut trail, &self.schema, old, new);
+            trail.problems
+        };
+        if self.has_rules {
+            cel::on_large_stack(check).unwrap_or_else(|why| vec![Problem::new("", why)])
+        } else {
+            check()
+        }
+    }
+}
+
+impl Column {
+    fn read(column: &Json) -> Column {
+        let description = json!({
+            "name": column["name"], "type": column["type"], "format": text(&column["format"]),
+            "description": text(&column["description"]), "priority": column["priority"].as_i64().unwrap_or(0),
+        });
+        // As in Kubernetes, a column whose path is wrong stays empty.
+        let path =
+            Path::parse(text(&column["jsonPath"])).or_else(|_| Path::parse(".metadata.none")).unwrap_or_default();
+        Column { description, path }
+    }
+
+    /// The cell of an object in this column.
+    #[must_use]
+    pub fn cell(&self, object: &Json, now: Time) -> Json {
+        let Some(value) = self.path.of(object).first().copied() else { return Json::Null };
+        match text(&self.description["type"]) {
+            "date" => minipod_columns::age::since(text(value).parse().ok(), now).into(),
+            "string" => jsonpath::join(&[value], "").into(),
+            _ => value.clone(),
+        }
+    }
+}

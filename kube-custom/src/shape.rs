@@ -1,0 +1,65 @@
+//! Gives a custom resource the shape of its schema: removes unknown fields, and sets defaults.
+
+use minipod_kube_schema::{Trail, check::remove_unknown_metadata};
+use serde_json::Value as Json;
+
+/// The schema of a member of an object; `None` if the object's schema does not know the member.
+pub fn member<'a>(schema: &'a Json, name: &str) -> Option<&'a Json> {
+    schema["properties"].get(name).or(Some(&schema["additionalProperties"]).filter(|others| others.is_object()))
+}
+
+/// Removes and records unknown fields. `is_resource`: the value has `apiVersion`, `kind` and `metadata` in any case.
+pub fn remove_unknown(trail: &mut Trail, schema: &Json, value: &mut Json, is_resource: bool) {
+    let keeps_all = schema["x-kubernetes-preserve-unknown-fields"] == true || schema["additionalProperties"] == true;
+    let is_resource = is_resource || schema["x-kubernetes-embedded-resource"] == true;
+    match value {
+        Json::Object(members) => members.retain(|name, value| {
+            trail.field(name, |trail| {
+                match (name.as_str(), member(schema, name)) {
+                    ("apiVersion" | "kind", _) if is_resource => {}
+                    ("metadata", _) if is_resource => remove_unknown_metadata(trail, value),
+                    (_, Some(inner)) => remove_unknown(trail, inner, value, false),
+                    (_, None) if keeps_all => {}
+                    (_, None) => {
+                        let known: Vec<&str> = schema["properties"]
+                            .as_object()
+                            .into_iter()
+                            .flatten()
+                            .map(|(name, _)| name.as_str())
+                            .collect();
+                        trail.unknown(name, known.into_iter());
+                        return false;
+                    }
+                }
+                true
+            })
+        }),
+        Json::Array(list) if schema["items"].is_object() => {
+            for (index, value) in list.iter_mut().enumerate() {
+                trail.element(index, |trail| remove_unknown(trail, &schema["items"], value, false));
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Sets the defaults. A null counts as absent, unless the schema allows it.
+pub fn set_defaults(schema: &Json, value: &mut Json) {
+    match value {
+        Json::Object(members) => {
+            members.retain(|name, value| {
+                !value.is_null() || member(schema, name).is_none_or(|inner| inner["nullable"] == true)
+            });
+            for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
+                if !inner["default"].is_null() && !members.contains_key(name) {
+                    members.insert(name.clone(), inner["default"].clone());
+                }
+            }
+            for (name, value) in members {
+                member(schema, name).into_iter().for_each(|inner| set_defaults(inner, value));
+            }
+        }
+        Json::Array(list) => list.iter_mut().for_each(|value| set_defaults(&schema["items"], value)),
+        _ => {}
+    }
+}

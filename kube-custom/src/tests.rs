@@ -1,0 +1,113 @@
+//! Tests of definitions, schemas and rules. `cargo xtask judge` also compares them with a real server.
+
+use minipod_kube_schema::Trail;
+use minipod_proto::manifest::parse_value;
+use serde_json::{Value as Json, json};
+
+use crate::{Definition, cel, definition};
+
+fn yaml(text: &str) -> Json {
+    parse_value(text).unwrap_or_else(|problems| panic!("{text}: {problems}"))
+}
+
+/// A definition whose objects have a field `spec` with this schema.
+fn with_spec(schema: &Json) -> Json {
+    let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {"spec": schema}}});
+    json!({"metadata": {"name": "as.example.com"}, "spec": {
+        "group": "example.com", "scope": "Cluster", "conversion": {"strategy": "None"},
+        "names": {"plural": "as", "singular": "a", "kind": "A", "listKind": "AList"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+    }})
+}
+
+fn problems(schema: &Json, old: Option<Json>, new: &Json) -> String {
+    assert_eq!(definition::problems(&with_spec(schema)), [], "{schema}");
+    let definition = Definition::read(&with_spec(schema)).expect("a definition");
+    let problems = definition.versions[0].problems(old.map(|old| json!({"spec": old})).as_ref(), &json!({"spec": new}));
+    problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
+#[test]
+fn each_keyword_takes_one_value_and_refuses_another() {
+    for line in include_str!("../testdata/keywords.txt").lines() {
+        let [schema, good, bad, why] = line.split(" | ").collect::<Vec<_>>()[..] else { panic!("{line}") };
+        assert_eq!(problems(&yaml(schema), None, &yaml(good)), "", "{line}");
+        let found = problems(&yaml(schema), None, &yaml(bad));
+        assert!(found.contains(why), "{line}: {found}");
+        assert_eq!(problems(&yaml(schema), Some(yaml(bad)), &yaml(bad)), "", "a stored value stays valid: {line}");
+    }
+}
+
+#[test]
+fn rules_about_changes_get_the_old_value() {
+    let rule = |rule: Json| json!({"type": "integer", "x-kubernetes-validations": [rule]});
+    let grows = rule(json!({"rule": "self > oldSelf", "messageExpression": "'was ' + string(oldSelf)"}));
+    assert_eq!(
+        [None, Some(json!(1)), Some(json!(3))].map(|old| problems(&grows, old, &json!(2))),
+        ["", "", "spec: was 3"]
+    );
+    let is_old = rule(json!({"rule": "oldSelf.hasValue()", "optionalOldSelf": true, "message": "new"}));
+    assert_eq!([None, Some(json!(1))].map(|old| problems(&is_old, old, &json!(2))), ["spec: new", ""]);
+}
+
+#[test]
+fn an_expensive_rule_is_stopped() {
+    let rule = "self.all(a, self.all(b, self.all(c, self.all(d, a + b + c + d >= 0))))";
+    let schema = json!({"type": "array", "items": {"type": "integer"}, "x-kubernetes-validations": [{"rule": rule}]});
+    assert!(problems(&schema, None, &(0..1_000).collect()).contains("take more than"));
+}
+
+#[test]
+fn unknown_fields_go_and_defaults_come() {
+    let schema = yaml(
+        "{type: object, properties: {size: {type: integer, default: 1}, none: {type: string, nullable: true}, \
+         free: {x-kubernetes-preserve-unknown-fields: true}, description: {type: string}}}",
+    );
+    let version = &Definition::read(&with_spec(&schema)).expect("a definition").versions[0];
+    let mut object = yaml("{kind: A, spec: {siz: 2, size: null, none: null, free: {a: 1}, description: b}}");
+    let mut trail = Trail::default();
+    version.remove_unknown(&mut trail, &mut object);
+    assert_eq!(trail.problems[0].to_string(), "spec.siz: unknown field, did you mean size?");
+    version.complete(&mut object);
+    assert_eq!(object, yaml("{kind: A, spec: {size: 1, none: null, free: {a: 1}, description: b}}"));
+}
+
+#[test]
+fn wrong_schemas_are_named() {
+    let rule = |rule: &str| json!({"type": "string", "x-kubernetes-validations": [{"rule": rule}]}).to_string();
+    for (schema, field) in [
+        ("{}".into(), "type"),
+        ("{type: array}".into(), "items"),
+        ("{type: string, patern: a}".into(), "patern"),
+        ("{type: string, pattern: '('}".into(), "pattern"),
+        ("{type: string, default: 1}".into(), "default"),
+        (rule("self =="), "rule"),
+        (rule("a.B{c: 1} == 1"), "rule"),
+        (rule(&("1+".repeat(4_000) + "1")), "rule"),
+        (rule(&("(".repeat(4_000) + "1" + &")".repeat(4_000))), "rule"),
+    ] {
+        let problems = definition::problems(&with_spec(&yaml(&schema)));
+        assert!(problems.len() == 1 && problems[0].path.ends_with(field), "{schema:.80}: {problems:?}");
+    }
+}
+
+/// A panic in the library would end the API server.
+#[test]
+fn no_expression_crashes() {
+    let words: Vec<&str> = "self self.a self.?a self[?0] [?self.?a] 1 -9223372036854775808 0 1u 1.5 'ä' b'a' null [1] {1:2} true ( ) [ ] \
+        ? : . , + - * / % ! == < && in size( has( int( .all(x, .map(x, .orValue( .substring( .split( .charAt( duration( '1h') x"
+        .split(' ')
+        .collect();
+    let (mut random, value) = (fastrand::Rng::with_seed(21), json!({"a": "b"}));
+    let run = || {
+        let sources = (0..3_000)
+            .map(|_| (0..random.usize(1..7)).map(|_| words[random.usize(..words.len())]).collect::<Vec<_>>().join(" "));
+        let variables = [cel::Variable { name: "self", schema: &Json::Null, value: Some(&value), is_optional: false }];
+        let run = cel::Run::new();
+        sources
+            .filter_map(|source| cel::Expression::compile(&source).ok())
+            .map(|one| run.is_true(&one, &variables))
+            .count()
+    };
+    assert!(cel::on_large_stack(run).is_ok_and(|compiled| compiled > 100));
+}

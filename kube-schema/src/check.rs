@@ -1,0 +1,153 @@
+//! Compares an object with its schema. Finds unknown fields, wrong types, values that are not allowed, and required
+//! fields that are missing.
+
+use minipod_proto::{
+    base64,
+    problem::Problem,
+    quantity::Quantity,
+    v1::{MicroTime, Time},
+};
+use serde_json::Value as Json;
+
+use crate::{
+    Trail,
+    table::{Field, Message, OBJECT_META, Shape, Type},
+};
+
+/// Required fields that may be the empty text.
+const MAY_BE_EMPTY: [&str; 4] = ["apiGroup", "message", "reason", "value"];
+
+/// The problems of an object that has its defaults.
+#[must_use]
+pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
+    let mut trail = Trail::default();
+    object(&mut trail, message, json);
+    trail.problems
+}
+
+/// Removes the fields that an object of this message cannot have, and records them.
+pub fn remove_unknown(trail: &mut Trail, message: &'static Message, json: &mut Json) {
+    let Json::Object(fields) = json else { return };
+    fields.retain(|name, value| {
+        let Some(field) = message.field(name) else {
+            return is_tolerated(message, name) || {
+                trail.field(name, |trail| unknown(trail, message, name));
+                false
+            };
+        };
+        match (field.message(), field.shape, value) {
+            (Some(inner), Shape::One, value) => trail.field(name, |trail| remove_unknown(trail, inner, value)),
+            (Some(inner), Shape::List, Json::Array(list)) => trail.field(name, |trail| {
+                for (index, value) in list.iter_mut().enumerate() {
+                    trail.element(index, |trail| remove_unknown(trail, inner, value));
+                }
+            }),
+            _ => {}
+        }
+        true
+    });
+}
+
+/// As [`remove_unknown`], for the metadata of any object.
+pub fn remove_unknown_metadata(trail: &mut Trail, metadata: &mut Json) {
+    Message::named(OBJECT_META).into_iter().for_each(|message| remove_unknown(trail, message, metadata));
+}
+
+/// Whether a field is right although the .proto files lack it: the names of the kind, and the fields of newer versions
+/// of Kubernetes that minipod has.
+fn is_tolerated(message: &'static Message, name: &str) -> bool {
+    (matches!(name, "apiVersion" | "kind") && message.field("metadata").is_some())
+        || minipod_proto::schema::message(message.short_name()).is_some_and(|ours| ours.field(name).is_some())
+}
+
+fn unknown(trail: &mut Trail, message: &Message, name: &str) {
+    trail.unknown(name, message.members.iter().map(|field| field.name));
+}
+
+fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
+    let Json::Object(fields) = json else { return trail.found(json, "a map") };
+    for (name, value) in fields {
+        trail.field(name, |trail| match message.field(name) {
+            Some(field) => values(trail, field, value),
+            None if is_tolerated(message, name) => {}
+            None => unknown(trail, message, name),
+        });
+    }
+    // Controllers write a status bit by bit. And protobuf cannot tell an empty list from a missing one.
+    for field in message.members.iter().filter(|field| field.facts.is_required && field.shape == Shape::One) {
+        let is_set = fields.get(field.name).is_some_and(|value| value != "" || MAY_BE_EMPTY.contains(&field.name));
+        trail.field(field.name, |trail| {
+            if !is_set && !trail.is_in_status() {
+                trail.problem("missing: the field is required");
+            }
+        });
+    }
+}
+
+fn values(trail: &mut Trail, field: &Field, json: &Json) {
+    match (field.shape, json) {
+        (Shape::One, one) => value(trail, field, one),
+        (Shape::List, Json::Array(list)) => {
+            list.iter().enumerate().for_each(|(index, one)| trail.element(index, |trail| value(trail, field, one)));
+        }
+        (Shape::Map, Json::Object(map)) => {
+            map.iter().for_each(|(key, one)| trail.field(key, |trail| value(trail, field, one)));
+        }
+        (Shape::List, _) => trail.found(json, "a list"),
+        (Shape::Map, _) => trail.found(json, "a map"),
+    }
+}
+
+fn value(trail: &mut Trail, field: &Field, json: &Json) {
+    if let Some(message) = field.message() {
+        return object(trail, message, json);
+    }
+    let is_text = |is_right: fn(&str) -> bool| json.as_str().is_some_and(is_right);
+    let is_int32 = json.as_i64().is_some_and(|number| i32::try_from(number).is_ok());
+    let (is_right, wanted) = match field.value {
+        Type::String => (json.is_string(), "text"),
+        Type::Bytes => (is_text(|text| base64::decode(text).is_some()), "base64 with padding"),
+        Type::Bool => (json.is_boolean(), "true or false"),
+        Type::Int32 => (is_int32, "a 32 bit integer"),
+        Type::Int64 => (json.is_i64(), "a 64 bit integer"),
+        Type::Double => (json.is_number(), "a number"),
+        Type::Time => (is_text(|text| text.parse::<Time>().is_ok()), "a time such as 2026-01-31T12:00:00Z"),
+        Type::MicroTime => (is_text(|text| text.parse::<MicroTime>().is_ok()), "a time with microseconds"),
+        Type::Quantity => (is_text(|text| text.parse::<Quantity>().is_ok()), "a quantity such as 100m, 1.5 or 64Mi"),
+        Type::IntOrString => (is_int32 || json.is_string(), "a 32 bit integer or text"),
+        Type::Strings => (json.as_array().is_some_and(|list| list.iter().all(Json::is_string)), "a list of texts"),
+        Type::Json | Type::Message(_) => return,
+    };
+    let allowed = field.facts.allowed;
+    if !is_right {
+        trail.found(json, wanted);
+    } else if !allowed.is_empty() && json != "" && !trail.is_in_status() && allowed.split(',').all(|one| json != one) {
+        trail.found(json, format_args!("one of {}", allowed.trim_start_matches(',').replace(',', ", ")));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_problem_names_its_field() {
+        let service = Message::of_kind("v1", "Service").expect("a kind");
+        let mut json =
+            json!({"kind": "Service", "spec": {"tipe": 1, "type": "Nope", "ports": [{"port": "80"}, {"x": 1}]}});
+        let shown = |problems: Vec<Problem>| problems.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let unknown = ["spec.tipe: unknown field, did you mean type?", "spec.ports[1].x: unknown field"];
+        assert!(unknown.iter().all(|one| shown(problems(service, &json)).contains(&(*one).to_owned())));
+        let mut trail = Trail::default();
+        remove_unknown(&mut trail, service, &mut json);
+        assert_eq!(shown(trail.problems), unknown);
+        let others = [
+            "spec.type: found \"Nope\": want one of ClusterIP, ExternalName, LoadBalancer, NodePort",
+            "spec.ports[0].port: found \"80\": want a 32 bit integer",
+            "spec.ports[1].port: missing: the field is required",
+        ];
+        assert_eq!(shown(problems(service, &json)), others);
+    }
+}

@@ -1,0 +1,197 @@
+//! Brings an object into the form in which Kubernetes stores it: with its defaults, and without fields that are not
+//! set. So an object is the same whether a client has sent it as JSON or as protobuf.
+//!
+//! Values of a wrong type stay as they are. [`crate::check`] reports them.
+
+use minipod_proto::{defaults::pull_policy, quantity, v1::Document};
+use serde_json::{Map, Value as Json, json};
+
+use crate::{
+    elements,
+    table::{Field, Message, Shape, Type},
+    text,
+};
+
+type Fields = Map<String, Json>;
+
+/// Completes a document of one of Kubernetes' kinds. Doing it twice changes nothing.
+pub fn apply(document: &mut Document) {
+    let Some(message) = document.kind_of().and_then(Message::of) else { return };
+    let Ok(mut json) = document.read::<Json>() else { return };
+    tidy(message, &mut json, true);
+    // A Job or a ReplicationController may have got the labels of its pods.
+    if let Ok(labels) = serde_json::from_value(json["metadata"]["labels"].take()) {
+        document.meta_mut().labels = labels;
+    }
+    document.set_content(json);
+}
+
+/// Removes the fields that are not set: null, empty lists and maps, and zeros that have no meaning.
+pub(crate) fn remove_unset(message: &'static Message, json: &mut Json) {
+    tidy(message, json, false);
+}
+
+fn tidy(message: &'static Message, json: &mut Json, sets_defaults: bool) {
+    let Json::Object(fields) = json else { return };
+    fields.retain(|name, value| !message.field(name).is_some_and(|field| is_unset(field, value)));
+    if sets_defaults {
+        computed(message.short_name(), fields);
+        for field in message.members.iter().filter(|field| !field.facts.default.is_empty()) {
+            fields.entry(field.name).or_insert_with(|| serde_json::from_str(field.facts.default).unwrap_or_default());
+        }
+    }
+    for (name, value) in fields {
+        let Some(field) = message.field(name) else { continue };
+        field.each_value(value, |value| match (field.message(), field.value, &*value) {
+            (Some(inner), ..) => tidy(inner, value, sets_defaults),
+            (_, Type::Quantity, Json::String(text)) => *value = quantity::canonical(text).into(),
+            (_, Type::Quantity, Json::Number(number)) => *value = quantity::canonical(&number.to_string()).into(),
+            // As in Kubernetes, a key without a value has the empty value.
+            (_, Type::String, Json::Null) => *value = "".into(),
+            _ => {}
+        });
+    }
+}
+
+fn is_unset(field: &Field, value: &Json) -> bool {
+    match (field.shape, field.value, value) {
+        (.., Json::Null) => true,
+        (Shape::List, _, Json::Array(list)) => list.is_empty(),
+        (Shape::Map, _, Json::Object(map)) => map.is_empty(),
+        (Shape::One, ..) if field.facts.keeps_zero => false,
+        (Shape::One, Type::String | Type::Bytes, _) => value == "",
+        (Shape::One, Type::Int32 | Type::Int64, _) => value == 0,
+        (Shape::One, Type::Bool, _) => value == false,
+        _ => false,
+    }
+}
+
+/// Sets the defaults that depend on other fields. The fixed defaults of the message are not set yet.
+fn computed(message: &str, fields: &mut Fields) {
+    let get = |name: &str| fields.get(name).unwrap_or(&Json::Null);
+    let defaults = match message {
+        "Container" | "EphemeralContainer" => json!({"imagePullPolicy": pull_policy(text(get("image")))}),
+        "ImageVolumeSource" => json!({"pullPolicy": pull_policy(text(get("reference")))}),
+        "Volume" if fields.keys().all(|name| name == "name") => json!({"emptyDir": {}}),
+        "PodSpec" => {
+            let account = fields.get("serviceAccountName").or(fields.get("serviceAccount")).cloned();
+            fields.extend(account.clone().map(|account| ("serviceAccount".to_owned(), account)));
+            json!({"serviceAccountName": account})
+        }
+        "DeploymentStrategy" | "DaemonSetUpdateStrategy" if matches!(text(get("type")), "" | "RollingUpdate") => {
+            json!({"rollingUpdate": {}})
+        }
+        "StatefulSetUpdateStrategy" if get("type").is_null() => json!({"rollingUpdate": {}}),
+        "Job" | "ReplicationController" => return workload(message, fields),
+        "ServiceSpec" => service(fields),
+        "ServicePort" if get("targetPort").is_null() || get("targetPort") == 0 => {
+            fields.insert("targetPort".into(), get("port").as_i64().unwrap_or(0).into());
+            return;
+        }
+        "NetworkPolicySpec" if get("egress").is_null() => json!({"policyTypes": ["Ingress"]}),
+        "NetworkPolicySpec" => json!({"policyTypes": ["Ingress", "Egress"]}),
+        "HorizontalPodAutoscalerSpec" => {
+            let target = json!({"type": "Utilization", "averageUtilization": 80});
+            json!({"metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": target}}]})
+        }
+        "HorizontalPodAutoscalerBehavior" => return behavior(fields),
+        "CustomResourceConversion" => json!({"strategy": "None"}),
+        "CustomResourceDefinitionNames" if !text(get("kind")).is_empty() => {
+            let kind = text(get("kind"));
+            json!({"singular": kind.to_ascii_lowercase(), "listKind": format!("{kind}List")})
+        }
+        _ => return,
+    };
+    add_missing(fields, defaults);
+}
+
+/// Adds each field of `defaults` that is not null and that `fields` lacks.
+fn add_missing(fields: &mut Fields, defaults: Json) {
+    let Json::Object(defaults) = defaults else { return };
+    for (name, value) in defaults.into_iter().filter(|(_, value)| !value.is_null()) {
+        let field = fields.entry(name).or_insert(Json::Null);
+        if field.is_null() {
+            *field = value;
+        }
+    }
+}
+
+/// The object in a field, which is created if it is absent; `None` if the field has another type.
+fn below<'a>(fields: &'a mut Fields, name: &str) -> Option<&'a mut Fields> {
+    fields.entry(name).or_insert_with(|| json!({})).as_object_mut()
+}
+
+/// The defaults of a Job or a ReplicationController. The template of Jobs in a CronJob has none of them.
+fn workload(kind: &str, fields: &mut Fields) {
+    let Some(spec) = below(fields, "spec") else { return };
+    let labels = spec.get("template").map(|template| template["metadata"]["labels"].clone());
+    let has = |name: &str| spec.get(name).is_some_and(|value| !value.is_null());
+    let defaults = match kind {
+        "Job" => json!({
+            "completions": (!has("parallelism")).then_some(1),
+            "parallelism": 1,
+            "backoffLimit": if has("backoffLimitPerIndex") { i32::MAX } else { 6 },
+            "completionMode": "NonIndexed",
+            "suspend": false,
+            "manualSelector": false,
+            "podReplacementPolicy": if has("podFailurePolicy") { "Failed" } else { "TerminatingOrFailed" },
+        }),
+        _ => json!({"selector": labels}),
+    };
+    add_missing(spec, defaults);
+    below(fields, "metadata").into_iter().for_each(|meta| add_missing(meta, json!({"labels": labels})));
+}
+
+fn service(spec: &Fields) -> Json {
+    let get = |name: &str| spec.get(name).unwrap_or(&Json::Null);
+    let kind = text(get("type"));
+    if kind == "ExternalName" {
+        return Json::Null;
+    }
+    let is_external = matches!(kind, "NodePort" | "LoadBalancer") || !elements(get("externalIPs")).is_empty();
+    json!({
+        "internalTrafficPolicy": "Cluster",
+        "ipFamilies": ["IPv4"],
+        "ipFamilyPolicy": "SingleStack",
+        "clusterIPs": spec.get("clusterIP").map(|address| [address]),
+        "externalTrafficPolicy": is_external.then_some("Cluster"),
+        "allocateLoadBalancerNodePorts": (kind == "LoadBalancer").then_some(true),
+        "sessionAffinityConfig": (get("sessionAffinity") == "ClientIP").then(|| json!({"clientIP": {"timeoutSeconds": 10_800}})),
+    })
+}
+
+/// The speeds at which an autoscaler adds and removes pods.
+fn behavior(fields: &mut Fields) {
+    let policy = |kind: &str, value: u32| json!({"type": kind, "value": value, "periodSeconds": 15});
+    let up = json!({"stabilizationWindowSeconds": 0, "policies": [policy("Pods", 4), policy("Percent", 100)]});
+    for (name, defaults) in [("scaleUp", up), ("scaleDown", json!({"policies": [policy("Percent", 100)]}))] {
+        if let Some(rules) = below(fields, name) {
+            add_missing(rules, defaults);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zeros_stay_only_where_they_have_a_meaning() {
+        let container =
+            json!({"name": "a", "image": "b:1", "tty": false, "args": [], "resources": {"limits": {"cpu": 0.5}}});
+        let spec = json!({"replicas": 0, "paused": false, "template": {"spec": {"containers": [container]}}});
+        let mut document =
+            Document::from_json(json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": spec})).expect("JSON");
+        apply(&mut document);
+        let (once, spec) = (document.clone(), document.to_json()["spec"].take());
+        assert_eq!((&spec["replicas"], spec.get("paused")), (&json!(0), None));
+        assert_eq!(spec["strategy"]["rollingUpdate"]["maxSurge"], "25%");
+        let container = json!({
+            "name": "a", "image": "b:1", "imagePullPolicy": "IfNotPresent", "resources": {"limits": {"cpu": "500m"}},
+            "terminationMessagePath": "/dev/termination-log", "terminationMessagePolicy": "File",
+        });
+        assert_eq!(spec["template"]["spec"]["containers"][0], container);
+        apply(&mut document);
+        assert_eq!(document, once);
+    }
+}

@@ -1,0 +1,202 @@
+//! Describes kinds in OpenAPI 3. `kubectl explain` prints these descriptions, and `kubectl apply` learns from them how
+//! lists are merged, and that the server checks the fields. [`old`] has the same for kubectl before 1.27.
+
+pub mod old;
+
+use minipod_proto::Kind;
+use serde_json::{Map, Value as Json, json};
+
+use crate::table::{Field, Message, OBJECT_META, Shape, Type, descriptions};
+
+/// A kind that a document describes.
+pub struct Described<'a> {
+    /// The API group and its version.
+    pub api_version: &'a str,
+    /// The name of the kind.
+    pub kind: &'a str,
+    /// The name in URLs.
+    pub plural: &'a str,
+    /// Whether its objects belong to a namespace.
+    pub is_namespaced: bool,
+    /// The schema of a custom resource; `None` for one of Kubernetes' kinds.
+    pub schema: Option<Json>,
+}
+
+impl From<Kind> for Described<'_> {
+    fn from(kind: Kind) -> Self {
+        let (api_version, is_namespaced) = (kind.api_version(), kind.namespaced());
+        Described { api_version, kind: kind.name(), plural: kind.plural(), is_namespaced, schema: None }
+    }
+}
+
+/// The path below which the resources of an API group and version are, such as `/apis/apps/v1`.
+#[must_use]
+pub fn prefix(api_version: &str) -> String {
+    format!("/{}/{api_version}", if api_version.contains('/') { "apis" } else { "api" })
+}
+
+/// The document for these kinds.
+pub fn document<'a>(kinds: impl IntoIterator<Item = Described<'a>>) -> Json {
+    let (mut schemas, mut paths) = (Schemas { by_name: Map::new(), texts: descriptions() }, Map::new());
+    for Described { api_version, kind, plural, is_namespaced, schema } in kinds {
+        let (group, version) = api_version.rsplit_once('/').unwrap_or(("", api_version));
+        let is_custom = schema.is_some();
+        let name = match (schema, Message::of_kind(api_version, kind)) {
+            (Some(schema), _) => schemas.add_custom((group, version, kind), schema),
+            (None, Some(message)) => schemas.add(message),
+            (None, None) => continue,
+        };
+        let names = json!({"group": group, "version": version, "kind": kind});
+        let schema = &mut schemas.by_name[&name];
+        schema["x-kubernetes-group-version-kind"] = json!([names]);
+        schema["properties"]["apiVersion"] = json!({"type": "string", "description": "The API group and its version."});
+        schema["properties"]["kind"] = json!({"type": "string", "description": "The kind of the object."});
+        let namespace = if is_namespaced { "/namespaces/{namespace}" } else { "" };
+        let all = format!("{}{namespace}/{plural}", prefix(api_version));
+        let operation = |action| operation(action, &names, &reference(&name), is_custom);
+        let one = json!({"get": operation("get"), "put": operation("put"), "patch": operation("patch")});
+        paths.extend([(format!("{all}/{{name}}"), one), (all, json!({"post": operation("post")}))]);
+    }
+    json!({
+        "openapi": "3.0.0",
+        "info": {"title": "Kubernetes", "version": "v1.33.0", "license": {"name": "Apache-2.0"}},
+        "paths": paths,
+        "components": {"schemas": schemas.by_name},
+    })
+}
+
+fn reference(name: &str) -> Json {
+    json!({"$ref": format!("#/components/schemas/{name}")})
+}
+
+fn operation(action: &str, names: &Json, schema: &Json, is_custom: bool) -> Json {
+    let mut operation = json!({
+        "x-kubernetes-action": action,
+        "x-kubernetes-group-version-kind": names,
+        "responses": {"200": {"description": "OK", "content": {"application/json": {"schema": schema}}}},
+    });
+    let content = match action {
+        "get" => return operation,
+        "patch" => {
+            let strategic = (!is_custom).then_some("strategic-merge-patch+json");
+            let kinds = ["apply-patch+yaml", "json-patch+json", "merge-patch+json"].into_iter().chain(strategic);
+            kinds.map(|kind| (format!("application/{kind}"), json!({}))).collect()
+        }
+        _ => json!({"*/*": {"schema": schema}}),
+    };
+    let parameter = |name| json!({"name": name, "in": "query", "schema": {"type": "string"}});
+    operation["parameters"] = ["dryRun", "fieldManager", "fieldValidation"].map(parameter).into();
+    operation["requestBody"] = json!({"content": content, "required": true});
+    operation
+}
+
+struct Schemas {
+    by_name: Map<String, Json>,
+    texts: Vec<&'static str>,
+}
+
+impl Schemas {
+    /// Adds the schema of a message, and those that it needs. Returns its name.
+    fn add(&mut self, message: &'static Message) -> String {
+        let name = format!("io.k8s.{}", message.name.replace('_', "-"));
+        if !self.by_name.contains_key(&name) {
+            let properties: Json = message.members.iter().map(|field| (field.name, self.of(field))).collect();
+            let mut schema =
+                json!({"type": "object", "description": self.text(message.line), "properties": properties});
+            let required: Vec<&str> =
+                message.members.iter().filter(|field| field.facts.is_required).map(|field| field.name).collect();
+            if !required.is_empty() {
+                schema["required"] = required.into();
+            }
+            self.by_name.insert(name.clone(), schema);
+        }
+        name
+    }
+
+    /// Adds the schema of a custom resource. Returns its name.
+    fn add_custom(&mut self, (group, version, kind): (&str, &str, &str), mut schema: Json) -> String {
+        let name = group.rsplit('.').chain([version, kind]).collect::<Vec<_>>().join(".");
+        if !schema["properties"].is_object() {
+            schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": {}});
+        }
+        let metadata = Message::named(OBJECT_META).map(|message| reference(&self.add(message)));
+        schema["properties"]["metadata"] = json!({"allOf": Vec::from_iter(metadata)});
+        self.by_name.insert(name.clone(), schema);
+        name
+    }
+
+    fn text(&self, line: usize) -> String {
+        self.texts.get(line).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    }
+
+    fn of(&mut self, field: &Field) -> Json {
+        let value = match field.value {
+            Type::String if field.facts.allowed.is_empty() => json!({"type": "string"}),
+            Type::String => json!({"type": "string", "enum": field.facts.allowed.split(',').collect::<Json>()}),
+            Type::Double => json!({"type": "number"}),
+            Type::Bytes => json!({"type": "string", "format": "byte"}),
+            Type::Bool => json!({"type": "boolean"}),
+            Type::Int32 => json!({"type": "integer", "format": "int32"}),
+            Type::Int64 => json!({"type": "integer", "format": "int64"}),
+            Type::Time | Type::MicroTime => json!({"type": "string", "format": "date-time"}),
+            Type::Quantity => self.either("apimachinery.pkg.api.resource.Quantity", "number"),
+            Type::IntOrString => self.either("apimachinery.pkg.util.intstr.IntOrString", "integer"),
+            Type::Json => json!({"type": "object"}),
+            Type::Strings => json!({"type": "array", "items": {"type": "string"}}),
+            // With `allOf`, a description may stand beside the reference.
+            Type::Message(_) => match field.message() {
+                Some(message) => json!({"allOf": [reference(&self.add(message))]}),
+                None => json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true}),
+            },
+        };
+        let mut schema = match field.shape {
+            Shape::One => value,
+            Shape::List => json!({"type": "array", "items": value}),
+            Shape::Map => json!({"type": "object", "additionalProperties": value}),
+        };
+        schema["description"] = self.text(field.line).into();
+        let markers = [
+            ("patch-strategy", field.patch_strategy),
+            ("patch-merge-key", field.merge_key),
+            ("list-type", field.list_type),
+        ];
+        for (marker, value) in markers.into_iter().filter(|(_, value)| !value.is_empty()) {
+            schema[format!("x-kubernetes-{marker}")] = value.into();
+        }
+        if !field.list_keys.is_empty() {
+            schema["x-kubernetes-list-map-keys"] = field.list_keys.split(',').collect();
+        }
+        schema
+    }
+
+    /// Adds the schema of a value that is a string or a number. Returns the reference to it.
+    fn either(&mut self, message: &str, number: &str) -> Json {
+        let name = format!("io.k8s.{message}");
+        let description = Message::named(message).map(|message| self.text(message.line));
+        let schema = json!({"description": description, "oneOf": [{"type": "string"}, {"type": number}]});
+        self.by_name.insert(name.clone(), schema);
+        json!({"allOf": [reference(&name)]})
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_document_has_all_that_it_refers_to() {
+        let document = document(Kind::ALL.map(Described::from));
+        let (text, schemas) = (document.to_string(), &document["components"]["schemas"]);
+        for after in text.split("#/components/schemas/").skip(1) {
+            assert!(schemas[after.split('"').next().expect("a name")].is_object(), "{after:.80}");
+        }
+        let ports = &schemas["io.k8s.api.core.v1.EphemeralContainer"]["properties"]["ports"];
+        assert_eq!(ports["x-kubernetes-patch-merge-key"], "containerPort");
+        assert_eq!(ports["x-kubernetes-list-map-keys"], json!(["containerPort", "protocol"]));
+        assert!(ports["description"].as_str().is_some_and(|text| !text.is_empty() && !text.contains('+')), "{ports}");
+        assert_eq!(
+            document["paths"]["/api/v1/nodes/{name}"]["patch"]["x-kubernetes-group-version-kind"]["kind"],
+            "Node"
+        );
+    }
+}

@@ -1,0 +1,117 @@
+//! Turns a document of OpenAPI 3 into one of OpenAPI 2, which kubectl before 1.27 needs for `explain`, `diff` and
+//! `--dry-run=server`. kubectl reads it only as protobuf. The field numbers are those of gnostic's `OpenAPIv2.proto`.
+
+use serde_json::{Map, Value as Json, json};
+
+use crate::{elements, text};
+
+/// The document in OpenAPI 2.
+#[must_use]
+pub fn document(new: &Json) -> Json {
+    let path = |item: &Json| {
+        let parameter = |one: &Json| json!({"name": one["name"], "in": "query", "type": "string"});
+        let operation = |new: &Json| {
+            json!({
+                "parameters": elements(&new["parameters"]).iter().map(parameter).collect::<Json>(),
+                "responses": {"200": {"description": "OK"}},
+                "x-kubernetes-group-version-kind": new["x-kubernetes-group-version-kind"],
+            })
+        };
+        map_values(item, operation)
+    };
+    json!({
+        "swagger": "2.0",
+        "info": new["info"],
+        "paths": map_values(&new["paths"], path),
+        "definitions": map_values(&new["components"]["schemas"], schema),
+    })
+}
+
+fn members(json: &Json) -> impl Iterator<Item = (&String, &Json)> {
+    json.as_object().into_iter().flatten()
+}
+
+fn map_values(json: &Json, change: impl Fn(&Json) -> Json) -> Json {
+    members(json).map(|(name, value)| (name, change(value))).collect()
+}
+
+fn schema(new: &Json) -> Json {
+    let member = |(name, value): (&String, &Json)| match name.as_str() {
+        "allOf" => ("$ref".into(), text(&value[0]["$ref"]).replace("components/schemas", "definitions").into()),
+        // Old clients take any plain value for a string.
+        "oneOf" => ("type".into(), "string".into()),
+        "properties" => (name.clone(), map_values(value, schema)),
+        "items" | "additionalProperties" => (name.clone(), schema(value)),
+        _ => (name.clone(), value.clone()),
+    };
+    members(new).map(member).collect::<Map<_, _>>().into()
+}
+
+/// Encodes a result of [`document`].
+#[must_use]
+pub fn to_protobuf(document: &Json) -> Vec<u8> {
+    let parameter = |one: &Json| {
+        let query = [string(2, &one["in"]), string(4, &one["name"]), string(6, &one["type"])].concat();
+        field(8, &field(1, &field(2, &field(3, &query))))
+    };
+    let path = |item: &Json| {
+        let operations = [("get", 2), ("put", 3), ("post", 4), ("patch", 8)].into_iter();
+        let operations =
+            operations.filter_map(|(method, number)| Some((item.get(method)?, number))).flat_map(|(one, number)| {
+                field(
+                    number,
+                    &elements(&one["parameters"])
+                        .iter()
+                        .flat_map(parameter)
+                        .chain(extensions(13, one))
+                        .collect::<Vec<_>>(),
+                )
+            });
+        operations.collect()
+    };
+    let info = [string(1, &document["info"]["title"]), string(2, &document["info"]["version"])].concat();
+    let (paths, definitions) = (named(2, &document["paths"], path), named(1, &document["definitions"], encode_schema));
+    [string(1, &document["swagger"]), field(2, &info), field(8, &paths), field(9, &definitions)].concat()
+}
+
+fn encode_schema(schema: &Json) -> Vec<u8> {
+    let member = |(name, value): (&String, &Json)| match name.as_str() {
+        "$ref" => string(1, value),
+        "format" => string(2, value),
+        "description" => string(4, value),
+        "required" => elements(value).iter().flat_map(|name| string(19, name)).collect(),
+        "additionalProperties" => field(21, &field(1, &encode_schema(value))),
+        "type" => field(22, &string(1, value)),
+        "items" => field(23, &field(1, &encode_schema(value))),
+        "properties" => field(25, &named(1, value, encode_schema)),
+        _ => Vec::new(),
+    };
+    members(schema).flat_map(member).chain(extensions(31, schema)).collect()
+}
+
+/// The members whose names begin with `x-`. Each value is the text of its YAML, and JSON is YAML.
+fn extensions(number: u32, object: &Json) -> Vec<u8> {
+    let own: Json =
+        members(object).filter(|(name, _)| name.starts_with("x-")).map(|(name, value)| (name, value.clone())).collect();
+    named(number, &own, |value| field(2, value.to_string().as_bytes()))
+}
+
+/// A map, as a repeated field of messages with a name and a value.
+fn named(number: u32, map: &Json, encode: impl Fn(&Json) -> Vec<u8>) -> Vec<u8> {
+    let pair = |(name, value): (&String, &Json)| {
+        field(number, &[field(1, name.as_bytes()), field(2, &encode(value))].concat())
+    };
+    members(map).map(pair).collect::<Vec<_>>().concat()
+}
+
+fn string(number: u32, value: &Json) -> Vec<u8> {
+    field(number, text(value).as_bytes())
+}
+
+fn field(number: u32, content: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(content.len() + 6);
+    prost::encoding::encode_key(number, prost::encoding::WireType::LengthDelimited, &mut bytes);
+    prost::encoding::encode_varint(content.len() as u64, &mut bytes);
+    bytes.extend_from_slice(content);
+    bytes
+}

@@ -1,0 +1,77 @@
+//! Merges an applied object into the stored one, and removes what its client no longer applies.
+
+use std::collections::{HashMap, HashSet};
+
+use serde_json::Value as Json;
+
+use super::set::{Part, Set, parts};
+use crate::Schema;
+
+/// The stored value with all that the applied one sets.
+pub fn merge(schema: Schema, stored: &Json, applied: &Json) -> Json {
+    match (stored, applied, parts(schema, stored), parts(schema, applied)) {
+        // A template leaves null where it has nothing to say about a map or a list.
+        (_, Json::Null, Some(parts), _) if !parts.is_empty() => stored.clone(),
+        (Json::Object(old), Json::Object(new), Some(_), Some(_)) => {
+            let mut merged = old.clone();
+            for (name, value) in new {
+                merged.insert(name.clone(), merge(schema.member(name).0, &stored[name], value));
+            }
+            merged.into()
+        }
+        (Json::Array(_), Json::Array(_), Some(stored), Some(applied)) => merge_lists(&stored, &applied),
+        _ => applied.clone(),
+    }
+}
+
+/// The applied elements keep their order. Each other element stays before the applied one that it preceded.
+fn merge_lists(stored: &[Part], applied: &[Part]) -> Json {
+    let positions: HashMap<&str, usize> =
+        stored.iter().enumerate().rev().map(|(at, part)| (part.step.as_str(), at)).collect();
+    let is_applied: HashSet<&str> = applied.iter().map(|part| part.step.as_str()).collect();
+    let (mut merged, mut taken) = (Vec::new(), 0);
+    // A group has new elements, and ends with one that is stored too. Only the last group may lack that end.
+    for group in applied.split_inclusive(|part| positions.contains_key(part.step.as_str())).chain([&[][..]]) {
+        let position = group.last().and_then(|part| positions.get(part.step.as_str())).copied();
+        let end = position.filter(|position| *position >= taken).unwrap_or(stored.len());
+        let others = stored[taken..end].iter().filter(|part| !is_applied.contains(part.step.as_str()));
+        merged.extend(others.map(|part| part.value.clone()));
+        taken = end;
+        merged.extend(group.iter().map(|part| match positions.get(part.step.as_str()) {
+            Some(position) => merge(part.schema, stored[*position].value, part.value),
+            None => part.value.clone(),
+        }));
+    }
+    merged.into()
+}
+
+/// Removes the fields that are in `before`, the client's last set, unless they are in `owned`, the present set of all
+/// clients. A field with a name in the schema counts as part of a set that has anything below it.
+pub fn prune(schema: Schema, value: &mut Json, before: &Set, owned: Option<&Set>) {
+    let Some(parts) = parts(schema, value) else { return };
+    let parts: Vec<_> = parts.into_iter().map(|part| (part.step, part.schema, part.is_named)).collect();
+    let mut parts = parts.into_iter();
+    let mut stays = |value: &mut Json| {
+        let Some((step, schema, is_named)) = parts.next() else { return true };
+        let Some(before) = before.children.get(&step) else { return true };
+        let owned = owned.and_then(|owned| owned.children.get(&step));
+        let has_it = |set: &Set| set.is_member || is_named;
+        prune(schema, value, before, owned);
+        !has_it(before) || owned.is_some_and(has_it)
+    };
+    match value {
+        Json::Object(members) => members.retain(|_, value| stays(value)),
+        Json::Array(list) => list.retain_mut(stays),
+        _ => {}
+    }
+}
+
+/// The path of an element that its list has twice.
+pub fn duplicate(schema: Schema, value: &Json) -> Option<String> {
+    let mut seen = HashSet::new();
+    parts(schema, value)?.into_iter().find_map(|Part { step, schema, value, .. }| {
+        let below = if seen.insert(step.clone()) { duplicate(schema, value)? } else { String::new() };
+        let here = Set { is_member: false, children: [(step, Set { is_member: true, ..Set::default() })].into() };
+        Some(here.paths("").concat() + &below)
+    })
+}

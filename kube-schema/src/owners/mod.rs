@@ -1,0 +1,215 @@
+//! Server-side apply, and the record of who owns which field of an object (`metadata.managedFields`).
+//!
+//! A client names itself as a *manager*. With an update it takes over the fields that it changes. With an *apply* it
+//! sends all fields that it cares about. The server merges them into the object, and removes the fields that the
+//! manager has applied before and that nobody owns any more. An apply that would change a field of another manager
+//! fails with a *conflict*, unless it is forced.
+
+mod merge;
+mod set;
+#[cfg(test)]
+mod tests;
+
+use serde_json::{Value as Json, json};
+
+use self::set::Set;
+use crate::{Schema, text};
+
+/// The owner of the fields that an object had before anybody applied it, if it had no record of owners.
+const BEFORE_FIRST_APPLY: &str = "before-first-apply";
+/// Maximum number of managers that have updated an object. Older ones are joined under the name [`ANCIENT`].
+const MAX_UPDATERS: usize = 10;
+const ANCIENT: &str = "ancient-changes";
+/// The annotation in which `kubectl apply` without `--server-side` keeps the last manifest.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// A client that writes an object.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Writer {
+    /// The name that the client gives itself.
+    pub manager: String,
+    /// The version of the kind that it uses.
+    pub api_version: String,
+    /// The part of the object that it writes, such as `status`; empty for the object itself.
+    pub subresource: String,
+    /// The time of the write.
+    pub time: String,
+}
+
+/// The owners of an object's fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Owners(Vec<Owner>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Owner {
+    writer: Writer,
+    has_applied: bool,
+    fields: Set,
+}
+
+/// A field that an apply would change, and that another manager owns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Conflict {
+    /// The other manager, in Kubernetes' words.
+    pub owner: String,
+    /// The path of the field.
+    pub field: String,
+}
+
+/// The reason why an apply fails.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refusal {
+    /// Other managers own fields that it would change.
+    Conflicts(Vec<Conflict>),
+    /// A list has the element with this path twice.
+    Duplicate(String),
+}
+
+impl Owner {
+    fn is(&self, writer: &Writer, has_applied: bool) -> bool {
+        let own = &self.writer;
+        (self.has_applied, &own.manager, &own.subresource) == (has_applied, &writer.manager, &writer.subresource)
+            && (has_applied || own.api_version == writer.api_version)
+    }
+
+    fn name(&self) -> String {
+        let Writer { manager, api_version, subresource, .. } = &self.writer;
+        let part = if subresource.is_empty() { String::new() } else { format!(" with subresource {subresource:?}") };
+        if self.has_applied { format!("{manager:?}{part}") } else { format!("{manager:?}{part} using {api_version}") }
+    }
+}
+
+impl Owners {
+    /// Reads the text of `managedFields`; `None` if it is empty or broken. Entries without fields are left out.
+    #[must_use]
+    pub fn parse(json: &str) -> Option<Owners> {
+        let owner = |entry: &Json| {
+            let [manager, api_version, subresource, time] =
+                ["manager", "apiVersion", "subresource", "time"].map(|name| text(&entry[name]).to_owned());
+            let (has_applied, fields) =
+                (entry["operation"] == "Apply", Set::from_json(&entry["fieldsV1"]).without_identity());
+            Owner { writer: Writer { manager, api_version, subresource, time }, has_applied, fields }
+        };
+        let entries: Vec<Json> = serde_json::from_str(json).ok()?;
+        Some(Owners(entries.iter().map(owner).filter(|owner| !owner.fields.is_empty()).collect()))
+    }
+
+    /// The text of `managedFields`.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        let entry = |Owner { writer, has_applied, fields }: &Owner| {
+            let mut entry = json!({
+                "manager": writer.manager, "operation": if *has_applied { "Apply" } else { "Update" },
+                "apiVersion": writer.api_version, "time": writer.time, "fieldsType": "FieldsV1",
+                "fieldsV1": fields.to_json(), "subresource": writer.subresource,
+            });
+            entry.as_object_mut().into_iter().for_each(|entry| entry.retain(|_, value| value != ""));
+            entry
+        };
+        self.0.iter().map(entry).collect::<Json>().to_string()
+    }
+
+    /// Whether both records have the same owners with the same fields, whatever their times.
+    #[must_use]
+    pub fn is_like(&self, other: &Owners) -> bool {
+        let has = |owner: &Owner| {
+            other.0.iter().any(|one| one.is(&owner.writer, owner.has_applied) && one.fields == owner.fields)
+        };
+        self.0.len() == other.0.len() && self.0.iter().all(has)
+    }
+
+    /// Records an update, or a creation if `old` is an empty object.
+    pub fn update(&mut self, schema: Schema, old: &Json, new: &Json, writer: &Writer) {
+        let (changed, removed) = Set::of_change(schema, Some(old), Some(new));
+        let mut fields = changed.without_identity();
+        self.take_away(&removed);
+        if !fields.is_empty() {
+            self.take_away(&fields);
+            self.0.extract_if(.., |owner| owner.is(writer, false)).for_each(|owner| fields.add(&owner.fields));
+            self.0.push(Owner { writer: writer.clone(), has_applied: false, fields });
+        }
+        self.join_old_updaters();
+        self.sort();
+    }
+
+    /// Applies an object to the stored one, which is an empty object if there is none. Returns the result.
+    ///
+    /// # Errors
+    /// See [`Refusal`]. The record is of no use after an error.
+    pub fn apply(
+        &mut self,
+        schema: Schema,
+        stored: &Json,
+        applied: &Json,
+        writer: &Writer,
+        force: bool,
+    ) -> Result<Json, Refusal> {
+        if let Some(path) = merge::duplicate(schema, applied) {
+            return Err(Refusal::Duplicate(path));
+        }
+        if self.0.is_empty() {
+            self.update(schema, &json!({}), stored, &Writer { manager: BEFORE_FIRST_APPLY.into(), ..writer.clone() });
+        }
+        let before = self.0.extract_if(.., |owner| owner.is(writer, true)).last().map(|owner| owner.fields);
+        let fields = Set::of_applied(schema, applied);
+        let mut owned = fields.clone();
+        self.0.iter().for_each(|owner| owned.add(&owner.fields));
+        let mut merged = merge::merge(schema, stored, applied);
+        merge::prune(schema, &mut merged, &before.unwrap_or_default(), Some(&owned));
+        let (changed, removed) = Set::of_change(schema, Some(stored), Some(&merged));
+        let mut contested = if force { Set::default() } else { changed.clone() };
+        if writer.manager == "kubectl" {
+            contested.remove(&continue_client_side_apply(schema, stored, applied, &mut merged));
+        }
+        let conflicts = self.0.iter().flat_map(|owner| {
+            owner.fields.shared(&contested).paths("").into_iter().map(|field| Conflict { owner: owner.name(), field })
+        });
+        let conflicts: Vec<Conflict> = conflicts.collect();
+        if !conflicts.is_empty() {
+            return Err(Refusal::Conflicts(conflicts));
+        }
+        self.take_away(&changed);
+        self.take_away(&removed);
+        self.0.push(Owner { writer: writer.clone(), has_applied: true, fields: fields.without_identity() });
+        self.0.retain(|owner| !owner.fields.is_empty());
+        self.sort();
+        Ok(merged)
+    }
+
+    fn take_away(&mut self, fields: &Set) {
+        self.0.iter_mut().for_each(|owner| owner.fields.remove(fields));
+        self.0.retain(|owner| !owner.fields.is_empty());
+    }
+
+    /// Kubernetes' order: the appliers first, and then by time.
+    fn sort(&mut self) {
+        self.0.sort_by_cached_key(|Owner { writer, has_applied, .. }| {
+            (!has_applied, writer.time.clone(), writer.manager.clone())
+        });
+    }
+
+    fn join_old_updaters(&mut self) {
+        self.sort();
+        let first = self.0.partition_point(|owner| owner.has_applied);
+        while self.0.len() - first > MAX_UPDATERS {
+            let second = self.0.remove(first + 1);
+            self.0[first].fields.add(&second.fields);
+            self.0[first].writer.manager = ANCIENT.into();
+        }
+    }
+}
+
+/// Lets a user change from `kubectl apply` to `kubectl apply --server-side`. Returns the fields that are still as in
+/// the last manifest: they cause no conflicts. The annotation gets the new manifest, so that the user can change back.
+fn continue_client_side_apply(schema: Schema, stored: &Json, applied: &Json, merged: &mut Json) -> Set {
+    let Ok(last) = serde_json::from_str(text(&stored["metadata"]["annotations"][LAST_APPLIED])) else {
+        return Set::default();
+    };
+    let annotation = merged.pointer_mut("/metadata/annotations").and_then(|all| all.get_mut(LAST_APPLIED));
+    if let Some(annotation) = annotation.filter(|_| applied["metadata"]["annotations"][LAST_APPLIED].is_null()) {
+        *annotation = format!("{applied}\n").into();
+    }
+    let mut unchanged = Set::of_applied(schema, &last);
+    unchanged.remove(&Set::of_change(schema, Some(stored), Some(&last)).0);
+    unchanged
+}

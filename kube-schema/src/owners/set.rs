@@ -1,0 +1,179 @@
+//! Sets of fields, and the functions that compute them from objects.
+//!
+//! A *step* leads from a value to a part of it. Steps are written as in Kubernetes' `fieldsV1`: `f:NAME` for a member
+//! of an object, `k:{"name":"web"}` for an element of a list with keys, and `v:VALUE` for an element of a set.
+
+use std::collections::{BTreeMap, HashMap};
+
+use serde_json::{Map, Value as Json};
+
+use crate::schema::{Elements, Schema};
+
+/// A set of fields below one value, as a tree of steps.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Set {
+    /// Whether the value itself is in the set.
+    pub is_member: bool,
+    /// No set in here is empty.
+    pub children: BTreeMap<String, Set>,
+}
+
+/// A part of a value that can have an owner of its own.
+pub struct Part<'v, 's> {
+    pub step: String,
+    pub schema: Schema<'s>,
+    /// Whether the schema names this part. It does not name elements, nor the keys of a map.
+    pub is_named: bool,
+    pub value: &'v Json,
+}
+
+/// The parts of a value; `None` if it is owned as a whole.
+pub fn parts<'v, 's>(schema: Schema<'s>, value: &'v Json) -> Option<Vec<Part<'v, 's>>> {
+    match value {
+        Json::Object(members) if !schema.is_atomic() => {
+            let part = |(name, value): (&String, &'v Json)| {
+                let (schema, is_named) = schema.member(name);
+                Part { step: format!("f:{name}"), schema, is_named, value }
+            };
+            Some(members.iter().map(part).collect())
+        }
+        Json::Array(list) => {
+            let (identity, schema) = schema.elements();
+            let step = |element: &Json| match &identity {
+                Elements::Atomic => None,
+                Elements::ByValue => Some(format!("v:{element}")),
+                Elements::ByKeys(keys) => {
+                    let key = |name: &&str| {
+                        Some((name.to_string(), element.get(name).cloned().or_else(|| schema.default_of(name))?))
+                    };
+                    let mut keys: Map<String, Json> = keys.iter().filter_map(key).collect();
+                    keys.sort_keys();
+                    Some(format!("k:{}", Json::Object(keys)))
+                }
+            };
+            let parts = list.iter().map(|value| Some(Part { step: step(value)?, schema, is_named: false, value }));
+            parts.collect::<Option<_>>().filter(|_| !matches!(identity, Elements::Atomic))
+        }
+        _ => None,
+    }
+}
+
+impl Set {
+    fn member() -> Set {
+        Set { is_member: true, children: BTreeMap::new() }
+    }
+
+    /// The fields that a client owns by applying this value.
+    pub fn of_applied(schema: Schema, value: &Json) -> Set {
+        let Some(parts) = parts(schema, value) else { return Set::member() };
+        let mut set = Set { is_member: parts.is_empty() && value.is_object(), children: BTreeMap::new() };
+        for Part { step, schema, is_named, value } in parts {
+            let mut child = Set::of_applied(schema, value);
+            child.is_member |= !is_named;
+            set.insert(step, child);
+        }
+        set
+    }
+
+    /// The fields that are new or have another value, and those that are gone.
+    pub fn of_change(schema: Schema, old: Option<&Json>, new: Option<&Json>) -> (Set, Set) {
+        let (mut changed, mut removed) = (Set::default(), Set::default());
+        if old == new {
+            return (changed, removed);
+        }
+        let [old_parts, new_parts] = [old, new].map(|value| parts(schema, value?));
+        removed.is_member = new.is_none();
+        changed.is_member = new.is_some() && (old_parts.is_none() || new_parts.is_none());
+        let mut both: HashMap<String, (Schema, [Option<&Json>; 2])> = HashMap::new();
+        for (side, parts) in [old_parts, new_parts].into_iter().enumerate() {
+            for part in parts.into_iter().flatten() {
+                both.entry(part.step).or_insert((part.schema, [None; 2])).1[side] = Some(part.value);
+            }
+        }
+        for (step, (schema, [old, new])) in both {
+            let (changed_below, removed_below) = Set::of_change(schema, old, new);
+            changed.insert(step.clone(), changed_below);
+            removed.insert(step, removed_below);
+        }
+        (changed, removed)
+    }
+
+    fn insert(&mut self, step: String, child: Set) {
+        if !child.is_empty() {
+            self.children.insert(step, child);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        !self.is_member && self.children.is_empty()
+    }
+
+    pub fn add(&mut self, other: &Set) {
+        self.is_member |= other.is_member;
+        other.children.iter().for_each(|(step, child)| self.children.entry(step.clone()).or_default().add(child));
+    }
+
+    pub fn remove(&mut self, other: &Set) {
+        self.is_member &= !other.is_member;
+        self.children.retain(|step, child| {
+            other.children.get(step).into_iter().for_each(|other| child.remove(other));
+            !child.is_empty()
+        });
+    }
+
+    /// The fields that are in both sets.
+    pub fn shared(&self, other: &Set) -> Set {
+        let mut only_ours = self.clone();
+        only_ours.remove(other);
+        let mut shared = self.clone();
+        shared.remove(&only_ours);
+        shared
+    }
+
+    /// Removes the fields of a whole object that nobody can own, such as its name.
+    pub fn without_identity(mut self) -> Set {
+        const OWNED: [&str; 5] = ["f:annotations", "f:finalizers", "f:generateName", "f:labels", "f:ownerReferences"];
+        self.is_member = false;
+        self.children.retain(|step, child| {
+            if step == "f:metadata" {
+                child.is_member = false;
+                child.children.retain(|step, _| OWNED.contains(&step.as_str()));
+            }
+            !child.is_empty() && step != "f:apiVersion" && step != "f:kind"
+        });
+        self
+    }
+
+    /// The paths of the fields, such as `.spec.containers[name="web"].image`. Each begins with `above`.
+    pub fn paths(&self, above: &str) -> Vec<String> {
+        let below = self.children.iter().flat_map(|(step, child)| {
+            let shown = match step.split_at_checked(2).unwrap_or_default() {
+                ("f:", name) => format!(".{name}"),
+                ("v:", value) => format!("[={value}]"),
+                (_, keys) => {
+                    let keys: Map<String, Json> = serde_json::from_str(keys).unwrap_or_default();
+                    format!(
+                        "[{}]",
+                        keys.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",")
+                    )
+                }
+            };
+            child.paths(&format!("{above}{shown}"))
+        });
+        self.is_member.then(|| above.to_owned()).into_iter().chain(below).collect()
+    }
+
+    /// Reads `fieldsV1`. There, the key `.` says that a value with parts is in the set itself.
+    pub fn from_json(json: &Json) -> Set {
+        let steps = json.as_object().into_iter().flatten().filter(|(step, _)| *step != ".");
+        let children: BTreeMap<String, Set> =
+            steps.map(|(step, child)| (step.clone(), Set::from_json(child))).collect();
+        Set { is_member: children.is_empty() || json.get(".").is_some(), children }
+    }
+
+    /// Writes `fieldsV1`.
+    pub fn to_json(&self) -> Json {
+        let itself = (self.is_member && !self.children.is_empty()).then(|| (".", Map::new().into()));
+        itself.into_iter().chain(self.children.iter().map(|(step, child)| (step.as_str(), child.to_json()))).collect()
+    }
+}

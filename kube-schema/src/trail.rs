@@ -1,0 +1,76 @@
+//! Collects the problems that a walk through a JSON value finds, each with the path of its field.
+
+use std::fmt::{Display, Write as _};
+
+use minipod_proto::problem::{MAX_PROBLEMS, Problem};
+use serde_json::Value as Json;
+
+/// The present place of a walk, and the problems so far.
+#[derive(Default)]
+pub struct Trail {
+    path: String,
+    /// At most [`MAX_PROBLEMS`].
+    pub problems: Vec<Problem>,
+}
+
+impl Trail {
+    /// Runs `walk` at a field of the present object.
+    pub fn field<T>(&mut self, name: &str, walk: impl FnOnce(&mut Trail) -> T) -> T {
+        let dot = if self.path.is_empty() { "" } else { "." };
+        self.below(format_args!("{dot}{name:.100}"), walk)
+    }
+
+    /// Runs `walk` at an element of the present list.
+    pub fn element<T>(&mut self, index: usize, walk: impl FnOnce(&mut Trail) -> T) -> T {
+        self.below(format_args!("[{index}]"), walk)
+    }
+
+    fn below<T>(&mut self, step: impl Display, walk: impl FnOnce(&mut Trail) -> T) -> T {
+        let length = self.path.len();
+        // Writing to a string cannot fail.
+        let _ = write!(self.path, "{step}");
+        let result = walk(self);
+        self.path.truncate(length);
+        result
+    }
+
+    /// Whether the walk is in the status of the object.
+    #[must_use]
+    pub fn is_in_status(&self) -> bool {
+        self.path.starts_with("status.")
+    }
+
+    /// Records a problem of the present field.
+    pub fn problem(&mut self, message: impl Into<String>) {
+        if self.problems.len() < MAX_PROBLEMS {
+            self.problems.push(Problem::new(&self.path, message));
+        }
+    }
+
+    /// Records that the present field has a wrong value.
+    pub fn found(&mut self, value: &Json, wanted: impl Display) {
+        let shown = match value {
+            Json::Null => "nothing".to_owned(),
+            Json::Array(list) => format!("a list of {}", list.len()),
+            Json::Object(map) => format!("a map of {}", map.len()),
+            plain => format!("{:.60}", plain.to_string()),
+        };
+        self.problem(format!("found {shown}: want {wanted}"));
+    }
+
+    /// Records that a field below the present object has a wrong value, unless `is_right` is true.
+    pub fn expect(&mut self, is_right: bool, path: &str, value: &Json, wanted: impl Display) {
+        if !is_right {
+            self.field(path, |trail| trail.found(value, wanted));
+        }
+    }
+
+    /// Records that the present field is unknown. `known` are the fields that its object may have.
+    pub fn unknown<'a>(&mut self, name: &str, known: impl Iterator<Item = &'a str> + Clone) {
+        // The search for a similar name is slow, and a body may have many unknown fields.
+        if self.problems.len() < MAX_PROBLEMS {
+            let meant = minipod_proto::problem::near(name, known).map(|meant| format!(", did you mean {meant}?"));
+            self.problem(format!("unknown field{}", meant.unwrap_or_default()));
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! `api-resources`: lists the kinds of objects that the cluster has.
+
+use clap::Args;
+
+use crate::connection::Connection;
+use crate::console::print;
+use crate::error::CliError;
+use crate::resources::{self, Resource};
+use crate::view::table::Table;
+
+#[derive(Debug, Args)]
+pub struct ApiResourcesArgs {
+    /// Only the kinds of this API group; '' is the core group.
+    #[arg(long, value_name = "GROUP")]
+    pub api_group: Option<String>,
+    /// Only the kinds whose objects belong to a namespace, or only the others.
+    #[arg(long, value_name = "BOOL")]
+    pub namespaced: Option<bool>,
+    /// wide adds the verbs; name prints only the names.
+    #[arg(short, long, value_name = "FORMAT", value_parser = ["wide", "name"])]
+    pub output: Option<String>,
+    /// Leave out the header line.
+    #[arg(long)]
+    pub no_headers: bool,
+}
+
+/// Prints a row for each kind, in its preferred version.
+pub async fn run(connection: &Connection, options: &ApiResourcesArgs) -> Result<(), CliError> {
+    let group = |resource: &Resource| resource.api_version.split_once('/').map_or("", |(group, _)| group).to_owned();
+    let mut all = resources::discover(connection).await?;
+    all.retain(|one| one.is_preferred && options.namespaced.is_none_or(|wanted| wanted == one.is_namespaced));
+    all.retain(|one| options.api_group.as_ref().is_none_or(|wanted| *wanted == group(one)));
+    all.sort_by_cached_key(|one| (group(one), one.plural.clone()));
+    if options.output.as_deref() == Some("name") {
+        let name = |one: &Resource| format!("{}.{}", one.plural, group(one)).trim_end_matches('.').to_owned() + "\n";
+        return print(&all.iter().map(name).collect::<String>());
+    }
+    let width = if options.output.is_some() { 6 } else { 5 };
+    let mut table = Table::new(&["NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND", "VERBS"][..width]);
+    for Resource { api_version, plural, kind, short_names, is_namespaced, verbs, .. } in all {
+        table.row(
+            [plural, short_names.join(","), api_version, is_namespaced.to_string(), kind, verbs.join(",")]
+                .into_iter()
+                .take(width),
+        );
+    }
+    print(&table.render(!options.no_headers))
+}

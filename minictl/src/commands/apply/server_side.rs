@@ -1,0 +1,60 @@
+//! Server-side apply: sends the manifest as it is. The server merges it into the object, and records which client has
+//! set which field.
+
+use minipod_client::{ClientError, HttpRequest};
+use minipod_proto::v1::Object;
+use serde_json::Value;
+
+use super::ApplyArgs;
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::objects::{self, remove_field};
+use crate::resources::Catalog;
+
+/// Applies one object. Returns `created`, `configured` or `unchanged`.
+pub async fn apply(
+    connection: &Connection,
+    catalog: &mut Catalog,
+    object: &Object,
+    options: &ApplyArgs,
+) -> Result<&'static str, CliError> {
+    super::check_name(object)?;
+    let ((resource, namespace), name) = (catalog.place(connection, object).await?, &object.meta().name);
+    let before =
+        match resource.send(connection, "get", name, &HttpRequest::get(resource.path(&namespace, name, &[]))).await {
+            Err(error) if error.is_not_found() => None,
+            before => Some(before?),
+        };
+    let mut manifest = objects::json(object);
+    // An export from another cluster has the uid of that cluster.
+    remove_field(&mut manifest, &["metadata", "uid"]);
+    // Without --server-side, the manifest wins over other clients, as it does for all other kinds.
+    let force = if options.force_conflicts || !options.server_side { "true" } else { "" };
+    let parameters = [
+        ("fieldManager", options.field_manager.as_str()),
+        ("force", force),
+        ("dryRun", if options.dry_run { "All" } else { "" }),
+    ];
+    let (path, body) = (resource.path(&namespace, name, &parameters), manifest.to_string());
+    let request = HttpRequest { method: "PATCH", path, media_type: "application/apply-patch+yaml", body };
+    let after = resource.send(connection, "apply", name, &request).await.map_err(|error| match &error {
+        ClientError::Refused { message, .. } if message.starts_with("Apply failed") => CliError::usage(
+            error.to_string(),
+            "remove these fields from the manifest, or take them over with --force-conflicts",
+        ),
+        _ => error.into(),
+    })?;
+    Ok(match before.map(|before| users_part(before) == users_part(after)) {
+        None => "created",
+        Some(true) => "unchanged",
+        Some(false) => "configured",
+    })
+}
+
+/// An object without the fields that change while nobody applies it.
+fn users_part(mut object: Value) -> Value {
+    for path in [&["status"][..], &["metadata", "resourceVersion"], &["metadata", "managedFields"]] {
+        remove_field(&mut object, path);
+    }
+    object
+}

@@ -1,0 +1,45 @@
+//! `kubeconfig`: writes minictl's own login into a file for kubectl, helm and other tools.
+
+use std::fs::{OpenOptions, Permissions};
+use std::io::Write;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::PathBuf;
+
+use clap::Args;
+use minipod_client::Kubeconfig;
+
+use crate::connection::Connection;
+use crate::console::{print, print_stderr};
+use crate::error::CliError;
+
+#[derive(Debug, Args)]
+pub struct KubeconfigArgs {
+    /// The file to write, such as ~/.kube/config. Only you can read it [default: print it].
+    #[arg(value_name = "FILE")]
+    pub file: Option<PathBuf>,
+    /// Replace the file if it exists.
+    #[arg(long, requires = "file")]
+    pub force: bool,
+}
+
+/// Prints or writes the kubeconfig.
+pub fn run(connection: &Connection, options: &KubeconfigArgs) -> Result<(), CliError> {
+    let missing = || format!("minictl has no login for {}", connection.client.servers());
+    let login = connection
+        .login()
+        .ok_or_else(|| CliError::usage(missing(), "name the administrator's admin.conf with --kubeconfig"))?;
+    let text = Kubeconfig::of_login(&login).to_yaml();
+    let Some(path) = &options.file else { return print(&text) };
+    if path.exists() && !options.force {
+        return Err(CliError::usage(format!("{} exists already", path.display()), "name another file, or say --force"));
+    }
+    let write = || {
+        path.parent().into_iter().try_for_each(std::fs::create_dir_all)?;
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        file.set_permissions(Permissions::from_mode(0o600))?;
+        file.write_all(text.as_bytes())
+    };
+    write().map_err(CliError::file("write", path))?;
+    print_stderr!("use it with: export KUBECONFIG={}", path.display());
+    Ok(())
+}

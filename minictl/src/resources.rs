@@ -1,0 +1,184 @@
+//! The resources of Kubernetes' HTTP API: finds them by name, and sends requests for their objects. Commands need this
+//! for custom resources and for server-side apply.
+
+use minipod_client::{ClientError, HttpRequest, Operation};
+use minipod_kube_schema::{elements, openapi::prefix, text};
+use minipod_proto::{
+    Kind,
+    v1::{Document, Object},
+};
+use serde_json::Value as Json;
+
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::objects;
+use crate::targets::SelectArgs;
+
+const EVERYTHING: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+
+/// One version of a resource, such as `deployments` in `apps/v1`.
+#[derive(Debug, Clone, Default)]
+pub struct Resource {
+    pub api_version: String,
+    pub plural: String,
+    pub kind: String,
+    pub short_names: Vec<String>,
+    pub is_namespaced: bool,
+    pub verbs: Vec<String>,
+    /// Whether it is the first version of its group that has the resource.
+    pub is_preferred: bool,
+}
+
+/// Asks the server for all its resources.
+pub async fn discover(connection: &Connection) -> Result<Vec<Resource>, CliError> {
+    let mut all: Vec<Resource> = Vec::new();
+    for path in ["/api", "/apis"] {
+        let request = HttpRequest { media_type: EVERYTHING, ..HttpRequest::get(path) };
+        let groups = connection.client.http(Operation::new("list", "the kinds"), &request).await?;
+        for group in elements(&groups["items"]) {
+            let first = all.len();
+            for version in elements(&group["versions"]) {
+                let api_version = format!("{}/{}", text(&group["metadata"]["name"]), text(&version["version"]));
+                for one in elements(&version["resources"]) {
+                    let list = |name: &str| elements(&one[name]).iter().map(|word| text(word).to_owned()).collect();
+                    all.push(Resource {
+                        api_version: api_version.trim_start_matches('/').to_owned(),
+                        plural: text(&one["resource"]).to_owned(),
+                        kind: text(&one["responseKind"]["kind"]).to_owned(),
+                        short_names: list("shortNames"),
+                        is_namespaced: one["scope"] == "Namespaced",
+                        verbs: list("verbs"),
+                        is_preferred: all[first..].iter().all(|earlier| one["resource"] != earlier.plural),
+                    });
+                }
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Finds the resources of objects. It asks the server only for a custom kind that it does not know yet.
+#[derive(Default)]
+pub struct Catalog(Vec<Resource>);
+
+impl Catalog {
+    /// The resource of an object from a manifest, and the namespace of that object.
+    pub async fn place(&mut self, connection: &Connection, object: &Object) -> Result<(Resource, String), CliError> {
+        let own = object.meta().namespace.clone();
+        let (None, Some(Document { api_version, kind, .. })) = (object.kind_of(), object.as_document()) else {
+            return Ok((Resource::of(object.kind_of().unwrap_or(Kind::Custom)), own));
+        };
+        let find =
+            |all: &[Resource]| all.iter().find(|one| one.api_version == *api_version && one.kind == *kind).cloned();
+        if find(&self.0).is_none() {
+            self.0 = discover(connection).await?;
+        }
+        let missing = || format!("{}: the cluster has no kind {kind:?} in {api_version:?}", objects::name(object));
+        let resource =
+            find(&self.0).ok_or_else(|| CliError::usage(missing(), "apply its CustomResourceDefinition first"))?;
+        if resource.is_namespaced && connection.has_namespace_flag && !own.is_empty() && own != connection.namespace {
+            let message = format!(
+                "{} has the namespace {own:?}, but --namespace says {:?}",
+                objects::name(object),
+                connection.namespace
+            );
+            return Err(CliError::usage(message, "leave out one of them"));
+        }
+        Ok((resource, if own.is_empty() { connection.namespace.clone() } else { own }))
+    }
+}
+
+/// The custom resource that the words `KIND NAME…` or `KIND/NAME…` mean, and the names. `None` if the first word
+/// names one of Kubernetes' kinds, or no kind at all.
+pub async fn custom(connection: &Connection, words: &[String]) -> Option<(Resource, Vec<String>)> {
+    let (first, rest) = words.split_first()?;
+    let word = first.split('/').next().filter(|word| crate::targets::parse(&[(*word).to_owned()]).is_err())?;
+    let names = match first.contains('/') {
+        true => words
+            .iter()
+            .map(|one| Some(one.strip_prefix(word)?.strip_prefix('/')?.to_owned()))
+            .collect::<Option<_>>()?,
+        false => rest.to_vec(),
+    };
+    Some((discover(connection).await.ok()?.into_iter().find(|one| one.is_called(word))?, names))
+}
+
+impl Resource {
+    fn of(kind: Kind) -> Resource {
+        let [api_version, plural, name] = [kind.api_version(), kind.plural(), kind.name()].map(str::to_owned);
+        Resource { api_version, plural, kind: name, is_namespaced: kind.namespaced(), ..Resource::default() }
+    }
+
+    /// Whether a user means this resource by a word such as `widgets`, `Widget` or `widgets.example.com`.
+    pub fn is_called(&self, word: &str) -> bool {
+        let (name, group) = word.split_once('.').unwrap_or((word, ""));
+        let is_name =
+            [&self.plural, &self.kind].into_iter().chain(&self.short_names).any(|own| own.eq_ignore_ascii_case(name));
+        is_name && (group.is_empty() || self.api_version.split('/').next() == Some(group))
+    }
+
+    /// The path of an object, or without a name that of all objects. Empty parameters are left out.
+    pub fn path(&self, namespace: &str, name: &str, parameters: &[(&str, &str)]) -> String {
+        let escaped =
+            |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20");
+        let namespace = if self.is_namespaced && !namespace.is_empty() {
+            format!("/namespaces/{}", escaped(namespace))
+        } else {
+            String::new()
+        };
+        let given = parameters.iter().filter(|(_, value)| !value.is_empty());
+        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
+        format!("{}{namespace}/{}/{}?{query}", prefix(&self.api_version), self.plural, escaped(name))
+    }
+
+    /// Sends a request about the object with this name. `verb` is for the text of an error.
+    pub async fn send(
+        &self,
+        connection: &Connection,
+        verb: &'static str,
+        name: &str,
+        request: &HttpRequest,
+    ) -> Result<Json, ClientError> {
+        connection.client.http(Operation::new(verb, format!("{} {name}", self.kind).trim_end()), request).await
+    }
+
+    /// Gets the named objects, or without names the list of the selected ones, in the form of this media type.
+    pub async fn read(
+        &self,
+        connection: &Connection,
+        names: &[String],
+        select: &SelectArgs,
+        media_type: &'static str,
+    ) -> Result<Vec<Json>, ClientError> {
+        let selectors = [
+            ("labelSelector", select.selector.as_str()),
+            ("fieldSelector", &select.field_selector),
+            ("includeObject", "Object"),
+        ];
+        let (all, mut answers) = ([String::new()], Vec::new());
+        for name in if names.is_empty() { &all } else { names } {
+            let path = self.path(connection.scope(select.all_namespaces && name.is_empty()), name, &selectors);
+            answers
+                .push(self.send(connection, "get", name, &HttpRequest { media_type, ..HttpRequest::get(path) }).await?);
+        }
+        Ok(answers)
+    }
+
+    /// The named or the selected objects.
+    pub async fn objects(
+        &self,
+        connection: &Connection,
+        names: &[String],
+        select: &SelectArgs,
+    ) -> Result<Vec<Object>, CliError> {
+        let answers = self.read(connection, names, select, "application/json").await?;
+        if names.is_empty() { elements(&answers[0]["items"]) } else { &answers }.iter().map(object).collect()
+    }
+}
+
+/// The object in an answer, without `managedFields`.
+pub fn object(json: &Json) -> Result<Object, CliError> {
+    let mut json = json.clone();
+    objects::remove_field(&mut json, &["metadata", "managedFields"]);
+    Document::from_json(json).map(Object::from).map_err(objects::unreadable)
+}

@@ -1,0 +1,126 @@
+//! The benchmark `kubernetes-api`: sends the same HTTP requests to minipod's control plane and to that of Kubernetes.
+//! The nodes are only objects, so a pod is done when it is bound.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http_body_util::BodyExt;
+use minictl::local::Store;
+use minipod_tests::plane::{Plane, Port};
+use minipod_tests::rest::{JSON, Rest};
+use serde_json::{Value as Json, json};
+
+use super::{figure, millis};
+
+const NODES: usize = 5_000;
+const PODS: usize = 11_000;
+/// Number of requests that are on their way at the same time.
+const AT_ONCE: usize = 128;
+/// The time in which a control plane comes to rest after its start.
+const SETTLE: Duration = Duration::from_secs(15);
+/// Number of connections with watches, and of watches on each.
+const WATCHERS: (usize, usize) = (10, 100);
+const POD_PATH: &str = "/api/v1/namespaces/default/pods";
+
+/// Measures both control planes, one after the other.
+pub async fn run() -> Result<(), String> {
+    measure("", Plane::start(Store::Embedded, Port::Secure, Path::new("."))?).await?;
+    let (mut peer, _) = Plane::start_kubernetes(Path::new("."), &[]).await?;
+    peer.start_client("kube-scheduler")?;
+    peer.start_client("kube-controller-manager")?;
+    measure("peer_", peer).await
+}
+
+async fn measure(prefix: &str, mut plane: Plane) -> Result<(), String> {
+    let (rest, report) = (Rest::to(plane.admin())?, |key: &str, value| figure(&format!("{prefix}{key}"), value));
+    rest.until_ready().await;
+    tokio::time::sleep(SETTLE).await;
+    report("idle_mb", plane.resident_mb());
+    // The controllers would take nodes without agents for lost.
+    plane.end("kube-controller-manager");
+    create_all(&rest, "/api/v1/nodes", NODES, node).await?;
+
+    let servers_cpu =
+        || plane.cpu_seconds().iter().filter(|(name, _)| *name != "load").map(|(_, seconds)| seconds).sum::<f64>();
+    let (start, cpu_before) = (Instant::now(), servers_cpu());
+    let all_bound = tokio::time::timeout(Duration::from_secs(900), until_bound(&rest));
+    let (created, bound) = tokio::join!(create_all(&rest, POD_PATH, PODS, pod), all_bound);
+    created.and(bound.map_err(|_| "not all pods were bound within 15 minutes")?)?;
+    report("pods_s", PODS as f64 / start.elapsed().as_secs_f64());
+    report("cpu_us_per_pod", (servers_cpu() - cpu_before) * 1e6 / PODS as f64);
+    report("loaded_mb", plane.resident_mb());
+
+    let (start, mut kubectl) = (Instant::now(), Command::new(Plane::judge("kubectl")?));
+    kubectl
+        .args(["get", "pods", "-A", "--cache-dir=", "--kubeconfig"])
+        .arg(plane.admin_kubeconfig())
+        .stderr(Stdio::inherit());
+    let lines = kubectl
+        .output()
+        .map_err(|error| format!("start kubectl: {error}"))?
+        .stdout
+        .split(|byte| *byte == b'\n')
+        .count();
+    if lines <= PODS {
+        return Err(format!("kubectl has printed {lines} lines for {PODS} pods"));
+    }
+    report("kubectl_get_ms", millis(start.elapsed()));
+    report("watched_mb", with_watchers(&plane, &rest).await?);
+    Ok(())
+}
+
+fn node(number: usize) -> Json {
+    let room = json!({"cpu": "8", "memory": "32Gi", "pods": "110"});
+    let status = json!({"capacity": room, "allocatable": room, "conditions": [{"type": "Ready", "status": "True"}]});
+    json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": format!("node-{number}")}, "status": status})
+}
+
+fn pod(number: usize) -> Json {
+    let container = json!({"name": "app", "image": "minipod.local/busybox", "resources": {"requests": {"cpu": "100m", "memory": "64Mi"}}});
+    let metadata = json!({"name": format!("pod-{number}"), "labels": {"app": "load"}});
+    json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [container]}})
+}
+
+async fn create_all(rest: &Rest, path: &str, count: usize, object: fn(usize) -> Json) -> Result<(), String> {
+    let create = async |number| match rest.send("POST", path, JSON, object(number).to_string()).await? {
+        (201, _) => Ok(()),
+        other => Err(format!("POST {path}: {other:?}")),
+    };
+    stream::iter(0..count).map(create).buffer_unordered(AT_ONCE).try_collect().await
+}
+
+/// Follows the bound pods until there are all. A server may end the watch of a slow client, so it may begin anew.
+async fn until_bound(rest: &Rest) -> Result<(), String> {
+    loop {
+        let path = format!("{POD_PATH}?watch=1&fieldSelector=spec.nodeName!=");
+        let (mut events, mut seen) = (rest.open("GET", &path, JSON, String::new()).await?.into_body(), 0);
+        while let Some(Ok(frame)) = events.frame().await {
+            seen += frame.data_ref().map_or(0, |data| data.iter().filter(|byte| **byte == b'\n').count());
+            if seen >= PODS {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// The memory while many clients watch all pods and read nothing, and while pods are created.
+async fn with_watchers(plane: &Plane, rest: &Rest) -> Result<f64, String> {
+    let (_, list) = rest.send("GET", &format!("{POD_PATH}?limit=1"), JSON, String::new()).await?;
+    let list: Json = serde_json::from_slice(&list).map_err(|error| format!("the list of pods: {error}"))?;
+    let path = format!(
+        "{POD_PATH}?watch=1&resourceVersion={}",
+        list["metadata"]["resourceVersion"].as_str().unwrap_or_default()
+    );
+    let mut watches = Vec::new();
+    for _ in 0..WATCHERS.0 {
+        let connection = Rest::to(plane.admin())?;
+        for _ in 0..WATCHERS.1 {
+            watches.push(connection.open("GET", &path, JSON, String::new()).await?);
+        }
+    }
+    create_all(rest, POD_PATH, 200, |number| pod(PODS + number)).await?;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    Ok(plane.resident_mb())
+}

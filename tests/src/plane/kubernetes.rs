@@ -1,0 +1,87 @@
+//! Starts a real control plane of Kubernetes, with which the judges and a benchmark compare minipod.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use minictl::local::Logins;
+use minipod_client::Kubeconfig;
+use minipod_identity::{tls::Trust, user::MASTERS};
+
+use super::Plane;
+use crate::{port::free_port, rest::Rest, target::Target};
+
+/// Admission plugins that need controllers or node agents, which this control plane lacks.
+const WITHOUT_PLUGINS: &str = "ServiceAccount,TaintNodesByCondition,DefaultTolerationSeconds";
+
+impl Plane {
+    /// A token of the administrator at Kubernetes' API server.
+    pub const TOKEN: &str = "token-for-tests";
+
+    /// The path of one of the programs that `cargo xtask judge` installs.
+    ///
+    /// # Errors
+    /// When `MINIPOD_JUDGES` does not name their directory.
+    pub fn judge(program: &str) -> Result<PathBuf, String> {
+        let dir = std::env::var_os("MINIPOD_JUDGES").ok_or("MINIPOD_JUDGES is not set: use `cargo xtask judge`")?;
+        Ok(Path::new(&dir).join(program))
+    }
+
+    /// Starts etcd, and kube-apiserver with these further flags. Returns the address of etcd too.
+    ///
+    /// # Errors
+    /// When a process cannot be started.
+    pub async fn start_kubernetes(parent: &Path, flags: &[&str]) -> Result<(Plane, String), String> {
+        let (mut plane, port) = (Plane::empty(parent)?, free_port());
+        let etcd = plane.start_etcd()?;
+        plane.write_login(port).map_err(|error| format!("write the login: {error}"))?;
+        let mut arguments = vec![
+            format!("--etcd-servers=http://{etcd}"),
+            format!("--secure-port={port}"),
+            format!("--disable-admission-plugins={WITHOUT_PLUGINS}"),
+            plane.flag("cert-dir", "serving"),
+            plane.flag("client-ca-file", "certs/cluster/ca.pem"),
+            plane.flag("token-auth-file", "tokens"),
+            plane.flag("service-account-key-file", "certs/cluster/ca.pem"),
+            plane.flag("service-account-signing-key-file", "certs/cluster/ca-key.pem"),
+        ];
+        // The server refuses to announce a loopback address. Without the reconciler, nobody uses the announced one.
+        let fixed = "--bind-address=127.0.0.1 --advertise-address=192.0.2.1 --endpoint-reconciler-type=none \
+            --authorization-mode=RBAC --service-account-issuer=https://kubernetes.default.svc \
+            --service-cluster-ip-range=10.96.0.0/16 --enable-priority-and-fairness=false";
+        arguments.extend(fixed.split(' ').chain(flags.iter().copied()).map(str::to_owned));
+        plane.spawn("apiserver", &Plane::judge("kube-apiserver")?, &arguments)?;
+        plane.admin = Target::read(&plane.admin_kubeconfig())?;
+        Rest::to(&plane.admin)?.until_ready().await;
+        Ok((plane, etcd))
+    }
+
+    /// Writes a kubeconfig that trusts any server, because kube-apiserver makes its own certificate.
+    fn write_login(&self, port: u16) -> Result<(), Box<dyn std::error::Error>> {
+        let file = self.admin_kubeconfig();
+        Logins::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://127.0.0.1:{port}")])?
+            .write(&file, "admin", MASTERS)?;
+        let mut login = Kubeconfig::read(&file)?.login(None, &file)?;
+        login.trust = Trust::Everybody;
+        fs::write(&file, Kubeconfig::of_login(&login).to_yaml())?;
+        Ok(fs::write(self.dir.join("tokens"), format!("{},admin,1,{MASTERS}\n", Plane::TOKEN))?)
+    }
+
+    /// Starts kube-scheduler or kube-controller-manager, without a limit on its requests that would matter.
+    ///
+    /// # Errors
+    /// When the process cannot be started.
+    pub fn start_client(&mut self, program: &'static str) -> Result<(), String> {
+        let fixed = ["--leader-elect=false", "--secure-port=0", "--kube-api-qps=5000", "--kube-api-burst=5000"];
+        let arguments: Vec<String> =
+            fixed.map(str::to_owned).into_iter().chain([self.flag("kubeconfig", "admin.conf")]).collect();
+        self.spawn(program, &Plane::judge(program)?, &arguments)
+    }
+
+    /// Ends a process, if it runs.
+    pub fn end(&mut self, name: &str) {
+        for (_, mut child) in self.processes.extract_if(.., |(own, _)| *own == name) {
+            // This fails if the process has ended already.
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+    }
+}

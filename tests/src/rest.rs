@@ -1,0 +1,70 @@
+//! A plain client of Kubernetes' HTTP API, for minipod and for a real kube-apiserver alike.
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use tonic::{
+    body::Body,
+    codegen::{Service, http},
+    transport::Channel,
+};
+
+use crate::{target::Target, wait::until};
+
+/// The media type of JSON.
+pub const JSON: &str = "application/json";
+
+/// One connection of HTTP/2. Clones share it.
+#[derive(Clone)]
+pub struct Rest(Channel);
+
+impl Rest {
+    /// A connection with the login of `target`. It opens with the first request.
+    ///
+    /// # Errors
+    /// When the login cannot be used.
+    pub fn to(target: &Target) -> Result<Rest, String> {
+        target.channel(|endpoint| endpoint.tcp_nodelay(true)).map(Rest)
+    }
+
+    /// Sends a request, and returns the beginning of the answer. For `GET`, `media_type` is that of the wanted answer.
+    ///
+    /// # Errors
+    /// When the connection fails.
+    pub async fn open(
+        &self,
+        method: &str,
+        path: &str,
+        media_type: &str,
+        body: String,
+    ) -> Result<http::Response<Body>, String> {
+        let header = if method == "GET" { http::header::ACCEPT } else { http::header::CONTENT_TYPE };
+        let request =
+            http::Request::builder().method(method).uri(path).header(header, media_type).body(Body::new(body));
+        let (request, mut channel) = (request.map_err(|error| format!("{path}: {error}"))?, self.0.clone());
+        std::future::poll_fn(|context| channel.poll_ready(context)).await.map_err(|error| error.to_string())?;
+        channel.call(request).await.map_err(|error| format!("{method} {path}: {error:?}"))
+    }
+
+    /// As [`Rest::open`], and returns the HTTP code and the whole body.
+    ///
+    /// # Errors
+    /// When the connection fails.
+    pub async fn send(&self, method: &str, path: &str, media_type: &str, body: String) -> Result<(u16, Bytes), String> {
+        let (head, body) = self.open(method, path, media_type, body).await?.into_parts();
+        Ok((
+            head.status.as_u16(),
+            body.collect().await.map_err(|error| format!("{method} {path}: {error}"))?.to_bytes(),
+        ))
+    }
+
+    /// Waits until the server is ready, and has the namespace `default`.
+    pub async fn until_ready(&self) {
+        for path in ["/readyz", "/api/v1/namespaces/default"] {
+            let is_there = async || match self.send("GET", path, "*/*", String::new()).await? {
+                (200, _) => Ok(()),
+                other => Err(format!("{other:?}")),
+            };
+            until(path, is_there).await;
+        }
+    }
+}
