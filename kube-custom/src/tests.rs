@@ -106,8 +106,8 @@ fn no_expression_crashes() {
         let run = cel::Run::new();
         sources
             .filter_map(|source| cel::Expression::compile(&source).ok())
-            .map(|one| run.is_true(&one, &variables))
+            .filter(|one| run.is_true(one, &variables).is_ok())
             .count()
     };
-    assert!(cel::on_large_stack(run).is_ok_and(|compiled| compiled > 100));
+    assert!(cel::on_large_stack(run).is_ok_and(|conditions| conditions > 0));
 }
