@@ -8,7 +8,7 @@ use minipod_client::fake::Fake;
 use minipod_proto::Resource;
 use support::*;
 
-/// What bash offers at the end of a line. The words of the line are separated as bash does it.
+/// Returns the completions that bash offers at the end of a line. Splits the line into words as bash does.
 async fn offered(fake: &Fake, config: &std::path::Path, line: &str) -> String {
     let script = r#"source <("$0" completion bash); COMP_WORDS=(minictl "$@"); COMP_CWORD=$#
         _clap_complete_minictl minictl "${!#}"; echo "${COMPREPLY[@]}""#;

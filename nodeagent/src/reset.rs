@@ -1,4 +1,5 @@
-//! `--reset`: removes from the machine what an agent has made there. It needs no API server, and the agent must not run.
+//! `--reset` removes everything that an agent has made on the machine.
+//! It needs no API server. The agent must not run.
 
 use std::error::Error;
 use std::fs;

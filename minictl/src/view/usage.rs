@@ -18,7 +18,7 @@ pub enum Order {
     Memory,
 }
 
-/// What a line of the table stands for.
+/// Says whether a line of the table shows a node, a pod or a container.
 #[derive(Debug, Clone, Copy)]
 pub enum Layout {
     /// A machine.

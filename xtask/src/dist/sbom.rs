@@ -38,8 +38,8 @@ pub fn cyclone_dx(version: &str) -> Result<String, String> {
     ))
 }
 
-/// The component for a line of `cargo tree`, such as `bytes v1.0.0|MIT|`. `None` for minipod's own crates, which have no
-/// checksum in `lock`.
+/// Makes the component for a line of `cargo tree`, such as `bytes v1.0.0|MIT|`.
+/// Returns `None` for minipod's own crates, because they have no checksum in `lock`.
 fn of_crate(line: &str, lock: &str) -> Option<String> {
     let (package, rest) = line.split_once('|')?;
     let (name, version) = package.split_once(" v")?;

@@ -1,4 +1,5 @@
-//! The benchmark `up`: the time from an installed minipod to its first running pod, with the commands that a user types.
+//! The benchmark `up` measures the time from an installed minipod to its first running pod.
+//! It runs the commands that a user types.
 
 use std::process::Command;
 use std::time::Instant;
