@@ -54,7 +54,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let request = parse(arguments)?;
     setup::install(setup::BASE)?;
     setup::install(setup::CHAOS)?;
-    run::cargo(&["build", "--workspace", "--bins"])?;
+    crate::programs::build_binaries()?;
     images::build_base()?;
     let built = programs::build_some(&["--test", PROGRAM])?;
     let program = built.first().ok_or("the chaos tests are missing")?;

@@ -42,7 +42,7 @@ pub fn install() -> Result<PathBuf, String> {
 pub fn run() -> Result<(), String> {
     let programs = install()?;
     setup::install(setup::BASE)?;
-    run::cargo(&["build", "--workspace", "--bins"])?;
+    crate::programs::build_binaries()?;
     images::build_base()?;
     let test = ["test", "--workspace", "--test", "kubectl", "--", "--include-ignored"];
     run::command(run::cargo_command().args(test).env("MINIPOD_JUDGES", programs))?;

@@ -97,7 +97,7 @@ pub(crate) fn demo(flags: &[&str]) -> Result<(), String> {
     }
     setup::install(setup::BASE)?;
     run::step("build the binaries");
-    run::cargo(&["build", "--workspace", "--bins"])?;
+    programs::build_binaries()?;
     images::build_base()?;
     let root = run::root();
     let mut demo = std::process::Command::new(run::bin_dir().join("minictl"));

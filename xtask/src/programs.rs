@@ -3,6 +3,10 @@
 use crate::run;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Whether this process has built the binaries together with the tests.
+static ARE_BINARIES_BUILT: AtomicBool = AtomicBool::new(false);
 
 /// A compiled test program.
 pub struct Program {
@@ -12,6 +16,25 @@ pub struct Program {
     pub name: String,
     /// The compiled file.
     pub executable: PathBuf,
+}
+
+/// Builds the binaries, unless [`build_everything`] has built them.
+///
+/// # Errors
+/// When they do not compile.
+pub fn build_binaries() -> Result<(), String> {
+    if ARE_BINARIES_BUILT.load(Ordering::Relaxed) { Ok(()) } else { run::cargo(&["build", "--workspace", "--bins"]) }
+}
+
+/// Builds the binaries and the tests in one run. The tests turn on a feature of the store, so two runs would compile
+/// the store and all crates above it twice.
+///
+/// # Errors
+/// When they do not compile.
+pub fn build_everything() -> Result<(), String> {
+    run::cargo(&["build", "--workspace", "--bins", "--tests"])?;
+    ARE_BINARIES_BUILT.store(true, Ordering::Relaxed);
+    Ok(())
 }
 
 /// Builds the tests of the whole workspace, as `cargo test --workspace` does, and lists them.

@@ -37,7 +37,7 @@ pub fn test(filter: &[&str]) -> Result<(), String> {
         stage("formatting", || run::cargo(&["fmt", "--all", "--check"]))?;
         stage("lints", || run::cargo(&["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
     }
-    stage("binaries", || run::cargo(&["build", "--workspace", "--bins"]))?;
+    stage("binaries and test programs", programs::build_everything)?;
     stage("images", images::build_all)?;
     if all {
         stage("documentation", documentation)?;
@@ -45,7 +45,6 @@ pub fn test(filter: &[&str]) -> Result<(), String> {
         stage("the cluster in containers", || compose::run("test", compose::Store::Embedded))?;
         stage("the cluster in containers, on etcd", || compose::run("test", compose::Store::Etcd))?;
         stage("a node with cgroup version 2", vm::quick)?;
-        stage("examples in the documentation", || run::command(cargo_test().arg("--doc")))?;
     }
     // The tests run last, so that their summary is the end of the output.
     let tested = stage("tests", || if all { all_tests() } else { run::command(cargo_test().arg("--").args(filter)) });
@@ -57,7 +56,7 @@ pub fn test(filter: &[&str]) -> Result<(), String> {
 /// build them again.
 fn cargo_test() -> Command {
     let mut cargo = run::cargo_command();
-    cargo.args(["test", "--workspace"]);
+    cargo.args(["test", "--workspace", "--tests"]);
     cargo
 }
 

@@ -21,7 +21,7 @@ pub fn test() -> Result<(), String> {
         None => build_first_release()?,
     };
     run::step("build the binaries");
-    run::cargo(&["build", "--workspace", "--bins"])?;
+    crate::programs::build_binaries()?;
     images::build_base()?;
     run::step("upgrade");
     let test = ["test", "--workspace", "--test", "upgrade", "--", "--include-ignored"];

@@ -117,7 +117,7 @@ impl Cluster {
 
     fn up(&self) -> Result<(), String> {
         run::step("build the binaries");
-        run::cargo(&["build", "--workspace", "--bins"])?;
+        crate::programs::build_binaries()?;
         images::build_base()?;
         build_images()?;
         logins::make_certificates(&SERVERS)?;

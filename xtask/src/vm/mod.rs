@@ -137,7 +137,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     let Boot { time_limit, has_power_cuts, chaos_seed } = boot;
     setup::install(setup::BASE)?;
     setup::install(setup::MACHINE)?;
-    run::cargo(&["build", "--workspace", "--bins"])?;
+    programs::build_binaries()?;
     images::build_base()?;
     let choice = |suite: &Suite| if suite.program.is_empty() { vec!["--lib"] } else { vec!["--test", suite.program] };
     let mut choices: Vec<Vec<&str>> = suites.iter().map(choice).collect();
