@@ -35,6 +35,12 @@ pub struct Entry {
     pub is_brief: bool,
 }
 
+impl AsRef<Object> for Entry {
+    fn as_ref(&self) -> &Object {
+        &self.object
+    }
+}
+
 impl Entry {
     /// Decodes a value of the store.
     ///

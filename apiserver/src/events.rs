@@ -23,7 +23,7 @@ const NODES_NAMESPACE: &str = "default";
 pub(crate) struct PendingEvent {
     /// The kind of the object that the event is about.
     pub(crate) kind: Kind,
-    /// For an event about a node, the fields `pod` and `uid` have the name and uid of the node.
+    /// The fields `pod` and `uid` have the name and the uid of the object, also if it is no pod.
     pub(crate) report: EventReport,
     pub(crate) component: String,
     pub(crate) host: String,
@@ -78,6 +78,14 @@ impl Recorder {
     /// As [`Recorder::of_node`], about a pod.
     pub fn of_pod(&self, meta: &ObjectMeta, what: (&str, &str, String)) {
         self.of_component(meta.namespace.clone(), meta.name.clone(), meta.uid.clone(), "apiserver", what);
+    }
+
+    /// As [`Recorder::of_node`], about a workload or another object that has a controller.
+    pub fn of_controlled(&self, kind: Kind, meta: &ObjectMeta, (severity, reason, message): (&str, &str, String)) {
+        let (namespace, pod, uid) = (meta.namespace.clone(), meta.name.clone(), meta.uid.clone());
+        let (r#type, reason) = (severity.to_owned(), reason.to_owned());
+        let report = EventReport { namespace, pod, uid, r#type, reason, message, ..EventReport::default() };
+        self.record(PendingEvent { kind, report, component: "controllers".into(), host: String::new() });
     }
 
     /// Records that a pod was bound.

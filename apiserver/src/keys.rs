@@ -36,6 +36,8 @@ pub enum Parsed<'a> {
     /// A conflict key; its number. Two bindings that could break a rule together use the same conflict key, so that one
     /// of their transactions fails.
     ConflictKey(&'a str),
+    /// The record that says which API server runs the controllers.
+    Leader,
     /// A key that this version does not know.
     Unknown,
 }
@@ -128,6 +130,21 @@ pub fn conflict_key(number: usize) -> Vec<u8> {
     format!("{PREFIX}turns/{number:02}").into_bytes()
 }
 
+/// Key of the record that says which API server runs the controllers.
+pub fn leader() -> Vec<u8> {
+    format!("{PREFIX}controllers/leader").into_bytes()
+}
+
+/// Key of the list of the objects whose `ownerReferences` have no effect.
+pub fn old_dependents() -> Vec<u8> {
+    format!("{PREFIX}controllers/old-dependents").into_bytes()
+}
+
+/// Key that reserves a cluster IP or a node port for one Service.
+pub fn service_address(address: &str) -> Vec<u8> {
+    format!("{PREFIX}addresses/{address}").into_bytes()
+}
+
 /// Parses a key of the store.
 pub fn parse(key: &[u8]) -> Parsed<'_> {
     let text = std::str::from_utf8(key).ok().and_then(|text| text.strip_prefix(PREFIX));
@@ -140,6 +157,7 @@ pub fn parse(key: &[u8]) -> Parsed<'_> {
         "identities" => Parsed::NodeIdentity(rest),
         "podcidrs" => Parsed::PodCidr(rest),
         "rules" if rest == "announced" => Parsed::RegisteredRules,
+        "controllers" if rest == "leader" => Parsed::Leader,
         "turns" => Parsed::ConflictKey(rest),
         DOCUMENTS => {
             let Some((group, (plural, key))) =

@@ -17,14 +17,14 @@
 //!
 //! [`serve`] starts a server: it opens the store, starts the tasks in [`loops`] and in [`cache::feed`], and serves the
 //! gRPC API in [`services`] and Kubernetes' API in [`kubernetes`]. Each watch and each session has a task of its own. A
-//! tunnel and a relay have one for each direction.
+//! tunnel and a relay have one for each direction. [`controllers`] performs the plans for Deployments, Jobs and the like.
 //!
 //! A module uses only modules of lower lines, so no two of them use each other:
 //!
 //! ```text
 //!  program
 //!  serve
-//!  kubernetes
+//!  kubernetes  controllers
 //!  services  loops
 //!  cluster_keys  extensions
 //!  members  auth
@@ -44,6 +44,7 @@ pub mod auth;
 pub mod binding;
 pub mod cache;
 pub mod cluster_keys;
+pub mod controllers;
 pub mod entry;
 pub mod error;
 pub mod events;

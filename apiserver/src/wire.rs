@@ -61,6 +61,8 @@ pub enum EncodedMessage {
     Upsert(Arc<Entry>),
     /// A [`Routes`](minipod_proto::v1::Routes) message, in two pieces.
     Routes([Bytes; 2]),
+    /// A [`NetworkRules`](minipod_proto::v1::NetworkRules) message.
+    NetworkRules(Bytes),
     /// Any other message.
     Plain(Box<ServerMessage>),
 }
@@ -161,6 +163,10 @@ impl Encoded for EncodedMessage {
             EncodedMessage::Routes(pieces) => {
                 put_head(out, 7, pieces.iter().map(Bytes::len).sum());
                 pieces.iter().for_each(|piece| out.put_slice(piece));
+            }
+            EncodedMessage::NetworkRules(rules) => {
+                put_head(out, 14, rules.len());
+                out.put_slice(rules);
             }
             EncodedMessage::Plain(message) => {
                 // This cannot fail, because the buffer grows.

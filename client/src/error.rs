@@ -203,7 +203,15 @@ impl ClientError {
             }
             // tonic has this code for a message above its limit. minipod's own use of the code is an expired revision.
             Code::OutOfRange if message.contains("message length too large") => {
-                ClientError::TooLarge { operation, message }
+                let mut sizes = message
+                    .split(' ')
+                    .filter_map(|word| word.parse::<f64>().ok())
+                    .map(|bytes| bytes / f64::from(1 << 20));
+                let sizes = sizes
+                    .next()
+                    .zip(sizes.next())
+                    .map(|(found, limit)| format!(" ({found:.1} MiB, but at most {limit:.0} MiB)"));
+                ClientError::TooLarge { operation, message: message + &sizes.unwrap_or_default() }
             }
             Code::OutOfRange => ClientError::Expired { operation, message },
             Code::ResourceExhausted => ClientError::TooLarge { operation, message },

@@ -14,6 +14,7 @@
 
 pub mod check;
 pub mod defaults;
+mod network;
 pub mod openapi;
 pub mod owners;
 pub mod protobuf;

@@ -1,9 +1,9 @@
 //! The rules of Kubernetes' kinds that a schema cannot state, such as "the selector selects the pods of the template".
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use minipod_proto::{
-    Kind, manifest, names,
+    Kind, manifest,
     problem::{Problem, Problems},
     selector::LabelSelector,
     v1::{self, Document, Object},
@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Message, Trail, check, elements, text};
+use crate::{Message, Trail, check, elements, network, text};
 
 /// All problems of a document that has its defaults. `old` is the stored document that it replaces.
 #[must_use]
@@ -31,6 +31,16 @@ pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
         }
     }
     let spec = &new["spec"];
+    let address = |service: &Json| service["spec"]["clusterIP"].as_str().map(str::to_owned);
+    if kind == Kind::Service && old.as_ref().and_then(address).zip(address(&new)).is_some_and(|(old, new)| old != new) {
+        trail.field("spec.clusterIP", |trail| trail.problem("does not change after the creation"));
+    }
+    // The name goes into a label of each pod, with up to 11 more characters.
+    let longest = if kind == Kind::Job { 63 } else { 52 };
+    let name = &new["metadata"]["name"];
+    if old.is_none() && matches!(kind, Kind::Job | Kind::CronJob | Kind::StatefulSet) {
+        trail.expect(text(name).len() <= longest, "metadata.name", name, format_args!("at most {longest} characters"));
+    }
     // A stored spec stays valid, so that a client can always change the metadata.
     if old.is_none_or(|old| old["spec"] != *spec || spec.is_null()) {
         match kind {
@@ -39,7 +49,13 @@ pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
             }
             Kind::Job => trail.field("spec", |trail| job(trail, spec)),
             Kind::CronJob => trail.field("spec.jobTemplate.spec", |trail| job(trail, &spec["jobTemplate"]["spec"])),
-            Kind::Service => trail.field("spec", |trail| service(trail, spec)),
+            Kind::HorizontalPodAutoscaler => {
+                let (least, most) = (&spec["minReplicas"], &spec["maxReplicas"]);
+                trail.expect(least.as_i64() > Some(0), "spec.minReplicas", least, "1 or more");
+                trail.expect(most.as_i64() >= least.as_i64(), "spec.maxReplicas", most, "at least minReplicas");
+            }
+            Kind::NetworkPolicy => trail.field("spec", |trail| network::policy(trail, spec)),
+            Kind::Service => trail.field("spec", |trail| network::service(trail, spec)),
             Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => {
                 for (index, hook) in elements(&new["webhooks"]).iter().enumerate() {
                     trail.field("webhooks", |trail| trail.element(index, |trail| webhook(trail, hook)));
@@ -118,10 +134,42 @@ fn replicated(trail: &mut Trail, kind: Kind, spec: &Json) {
         update,
         "none with Recreate",
     );
+    for name in ["strategy", "updateStrategy"].into_iter().filter(|_| kind != Kind::StatefulSet) {
+        trail.field(name, |trail| trail.field("rollingUpdate", |trail| rolling(trail, &spec[name]["rollingUpdate"])));
+    }
+    for (index, claim) in elements(&spec["volumeClaimTemplates"]).iter().enumerate() {
+        let claim = json!({"metadata": {"name": claim["metadata"]["name"]}, "spec": claim["spec"]});
+        let checked = manifest::from_value(Kind::PersistentVolumeClaim, claim).map(|mut claim| {
+            minipod_proto::defaults::apply(&mut claim);
+            validate::create(&claim)
+        });
+        for Problem { path, message, .. } in checked.unwrap_or_else(|problems| problems.list) {
+            trail.field(&format!("volumeClaimTemplates[{index}].{path}"), |trail| trail.problem(message));
+        }
+    }
     template(trail, spec, &["Always"]);
 }
 
+fn rolling(trail: &mut Trail, bounds: &Json) {
+    let amount = |name: &str| {
+        let percent = || text(&bounds[name]).strip_suffix('%')?.parse::<u16>().ok().map(u64::from);
+        bounds[name].as_u64().or_else(percent)
+    };
+    for name in ["maxSurge", "maxUnavailable"].into_iter().filter(|name| !bounds[name].is_null()) {
+        trail.expect(amount(name).is_some(), name, &bounds[name], "a number from 0, or a percentage such as 25%");
+    }
+    let can_begin = amount("maxSurge") != Some(0) || amount("maxUnavailable") != Some(0);
+    trail.expect(can_begin, "maxUnavailable", &bounds["maxUnavailable"], "more than 0, because maxSurge is 0");
+}
+
 fn job(trail: &mut Trail, spec: &Json) {
+    let (is_indexed, completions) = (spec["completionMode"] == "Indexed", &spec["completions"]);
+    let is_countable = completions.as_i64().is_some_and(|count| count <= 100_000)
+        || (completions.is_null() && spec["parallelism"].is_null());
+    trail.expect(!is_indexed || is_countable, "completions", completions, "0 to 100000 for an indexed Job");
+    for name in ["backoffLimitPerIndex", "successPolicy"] {
+        trail.expect(is_indexed || spec[name].is_null(), name, &spec[name], "none without completionMode: Indexed");
+    }
     counts(trail, spec, &["parallelism", "completions", "backoffLimit", "ttlSecondsAfterFinished"]);
     template(trail, spec, &["Never", "OnFailure"]);
 }
@@ -165,21 +213,6 @@ fn pod_of(owner: &Json) -> Result<Object, Problems> {
     let mut pod = manifest::from_value(Kind::Pod, json!({"metadata": meta, "spec": spec}))?;
     minipod_proto::defaults::apply(&mut pod);
     Ok(pod)
-}
-
-fn service(trail: &mut Trail, spec: &Json) {
-    let ports = elements(&spec["ports"]);
-    let needs_ports = spec["type"] != "ExternalName" && spec["clusterIP"] != "None";
-    trail.expect(!needs_ports || !ports.is_empty(), "ports", &spec["ports"], "at least one port");
-    let mut seen = HashSet::new();
-    for (index, port) in ports.iter().enumerate() {
-        let (name, number) = (&port["name"], &port["port"]);
-        let is_named =
-            (ports.len() == 1 && name.is_null()) || (names::dns_label(text(name)).is_ok() && seen.insert(name));
-        trail.expect(is_named, &format!("ports[{index}].name"), name, "a DNS label that no other port has");
-        let is_port = number.as_u64().is_some_and(|number| (1..=65_535).contains(&number));
-        trail.expect(is_port, &format!("ports[{index}].port"), number, "1 to 65535");
-    }
 }
 
 fn webhook(trail: &mut Trail, hook: &Json) {

@@ -147,6 +147,36 @@ pub async fn choose(
     Ok(chosen)
 }
 
+#[derive(Debug, Args)]
+pub struct OneObjectArgs {
+    /// The object, such as deployment/web or deployment web.
+    #[arg(required = true, num_args = 1..=2, value_name = "KIND/NAME")]
+    pub object: Vec<String>,
+}
+
+impl OneObjectArgs {
+    /// Reads the object, which must be of one of these kinds.
+    pub async fn get(&self, connection: &Connection, kinds: &[Kind]) -> Result<(Kind, Object), CliError> {
+        match parse(&self.object)?.as_slice() {
+            [Target { kind, names }] if names.len() == 1 && kinds.contains(kind) => {
+                Ok((*kind, connection.client.get_object(*kind, &connection.namespace, &names[0]).await?))
+            }
+            _ => {
+                let kinds: Vec<String> = kinds.iter().map(|kind| kind.name().to_ascii_lowercase()).collect();
+                let hint = format!("want KIND/NAME, with one of these kinds: {}", kinds.join(", "));
+                Err(CliError::usage(format!("this command does not work with {:?}", self.object.join(" ")), hint))
+            }
+        }
+    }
+}
+
+/// The objects of a kind that name this one as their owner.
+pub async fn owned(connection: &Connection, owner: &Object, kind: Kind) -> Result<Vec<Object>, CliError> {
+    let mut all = connection.client.list_objects(kind, &Query::namespace(&owner.meta().namespace)).await?.items;
+    all.retain(|object| object.meta().owner_references.iter().any(|its| its.uid == owner.meta().uid));
+    Ok(all)
+}
+
 /// The name of a pod from `NAME` or `pod/NAME`.
 pub fn pod_name(word: &str) -> Result<&str, CliError> {
     name_of(Kind::Pod, word)

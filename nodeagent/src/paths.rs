@@ -97,6 +97,18 @@ impl Paths {
         self.data.join("pod-cidr")
     }
 
+    /// The Services and NetworkPolicies, see [`crate::node::services`].
+    #[must_use]
+    pub fn network_rules(&self) -> PathBuf {
+        self.data.join("network-rules")
+    }
+
+    /// The lock file of the DNS server, see [`crate::node::dns`].
+    #[must_use]
+    pub fn dns_lock(&self) -> PathBuf {
+        self.run.join("dns.lock")
+    }
+
     /// The id of the cluster that the node's pods belong to, see [`crate::api::cluster`].
     #[must_use]
     pub fn cluster(&self) -> PathBuf {
@@ -124,14 +136,14 @@ impl Paths {
     /// Everything that the agent makes in its run directory.
     #[must_use]
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
-        vec![self.pods_run(), self.sources(), self.run.join("agent.lock")]
+        vec![self.pods_run(), self.sources(), self.dns_lock(), self.run.join("agent.lock")]
     }
 
     /// Everything that the agent makes in its data directory.
     #[must_use]
     pub fn in_data_dir(&self) -> Vec<PathBuf> {
         let mut all = vec![self.pods_data(), self.claims(), self.images(), self.logs(), self.users()];
-        all.extend([self.pod_cidr(), self.cluster(), self.api_servers(), self.starts()]);
+        all.extend([self.pod_cidr(), self.cluster(), self.api_servers(), self.starts(), self.network_rules()]);
         all.extend([self.mount_points(false), self.mount_points(true)]);
         // The files of the pod network and of the node's login.
         all.extend(["ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)));

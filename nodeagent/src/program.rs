@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::agent::{Agent, AgentError};
 use crate::api::dialer::Dialer;
 use crate::config::Config;
+use crate::node::dns;
 use crate::pod::failpoints;
 use crate::{report, reset};
 use minipod_client::Servers;
@@ -32,6 +33,9 @@ pub fn command() -> clap::Command {
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     minipod_daemon::memory::limit_arenas();
+    if words.get(1).is_some_and(|first| first == dns::FLAG) {
+        return end(dns::serve(&words[2..]));
+    }
     let (config, has_servers) = Config::read(words);
     if let Some(extent) = config.reset {
         return end(reset::run(&config, extent));
@@ -92,6 +96,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     serve_metrics(&agent, &config, shutdown.clone()).await.map_err(|error| report::chain(&error))?;
     agent.enforce_allocatable(&config);
     agent.network.open_saved().await;
+    agent.services.apply().await;
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
     tracing::info!(node = agent.node.name, adopted, "the agent is up");
@@ -118,6 +123,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.network.keep_repaired() => {}
         // Never returns.
         () = agent.network.keep_probing() => {}
+        // Never returns.
+        () = agent.services.keep() => {}
         () = until_end => {}
     }
     let pods = agent.drain(DRAIN_TIMEOUT).await;

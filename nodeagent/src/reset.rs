@@ -11,6 +11,7 @@ use minipod_podshim::process::Pidfd;
 
 use crate::agent::lock_dir;
 use crate::config::{Config, ResetExtent};
+use crate::node::dns;
 use crate::paths::Paths;
 use crate::pod::shim::find::running_supervisors;
 use crate::volumes::removal::{remove_tree, unmount_below};
@@ -31,6 +32,7 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     // The lock fails if an agent runs.
     let _lock = config.run_dir.is_dir().then(|| lock_dir(&config.run_dir)).transpose()?;
     kill_pods(&paths, &config.cgroup_root)?;
+    paths.dns_lock().exists().then(|| dns::stop(&paths.dns_lock())).transpose()?;
     net::remove_from_machine(&config.bridge)?;
     apparmor::unload_default();
     unmount_below(&paths.pods_data())?;

@@ -8,9 +8,9 @@
 use std::time::Duration;
 
 use crate::{
-    Resource, claims,
+    Kind, Resource, claims,
     scheduling::{NO_EXECUTE, covers},
-    v1::{Node, Pod, PodStatus, Taint, Time},
+    v1::{Node, OwnerReference, Pod, PodStatus, Taint, Time},
 };
 
 /// The annotation with which a pod asks to be moved.
@@ -159,6 +159,27 @@ pub fn leaves_at(pod: &Pod, node: &Node, taint: &Taint) -> Result<Time, Stays> {
         Err(if wish(pod) == Some(MOVE) { Stays::OldPod } else { Stays::NotAsked })
     } else if !declares(DEADLINES) || declares(&without_deadline(pod.uid())) {
         Err(Stays::NoDeadline)
+    } else {
+        tolerated_until(pod, taint).ok_or(Stays::Tolerates)
+    }
+}
+
+/// The controller that replaces this pod when its node is lost, if it has one.
+pub fn replacer(pod: &Pod) -> Option<(Kind, &OwnerReference)> {
+    let owner = pod.meta().owner_references.iter().find(|owner| owner.controller == Some(true))?;
+    let kind = Kind::from_name(&owner.kind).filter(|kind| kind.api_version() == owner.api_version)?;
+    matches!(kind, Kind::ReplicaSet | Kind::ReplicationController | Kind::Job).then_some((kind, owner))
+}
+
+/// As [`leaves_at`], for a pod with a [`replacer`]. Such a pod needs no deadline, because it may run twice.
+///
+/// # Errors
+/// The reason why the pod waits for its node.
+pub fn replaced_at(pod: &Pod, taint: &Taint) -> Result<Time, Stays> {
+    if pod.is_terminal() {
+        Err(Stays::Ended)
+    } else if !claims::of_pod(pod).is_empty() {
+        Err(Stays::HasClaim)
     } else {
         tolerated_until(pod, taint).ok_or(Stays::Tolerates)
     }

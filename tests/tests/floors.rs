@@ -19,6 +19,8 @@ const FLOORS: &[(&str, u32)] = &[
     ("minipod-kube-schema", 1),
     ("minipod-identity", 1),
     ("minipod-kube-custom", 2),
+    ("minipod-controllers", 2),
+    ("minipod-nodeagent-dns", 1),
     ("minipod-store", 2),
     ("minipod-transfer", 1),
     ("minipod-podshim", 1),
@@ -42,6 +44,7 @@ const FLOORS: &[(&str, u32)] = &[
 const RESERVED: &[(&str, &[&str])] = &[
     ("etcd-client", &["minipod-apiserver", "minipod-store"]),
     ("minipod-store", &["minipod-apiserver", "minictl", "minipod-program", "minipod-tests"]),
+    ("minipod-nodeagent-dns", &["minipod-nodeagent", "minipod-tests"]),
     ("minipod-nodeagent-image", &["minipod-nodeagent", "minipod-tests"]),
     ("minipod-nodeagent-logs", &["minipod-nodeagent", "minipod-tests"]),
     ("minipod-nodeagent-network", &["minipod-nodeagent", "minipod-tests"]),

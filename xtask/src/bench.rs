@@ -24,7 +24,8 @@ const BENCHES: &[Bench] = &[
     Bench { name: "failover", binary: "minipod-bench", arguments: &["failover"], needs: &[] },
     Bench { name: "scheduler", binary: "minipod-scheduler-bench", arguments: &[], needs: &[] },
     Bench { name: "apiserver", binary: "minipod-bench", arguments: &["apiserver"], needs: &[] },
-    // This benchmark compares with a real control plane of Kubernetes, which `judge` installs.
+    // These two compare with a real control plane of Kubernetes, which `judge` installs.
+    Bench { name: "workloads", binary: "minipod-bench", arguments: &["workloads"], needs: &[] },
     Bench { name: "kubernetes-api", binary: "minipod-bench", arguments: &["kubernetes-api"], needs: &[] },
     Bench { name: "schedule-e2e", binary: "minipod-bench", arguments: &["schedule-e2e"], needs: &[] },
     // This benchmark compares the store with Debian's etcd, on the file system of the working directory.
@@ -55,7 +56,7 @@ pub fn run(name: &str, rest: &[&str]) -> Result<(), String> {
     let mut command = Command::new(run::release_dir().join(bench.binary));
     command.args(bench.arguments).args(rest).stderr(Stdio::inherit());
     command.env("MINIPOD_BIN_DIR", programs).env("MINIPOD_IMAGES", images::dir());
-    if name == "kubernetes-api" {
+    if matches!(name, "kubernetes-api" | "workloads") {
         command.env("MINIPOD_JUDGES", judge::install()?);
     }
     let figures = figures(&run::output(&mut command)?)?;

@@ -5,8 +5,16 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// The packages of conda-forge with the new clients, and with the control plane of Kubernetes.
-const PACKAGES: [&str; 6] =
-    ["kubernetes-client=1.33.4", "kubernetes-server=1.33.4", "kubernetes-helm", "k9s", "kustomize", "stern"];
+const PACKAGES: [&str; 8] = [
+    "kubernetes-client=1.33.4",
+    "kubernetes-server=1.33.4",
+    "kubernetes-helm",
+    "k9s",
+    "kustomize",
+    "stern",
+    "traefik",
+    "prometheus",
+];
 
 /// Unpacks Debian's kubectl into `target/kubectl`. An installed one could conflict with the machine's own kubectl.
 ///
@@ -26,7 +34,7 @@ pub fn unpack_kubectl() -> Result<(), String> {
 /// When micromamba is missing or fails.
 pub fn install() -> Result<PathBuf, String> {
     let root = run::target().join("judges");
-    if !root.join("bin/kube-apiserver").exists() {
+    if !root.join("bin/prometheus").exists() {
         run::find("micromamba").ok_or_else(|| format!("install micromamba, which gets {}", PACKAGES.join(", ")))?;
         run::command(
             Command::new("micromamba").args(["create", "-y", "-c", "conda-forge", "-p"]).arg(&root).args(PACKAGES),

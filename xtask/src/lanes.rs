@@ -1,13 +1,16 @@
 //! Runs test programs side by side, and repeats the failed tests alone if they are few.
 //!
 //! Most tests wait for processes and timers, so one program alone leaves the cores idle. A *lane* is a list of programs
-//! that run one after the other. All lanes run at the same time.
+//! that run one after the other. All lanes run at the same time. The first lane is the longest, so a lane that is done
+//! takes programs from its end.
 //!
 //! On a slow and shared machine, a test with many real processes can fail by chance. So each failed test runs a second
 //! time, alone. If it fails again, the whole run fails. If it passes, the run succeeds, but the output names the test
 //! as unsteady: this is a defect too.
 
+use std::collections::VecDeque;
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 
 /// Maximum number of failed tests that run a second time. More failures mean that the code is broken.
 const MAX_REPEATED: usize = 5;
@@ -35,12 +38,19 @@ struct Outcome {
 /// # Errors
 /// When more than [`MAX_REPEATED`] tests fail, when a test fails twice, or when a program ends without a result.
 pub fn run(lanes: &[Vec<Job<'_>>], print: fn(&str)) -> Result<usize, String> {
-    let outcomes: Vec<Outcome> = std::thread::scope(|scope| {
-        let run_lane = |lane: &[Job<'_>]| lane.iter().map(|job| job.run(&[], print)).collect::<Vec<_>>();
-        let threads: Vec<_> = lanes.iter().map(|lane| scope.spawn(move || run_lane(lane))).collect();
-        threads.into_iter().flat_map(|thread| thread.join().expect("a lane has panicked")).collect()
+    let queues: Vec<Mutex<VecDeque<&Job<'_>>>> = lanes.iter().map(|lane| Mutex::new(lane.iter().collect())).collect();
+    let queue = |lane: usize| queues[lane].lock().expect("a lane has panicked");
+    let next = |lane: usize| {
+        let own = queue(lane).pop_front();
+        own.or_else(|| queue(0).pop_back())
+    };
+    let (jobs, outcomes): (Vec<&Job<'_>>, Vec<Outcome>) = std::thread::scope(|scope| {
+        let run_lane =
+            |lane| std::iter::from_fn(|| next(lane)).map(|job| (job, job.run(&[], print))).collect::<Vec<_>>();
+        let threads: Vec<_> = (0..lanes.len()).map(|lane| scope.spawn(move || run_lane(lane))).collect();
+        threads.into_iter().flat_map(|thread| thread.join().expect("a lane has panicked")).unzip()
     });
-    let failures: Vec<_> = lanes.iter().flatten().zip(&outcomes).filter(|(_, outcome)| !outcome.is_good()).collect();
+    let failures: Vec<_> = jobs.into_iter().zip(&outcomes).filter(|(_, outcome)| !outcome.is_good()).collect();
     let repeated: usize = outcomes.iter().map(|outcome| outcome.failed.len()).sum();
     if repeated > MAX_REPEATED || outcomes.iter().any(|outcome| outcome.is_broken) {
         return Err(failures.iter().map(|(job, outcome)| format!("\n  {}", job.failure(outcome))).collect());

@@ -34,6 +34,7 @@ pub const BASE: &[Need] = &[
     need("iptables", "iptables", "the packet rules of whoever else is on a node"),
     need("runc", "runc", "the runtime that containers are compared with"),
     need("binutils", "objcopy", "strips the programs of a release"),
+    need("tzdata", "/usr/share/zoneinfo/Europe/Berlin", "the time zones of CronJobs"),
     need("ca-certificates", "/etc/ssl/certs/ca-certificates.crt", "the authorities that nodes trust"),
 ];
 

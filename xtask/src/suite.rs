@@ -23,6 +23,7 @@ const WITH_ONE_STORE: &[&str] = &[
     "store",
     "top",
     "upgrade",
+    "workloads",
 ];
 
 /// `cargo xtask test [FILTER]`. With a filter, it builds only what the tests need and runs only the matching tests.

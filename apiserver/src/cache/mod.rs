@@ -13,11 +13,13 @@
 
 mod counts;
 pub mod feed;
+mod followers;
 mod history;
 mod leases;
 mod locked;
 mod pending_writes;
 mod state;
+mod view;
 mod watcher;
 
 use std::{
@@ -30,12 +32,14 @@ use minipod_daemon::metrics::Registry;
 use minipod_proto::{Kind, disruption::Counted};
 use tokio::sync::{Notify, watch};
 
+pub use followers::{Follower, States};
 pub use leases::{LeaseRecord, LeaseSeen};
 pub use locked::Locked;
 use pending_writes::PendingWrites;
 pub use pending_writes::{DecodedValue, WriteNote};
 use state::State;
 pub use state::{Change, NodeIdentity, ReplicaSummary, SessionRecord};
+pub use view::{LeaderSeen, uid_digest};
 pub use watcher::{Cut, Delivery, Filter, Subscription};
 
 use crate::{

@@ -15,11 +15,12 @@ use prost::Message;
 use tokio::sync::mpsc;
 
 use super::{
-    Cache, Held, Limits, Locked, ReplicaSeen, SessionSeen,
+    Cache, Follower, Held, LeaderSeen, Limits, Locked, ReplicaSeen, SessionSeen,
     counts::Counts,
     history::{History, Recent},
     leases::{LeaseRecord, LeaseSeen},
     pending_writes::{DecodedValue, PendingWrites},
+    view::Dependents,
     watcher::{self, Cut, Delivery, Filter, Subscription, Watcher},
 };
 use crate::{
@@ -126,6 +127,11 @@ pub(super) struct State {
     /// The revision at which the labels of any namespace changed last.
     pub namespaces_relabelled: i64,
     pub locked: Locked,
+    pub dependents: Dependents,
+    /// See [`Cache::set_old_dependents`].
+    pub old_dependents: Option<HashSet<[u8; 8]>>,
+    pub leader: Option<LeaderSeen>,
+    pub followers: Vec<Arc<Follower>>,
     next_watcher: u64,
 }
 
@@ -190,6 +196,7 @@ enum Record {
     NodeLease(String, Option<LeaseRecord>),
     NodeIdentity(String, Option<NodeIdentity>),
     RegisteredRules(Option<RegisteredRules>),
+    Leader(Option<String>),
     /// The number of a conflict key, and its value: the id of the server that holds it, or empty. `None`: the key is
     /// deleted.
     ConflictKey(usize, Option<Vec<u8>>),
@@ -264,6 +271,7 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64) -> Option<Decoded> {
                 value.map(<[u8]>::to_vec),
             )
         }
+        Parsed::Leader => Record::Leader(value.map(|holder| String::from_utf8_lossy(holder).into_owned())),
         Parsed::PodCidr(_) | Parsed::Unknown => return None,
     };
     Some(Decoded { revision, content })
@@ -339,6 +347,10 @@ impl State {
             held: Default::default(),
             namespaces_relabelled: 0,
             locked: Locked::default(),
+            dependents: Dependents::default(),
+            old_dependents: None,
+            leader: None,
+            followers: Vec::new(),
             next_watcher: 0,
         }
     }
@@ -456,6 +468,8 @@ impl State {
             state.recent.restart(revision);
         }
         self.history.restart(revision);
+        self.followers.iter().for_each(|follower| follower.miss());
+        (self.dependents, self.leader) = Default::default();
         self.pods_by_node.clear();
         self.counts = Counts::default();
         self.ledgers.clear();
@@ -470,7 +484,7 @@ impl State {
         for one in decoded {
             match one.content {
                 Record::Object(kind, key, Some(entry)) => {
-                    self.index_pod(kind, &key, None, Some(&entry));
+                    self.index(kind, &key, None, Some(&entry));
                     self.kinds[kind as usize].objects.insert(key, entry);
                 }
                 other => self.apply_internal_record(other, one.revision),
@@ -512,8 +526,10 @@ impl State {
                 continue;
             };
             let Some(change) = self.change_object(kind, key, entry, (revision, seen_us)) else { continue };
+            let has_policies = !self.kind(Kind::NetworkPolicy).objects.is_empty();
             let state = &mut self.kinds[kind as usize];
             for change in change.per_object() {
+                self.followers.iter().for_each(|follower| follower.offer(kind, &change, has_policies));
                 for id in state.concerned(&change) {
                     let Some(watcher) = state.watchers.get(&id).filter(|watcher| watcher.from < revision) else {
                         continue;
@@ -550,7 +566,7 @@ impl State {
         let objects = &mut self.kinds[kind as usize].objects;
         let Some(mut entry) = entry else {
             let before = objects.remove(&key)?;
-            self.index_pod(kind, &key, Some(&before), None);
+            self.index(kind, &key, Some(&before), None);
             self.count(Some(&before), None);
             let gone = Some(Arc::new(before.deleted(revision)));
             return Some(Change { revision, before: Some(before), after: None, gone });
@@ -582,7 +598,7 @@ impl State {
         if kind == Kind::Namespace && old_labels != Some(&entry.object.meta().labels) {
             self.namespaces_relabelled = revision;
         }
-        self.index_pod(kind, &entry.key, before.as_deref(), Some(&entry));
+        self.index(kind, &entry.key, before.as_deref(), Some(&entry));
         self.count(before.as_deref(), Some(&entry));
         // `before` and `after` may be different objects of the same name. Their uids tell them apart.
         Some(Change { revision, before, after: Some(entry), gone: None })
@@ -610,7 +626,9 @@ impl State {
         }
     }
 
-    fn index_pod(&mut self, kind: Kind, key: &str, before: Option<&Entry>, after: Option<&Entry>) {
+    /// Updates the indexes by owner and by node.
+    fn index(&mut self, kind: Kind, key: &str, before: Option<&Entry>, after: Option<&Entry>) {
+        self.dependents.change(kind, before, after);
         let (old, new) = (before.map_or("", Entry::node), after.map_or("", Entry::node));
         if kind != Kind::Pod || old == new {
             return;
@@ -659,6 +677,9 @@ impl State {
                     let holder = holder.filter(|holder| !holder.is_empty());
                     *held = holder.map(|by| Held { by: by.into(), seen: Instant::now() });
                 }
+            }
+            Record::Leader(holder) => {
+                self.leader = holder.map(|holder| LeaderSeen { holder, revision, at: Instant::now() });
             }
             Record::Object(..) => {}
         }

@@ -1,5 +1,6 @@
 //! Deletes objects, and evicts pods.
 
+use minipod_controllers::Propagation;
 use minipod_proto::{
     Kind,
     v1::{DeleteResponse, EvictRequest},
@@ -11,7 +12,6 @@ use super::{KubernetesApi, Request, form::Form, target::Target, user};
 use crate::{
     error::ApiError,
     extensions::{Attempt, Operation},
-    notes,
     registry::delete::Deletion,
     rest::{Answer, Call, Failure, Query, answer, body},
 };
@@ -52,8 +52,8 @@ struct Preconditions {
     resource_version: Option<String>,
 }
 
-/// The deletion that the body and the query describe, and whether it asks to delete the dependents first.
-fn read(kind: Kind, options: &Json, query: &Query) -> Result<(Deletion, bool), Failure> {
+/// The deletion that the body and the query describe.
+fn read(kind: Kind, options: &Json, query: &Query) -> Result<Deletion, Failure> {
     let options = Option::<Options>::deserialize(options);
     let options = options.map_err(|error| Failure::bad_request(format!("body: {error}")))?.unwrap_or_default();
     let Preconditions { uid, resource_version } = options.preconditions.unwrap_or_default();
@@ -62,34 +62,30 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(Deletion, bool), F
         return Err(Failure::found("dryRun", other, "All"));
     }
     let policy = options.propagation_policy.as_deref().unwrap_or(query.text("propagationPolicy"));
-    let frees_dependents = match policy {
-        // Kubernetes has this default for these two kinds.
-        "" => options.orphan_dependents.unwrap_or(matches!(kind, Kind::Job | Kind::ReplicationController)),
-        "Orphan" => true,
-        "Background" | "Foreground" => false,
+    // Kubernetes has another default for these two kinds.
+    let orphans = options.orphan_dependents.unwrap_or(matches!(kind, Kind::Job | Kind::ReplicationController));
+    let propagation = match policy {
+        "" if orphans => Propagation::Orphan,
+        "Orphan" => Propagation::Orphan,
+        "" | "Background" => Propagation::Background,
+        "Foreground" => Propagation::Foreground,
         other => return Err(Failure::found("propagationPolicy", other, "Background, Foreground or Orphan")),
     };
-    let deletion = Deletion {
+    Ok(Deletion {
         grace_period_seconds: options.grace_period_seconds.or(query.number("gracePeriodSeconds")?),
         uid: uid.unwrap_or_default(),
         resource_version: resource_version.unwrap_or_default(),
         dry_run: query.is_dry_run()? || !dry_run.is_empty(),
-        frees_dependents,
-    };
-    Ok((deletion, policy == "Foreground"))
+        propagation,
+    })
 }
 
 impl KubernetesApi {
     /// Deletes one object, or all that the selectors choose.
     pub(super) async fn delete(&self, target: Target, call: Call, request: Request) -> Result<Answer, Failure> {
         let (user, form) = (user(&request)?, Form::wanted(request.headers(), &call.query));
-        let (deletion, is_foreground) = read(target.kind, &body::object(request, "DeleteOptions").await?, &call.query)?;
+        let deletion = read(target.kind, &body::object(request, "DeleteOptions").await?, &call.query)?;
         let attempt = Attempt { dry_run: deletion.dry_run, ..target.attempt(&user, Operation::Delete, &call)? };
-        if is_foreground {
-            notes::add(|notes| {
-                notes.warnings.push("propagationPolicy: the object does not wait for its dependents".into())
-            });
-        }
         if !call.name.is_empty() {
             let DeleteResponse { object, gone } = self.writes.delete(&attempt, &target.key(&call)?, &deletion).await?;
             let object = object.unwrap_or_default();
@@ -117,7 +113,7 @@ impl KubernetesApi {
     /// Deletes a pod if its disruption budgets allow that.
     pub(super) async fn evict(&self, call: Call, request: Request) -> Result<Answer, Failure> {
         let (user, eviction) = (user(&request)?, body::object(request, "Eviction").await?);
-        let (Deletion { grace_period_seconds, uid, resource_version, dry_run, .. }, _) =
+        let Deletion { grace_period_seconds, uid, resource_version, dry_run, .. } =
             read(Kind::Pod, &eviction["deleteOptions"], &call.query)?;
         let Call { namespace, name: pod, .. } = call;
         self.writes

@@ -99,7 +99,7 @@ async fn store(registry: &Registry, pending: &PendingEvent) -> Result<(), ApiErr
             namespace: if pending.kind.namespaced() { report.namespace.clone() } else { String::new() },
             name: report.pod.clone(),
             uid: report.uid.clone(),
-            api_version: "v1".into(),
+            api_version: pending.kind.api_version().into(),
             field_path: report.field_path.clone(),
             ..ObjectReference::default()
         }),

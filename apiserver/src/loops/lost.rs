@@ -2,7 +2,7 @@
 //!
 //! To *move* a pod is to replace it with a new one that has no node yet. A node runs movable pods only while it has a
 //! *lease*, which [`crate::nodes`] renews. A node is *lost* when its agent is silent and its lease has expired. Pods
-//! leave lost nodes only while at least half of all nodes are *heard*, that is, not silent.
+//! with a controller that replaces them are only removed. Pods leave lost nodes only while at least half of all nodes are *heard*, that is, not silent.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -63,7 +63,15 @@ impl<'a> Remover<'a> {
             let silence = self.sessions.silence(&entry.key, Instant::now());
             let Some(guards) = self.guards_if_lost(&entry.key, entry.revision, silence) else { continue };
             let now_ms = self.registry.now().unix_ms();
-            let is_due = |pod: &Pod| node_loss::leaves_at(pod, node, taint).is_ok_and(|at| at.unix_ms() <= now_ms);
+            let is_due = |pod: &Pod| {
+                let is_replaced = silence >= self.grace + MOVE_AFTER_GRACE && self.is_replaceable(pod);
+                let due = if is_replaced {
+                    node_loss::replaced_at(pod, taint)
+                } else {
+                    node_loss::leaves_at(pod, node, taint)
+                };
+                due.is_ok_and(|at| at.unix_ms() <= now_ms)
+            };
             let mut pods = self.registry.cache.pods_of(&entry.key);
             pods.retain(|pod| pod.object.as_pod().is_some_and(is_due));
             let (heard, all) = (*heard.get_or_insert_with(|| self.count_heard(nodes)), nodes.len());
@@ -80,6 +88,20 @@ impl<'a> Remover<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a controller makes another pod when this one is removed, even if this one may still run.
+    fn is_replaceable(&self, pod: &Pod) -> bool {
+        let Some((kind, owner)) = node_loss::replacer(pod).filter(|_| !node_loss::is_movable(pod)) else {
+            return false;
+        };
+        let stored = self.registry.cache.get(kind, &format!("{}/{}", pod.namespace(), owner.name));
+        match stored.filter(|stored| stored.object.meta().uid == owner.uid) {
+            Some(job) if kind == Kind::Job => job.object.to_json()["spec"]["podReplacementPolicy"] != "Failed",
+            Some(_) => true,
+            // The pod goes with its deleted owner.
+            None => pod.is_terminating(),
+        }
     }
 
     fn count_heard(&self, nodes: &[Arc<Entry>]) -> usize {
@@ -102,14 +124,18 @@ impl<'a> Remover<'a> {
 
     async fn move_pod(&self, pod: &Arc<Entry>, guards: &[Guard], why: &str) -> Result<(), ApiError> {
         let (old, node) = (pod.object.meta(), pod.node());
-        match self.registry.move_pod(pod, guards).await? {
+        let written = match pod.object.as_pod().is_some_and(node_loss::is_movable) {
+            true => self.registry.move_pod(pod, guards).await?,
+            false => self.registry.give_up_pod(pod, guards).await?,
+        };
+        match written {
             Verdict::Put(new) if new.meta().uid != old.uid => {
                 tracing::warn!(pod = pod.key, node, "the pod is made anew, because its node {why}");
                 let message = format!("node {node} {why}: this pod replaces the one with the uid {}", old.uid);
                 self.recorder.of_pod(new.meta(), ("Warning", "Moved", message));
             }
             Verdict::Remove => {
-                let message = format!("node {node} {why}: the deleted pod is removed without the node's report");
+                let message = format!("node {node} {why}: the pod is removed without the node's report");
                 self.recorder.of_pod(old, ("Normal", "Removed", message));
             }
             Verdict::Put(_) | Verdict::Keep => {}
@@ -149,7 +175,7 @@ impl<'a> Remover<'a> {
             }
             for pod in cache.pods_of(&node) {
                 if !pod.object.as_pod().is_some_and(|pod| node_loss::is_movable(pod) && !pod.is_terminal()) {
-                    self.registry.remove_orphan(&pod).await?;
+                    self.registry.remove_without_node(&pod).await?;
                 } else if let Some(guards) = self.guards_if_lost(&node, 0, since) {
                     self.move_pod(&pod, &guards, "was deleted").await?;
                 }

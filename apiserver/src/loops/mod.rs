@@ -8,6 +8,7 @@
 //! | [`contact`] | marks silent nodes and their pods as not ready, and calls [`lost`] |
 //! | [`lost`] | moves or ends the pods of lost, tainted and deleted nodes |
 //! | [`routes`] | keeps the table of routes between the nodes |
+//! | [`network`] | keeps the table of Services and NetworkPolicies for the nodes |
 //! | [`events`] | writes Event objects, and deletes old ones |
 //! | [`space`] | checks how full the store is |
 //! | [`snapshots`] | saves snapshots of the store by a schedule |
@@ -31,6 +32,7 @@ pub mod health;
 pub mod lost;
 pub mod memory;
 pub mod namespaces;
+pub mod network;
 pub mod pki;
 pub mod roles;
 pub mod routes;

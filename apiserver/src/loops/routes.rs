@@ -63,7 +63,7 @@ pub async fn run(cache: Arc<Cache>, storage: Storage, table: watch::Sender<Arc<R
 /// Waits until the cache has everything that was in the store when this server started. Before that, the cache is empty
 /// or shows a past revision. A table of that time may lack nodes, and the agents would remove their routes to these
 /// nodes.
-async fn caught_up(cache: &Cache, storage: &Storage) {
+pub(crate) async fn caught_up(cache: &Cache, storage: &Storage) {
     let mut backoff = Backoff::new(SETTLE, Duration::from_secs(2));
     loop {
         if let Ok(now) = storage.revision().await

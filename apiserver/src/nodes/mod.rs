@@ -21,6 +21,7 @@ pub mod cidr;
 pub mod copies;
 pub mod labels;
 mod lease;
+pub mod network;
 pub mod other_cluster;
 pub mod outage;
 pub mod pressure;

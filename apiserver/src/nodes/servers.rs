@@ -1,9 +1,9 @@
 //! The addresses at which agents and pods reach the API.
 
-use std::{collections::BTreeSet, net::Ipv4Addr, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{Identity, cidr::ClusterCidr};
-use crate::cache::Cache;
+use crate::{cache::Cache, registry::addresses::ServiceRange};
 
 /// Each API server writes its addresses into the store at least every five seconds. A server counts as gone when it has
 /// not done so for this long.
@@ -19,36 +19,36 @@ pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
     std::iter::once(own.secure.clone()).chain(others).filter(|address| !address.is_empty()).collect()
 }
 
-/// The flag for the address at which pods reach the API.
+/// The flag for the addresses of Services.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServiceArgs {
-    /// An address range that no machine and no pod uses, the same on all API servers. Pods reach the API at its first
-    /// address [default: 10.43.0.0/16, or 172.30.0.0/16 if --cluster-cidr overlaps that].
+    /// The address range of Services, which no machine and no pod uses, the same on all API servers. Pods reach the API
+    /// at its first address [default: 10.43.0.0/16, or 172.30.0.0/16 if --cluster-cidr overlaps that].
     #[arg(long, env = "MINIPOD_SERVICE_CIDR")]
     service_cidr: Option<String>,
 }
 
 impl ServiceArgs {
-    /// The address at which pods reach the API.
+    /// The range.
     ///
     /// # Errors
     /// When the operator has named a range that is invalid or overlaps that of the pods.
-    pub fn address(&self, pods: ClusterCidr) -> Result<Ipv4Addr, String> {
+    pub fn range(&self, pods: ClusterCidr) -> Result<ServiceRange, String> {
         match &self.service_cidr {
-            Some(given) => first_address(given, pods),
-            None => first_address(DEFAULTS.0, pods).or_else(|_| first_address(DEFAULTS.1, pods)),
+            Some(given) => parse(given, pods),
+            None => parse(DEFAULTS.0, pods).or_else(|_| parse(DEFAULTS.1, pods)),
         }
     }
 }
 
-fn first_address(range: &str, pods: ClusterCidr) -> Result<Ipv4Addr, String> {
+fn parse(range: &str, pods: ClusterCidr) -> Result<ServiceRange, String> {
     let wrong = |wanted: String| format!("--service-cidr: {range:?}, want {wanted}");
     let (base, bits) = super::cidr::network(range, 30)
         .ok_or_else(|| wrong(format!("an IPv4 network of 8 to 30 bits such as {}", DEFAULTS.0)))?;
     if pods.overlaps(base, bits) {
         return Err(wrong(format!("a range outside of --cluster-cidr {pods}")));
     }
-    Ok(Ipv4Addr::from(base + 1))
+    Ok(ServiceRange { base, bits })
 }
 
 #[cfg(test)]
@@ -66,8 +66,8 @@ mod tests {
             (Some("10.43.0.1/16"), "10.42.0.0/16", "such as 10.43.0.0/16"),
             (Some("10.43.0.0/32"), "10.42.0.0/16", "such as 10.43.0.0/16"),
         ] {
-            let found = ServiceArgs { service_cidr: given.map(str::to_owned) }.address(pods.parse().expect("a range"));
-            let found = found.map_or_else(|error| error, |address| address.to_string());
+            let found = ServiceArgs { service_cidr: given.map(str::to_owned) }.range(pods.parse().expect("a range"));
+            let found = found.map_or_else(|error| error, |range| range.api_address().to_string());
             assert!(found.ends_with(expected), "{given:?} {pods}: {found}");
         }
     }

@@ -3,7 +3,7 @@
 //! One task runs these loops. When one of them ends, the session ends:
 //! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
 //! - `store` writes the agent's reports into the store.
-//! - `send` sends pods (from the cache's watch), acknowledgements and routes.
+//! - `send` sends pods (from the cache's watch), acknowledgements, routes and Services.
 //! - `renewals` renews the lease that lets the node run movable pods, see [`super::lease`].
 //! - `grant` grants resizes of pods that wait for free resources.
 
@@ -14,7 +14,11 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{
+    StreamExt,
+    future::{BoxFuture, OptionFuture},
+    stream::FuturesUnordered,
+};
 use minipod_daemon::backoff::Backoff;
 use minipod_proto::{
     Kind, Resource as _,
@@ -31,6 +35,7 @@ use tonic::{Status, Streaming};
 use super::{
     Ending, RouteTable, SessionSlot, Sessions,
     lease::Renewals,
+    network::{AgentRules, RuleTables},
     outage::{self, CONNECTED, is_marked_silent},
     pressure::follow_pressure,
     register::connected_status,
@@ -43,7 +48,7 @@ use crate::{
     error::ApiError,
     events::Recorder,
     keys,
-    registry::{Registry, Verdict, merge_report},
+    registry::{Registry, Verdict, delete, merge_report},
     storage::{Guard, StoreError, Write},
     wire::EncodedMessage,
 };
@@ -73,6 +78,8 @@ pub struct Shared {
     pub recorder: Recorder,
     /// Routes to all nodes.
     pub routes: watch::Receiver<Arc<RouteTable>>,
+    /// The Services and NetworkPolicies.
+    pub rules: RuleTables,
     /// A session ends when its agent is silent for this long.
     pub grace: Duration,
     /// The address at which pods reach the API.
@@ -141,6 +148,7 @@ async fn run(
     let control = slot.sender.clone();
     let mut ended = slot.end.clone();
     let overtaken = Notify::new();
+    let rules = hello.wants_network_rules.then(|| AgentRules::new(shared.rules.clone()));
     let session = Session {
         shared: &shared,
         node: &node,
@@ -168,7 +176,7 @@ async fn run(
     // may or may not happen, so the agent repeats its reports in the next session.
     let mut parts: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
     parts.push(Box::pin(session.read(inbound)));
-    parts.push(Box::pin(session.send(&mut slot, pods, AgentRoutes::new(hello.routes_version), &out)));
+    parts.push(Box::pin(session.send(&mut slot, pods, (AgentRoutes::new(hello.routes_version), rules), &out)));
     parts.push(Box::pin(session.store()));
     parts.push(Box::pin(session.grant()));
     parts.push(Box::pin(session.renewals.run(&shared.registry, (&node, &guard), shared.grace, &session.control)));
@@ -265,7 +273,7 @@ impl Session<'_> {
         &self,
         slot: &mut SessionSlot,
         mut pods: Subscription,
-        mut agent_routes: AgentRoutes,
+        (mut agent_routes, mut rules): (AgentRoutes, Option<AgentRules>),
         out: &Out,
     ) -> Option<Status> {
         // The clone reports the present table as changed, because nobody has read the original receiver. So each
@@ -279,8 +287,12 @@ impl Session<'_> {
         }
         let mut first = true;
         let mut sources = Sources::new(Arc::clone(&self.shared.registry.cache));
+        // The first pods must find the names of Services.
+        if let Some(rules) = &mut rules {
+            out.send(Ok(rules.next().await)).await.ok()?;
+        }
         loop {
-            // All arms are cancel safe. The snapshot must be sent first.
+            // All arms are cancel safe. The snapshot must come before all other messages.
             let messages = tokio::select! {
                 biased;
                 next = pods.next() => match next {
@@ -302,6 +314,7 @@ impl Session<'_> {
                     let table = Arc::clone(&routes.borrow_and_update());
                     vec![agent_routes.update(table, self.node)]
                 }
+                Some(message) = OptionFuture::from(rules.as_mut().map(AgentRules::next)), if !first => vec![message],
                 Ok(()) = servers.changed(), if !first => {
                     let message = server_message::Message::ApiServers(self.shared.api_servers());
                     vec![EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))]
@@ -453,8 +466,7 @@ impl Session<'_> {
         // deletion mark. `modify_while` ensures that: before it accepts `Keep`, it checks the pod in the store.
         let removed = registry.modify_without_result(Kind::Pod, key, Some(self.guard), |object| {
             let pod = self.reported_pod(object, report)?;
-            let free = pod.is_terminating() && object.meta().finalizers.is_empty();
-            Ok(if free { Verdict::Remove } else { Verdict::Keep })
+            Ok(if pod.is_terminating() { delete::give_up(object, None, registry.now()) } else { Verdict::Keep })
         });
         removed.await
     }

@@ -135,6 +135,10 @@ pub struct Args {
     node_cidr_mask_size: u32,
     #[command(flatten)]
     service: ServiceArgs,
+    /// Whether this server runs the controllers of Deployments, Jobs, Services and so on. Give `none` to all API
+    /// servers if a kube-controller-manager does that work.
+    #[arg(long, env = "MINIPOD_CONTROLLERS", default_value = "all", value_parser = ["all", "none"])]
+    controllers: String,
     /// How long a node may be silent before it counts as not ready: for example 15s, 500ms or 2m.
     #[arg(long, env = "MINIPOD_NODE_GRACE", default_value = "15s", value_parser = duration)]
     node_grace: Duration,
@@ -184,7 +188,8 @@ impl Args {
             advertise: self.advertise.clone(),
             metrics_listen: self.metrics_listen,
             cluster_cidr: self.cluster_cidr.with_node_bits(self.node_cidr_mask_size).map_err(FlagsError::Other)?,
-            service_address: self.service.address(self.cluster_cidr).map_err(FlagsError::Other)?,
+            service_range: self.service.range(self.cluster_cidr).map_err(FlagsError::Other)?,
+            has_controllers: self.controllers == "all",
             node_grace: self.node_grace,
             keep_history: Some(self.keep_history).filter(|keep| !keep.is_zero()),
             audit: self.audit.clone(),

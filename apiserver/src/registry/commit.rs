@@ -10,7 +10,7 @@ use minipod_daemon::backoff::Backoff;
 use minipod_proto::{Kind, resize, v1::Object};
 use prost::Message;
 
-use super::{ATTEMPTS, Registry, Stored, Verdict, Written};
+use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses};
 use crate::{
     cache::{DecodedValue, NodeIdentity},
     entry::Entry,
@@ -160,6 +160,9 @@ impl Registry {
                 Verdict::Put(object) => Some(object),
                 Verdict::Remove => None,
             };
+            if let Some(service) = new.as_deref_mut().filter(|_| kind == Kind::Service) {
+                Box::pin(self.assign_addresses(Some(&entry.object), service)).await?;
+            }
             // Without this, `encode` would copy the object.
             new.iter_mut().filter_map(|new| new.meta_mut()).for_each(|meta| meta.resource_version.clear());
             let transaction =
@@ -314,6 +317,9 @@ impl Registry {
             let revoked_before_us = self.now().unix_ms().saturating_mul(1_000);
             let identity = NodeIdentity { machine: String::new(), revoked_before_us };
             writes.push(Write::Put(keys::node_identity(key), identity.encode_to_vec()));
+        }
+        if kind == Kind::Service {
+            addresses::reserve(key, old.map(|old| &old.object), new, (&mut guards, &mut writes));
         }
         let mut ledger_write = None;
         if let Some((node, change)) = ledger_change(old.map(|old| &old.object), new)? {

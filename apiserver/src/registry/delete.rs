@@ -3,14 +3,17 @@
 
 use std::{borrow::Cow, sync::Arc};
 
+use minipod_controllers::{
+    Propagation,
+    collector::{FOREGROUND, ORPHAN},
+};
 use minipod_proto::{
-    Kind,
+    Kind, Phase, Resource,
+    disruption::DISRUPTION_TARGET,
     v1::{DeleteRequest, DeleteResponse, Object, Time, object},
 };
 
-use super::{
-    ATTEMPTS, Registry, Verdict, Written, dependents::ORPHAN, namespace::DEFAULT_NAMESPACE, update::check_preconditions,
-};
+use super::{ATTEMPTS, Registry, Verdict, Written, namespace::DEFAULT_NAMESPACE, update::check_preconditions};
 use crate::{entry::Entry, error::ApiError, keys, storage::Guard};
 
 /// The options of a deletion.
@@ -24,8 +27,8 @@ pub struct Deletion {
     pub resource_version: String,
     /// Whether nothing may change.
     pub dry_run: bool,
-    /// Whether the objects that it owns are freed, so that no garbage collector deletes them.
-    pub frees_dependents: bool,
+    /// What the garbage collector does with the objects that it owns.
+    pub propagation: Propagation,
 }
 
 impl Deletion {
@@ -56,13 +59,19 @@ impl Registry {
         how: &Deletion,
     ) -> Result<DeleteResponse, ApiError> {
         let now = self.now();
-        let decide_deletion = |object: &Object, is_orphan: bool| {
+        let decide_deletion = |object: &Object, lacks_node: bool| {
             check_preconditions(object, &how.uid, &how.resource_version)?;
             let mut object = Cow::Borrowed(object);
-            if how.frees_dependents && !object.meta().finalizers.iter().any(|name| name == ORPHAN) {
-                object.to_mut().meta_mut().into_iter().for_each(|meta| meta.finalizers.push(ORPHAN.into()));
+            let finalizer = match how.propagation {
+                Propagation::Background => None,
+                Propagation::Foreground => Some(FOREGROUND),
+                Propagation::Orphan => Some(ORPHAN),
+            };
+            let has_policy = object.meta().finalizers.iter().any(|name| name == FOREGROUND || name == ORPHAN);
+            if let Some(finalizer) = finalizer.filter(|_| !has_policy) {
+                object.to_mut().meta_mut().into_iter().for_each(|meta| meta.finalizers.push(finalizer.into()));
             }
-            decide(&object, if is_orphan { Some(0) } else { how.grace_period_seconds }, now)
+            decide(&object, if lacks_node { Some(0) } else { how.grace_period_seconds }, now)
         };
         let (object, gone) = if how.dry_run {
             let object = self.get_by_key(kind, key).await?;
@@ -72,9 +81,6 @@ impl Registry {
             }
         } else {
             let Written { object, gone, .. } = self.end(kind, key, decide_deletion).await?;
-            if how.frees_dependents {
-                Box::pin(self.free_dependents(kind, &object)).await?;
-            }
             (object, gone)
         };
         Ok(DeleteResponse { object: Some(object), gone })
@@ -91,11 +97,11 @@ impl Registry {
     ///
     /// # Errors
     /// When the store cannot be read or written.
-    pub(crate) async fn remove_orphan(&self, pod: &Entry) -> Result<(), ApiError> {
+    pub(crate) async fn remove_without_node(&self, pod: &Entry) -> Result<(), ApiError> {
         let now = self.now();
-        let decide_deletion = |object: &Object, is_orphan: bool| {
-            let is_same_orphan = is_orphan && object.meta().uid == pod.object.meta().uid;
-            if is_same_orphan { decide(object, Some(0), now) } else { Ok(Verdict::Keep) }
+        let decide_deletion = |object: &Object, lacks_node: bool| {
+            let is_the_same = lacks_node && object.meta().uid == pod.object.meta().uid;
+            Ok(if is_the_same { give_up(object, Some("its node was deleted"), now) } else { Verdict::Keep })
         };
         match self.end(Kind::Pod, &pod.key, decide_deletion).await {
             Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
@@ -104,7 +110,7 @@ impl Registry {
     }
 
     /// As [`Registry::modify`], for the deletion of an object. The second argument of `decide` says whether the object
-    /// is an *orphan*: a pod whose node does not exist, so that no agent will stop it.
+    /// is a pod whose node does not exist, so that no agent will stop it.
     ///
     /// A lagging cache may lack a node that exists. So this call confirms the absence in the store, and the write fails
     /// if the node exists by then.
@@ -152,7 +158,8 @@ impl Registry {
 
 /// Whether containers of the pod may run on a node. Then only the node's agent can report that they have ended.
 fn waits_for_node(object: &Object) -> bool {
-    object.as_pod().is_some_and(|pod| pod.node_name().is_some() && !pod.is_terminal())
+    let is_forced = object.meta().deletion_grace_period_seconds == Some(0);
+    object.as_pod().is_some_and(|pod| pod.node_name().is_some() && !pod.is_terminal() && !is_forced)
 }
 
 /// Whether something must be removed before an object that is being deleted: the containers of a pod, the objects in a
@@ -192,6 +199,23 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<V
         _ if object.meta().finalizers.is_empty() && !goes_last(object) => Ok(Verdict::Remove),
         _ => Ok(mark(object, 0, now)),
     }
+}
+
+/// Removes a pod without waiting for its node. If a finalizer keeps the pod, it gets the phase `Failed`, so that its
+/// owner can count it. `disruption` says why the pod has ended, if the cause is outside of it.
+pub(crate) fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> Verdict {
+    let Some(mut pod) = object.as_pod().filter(|_| !object.meta().finalizers.is_empty()).cloned() else {
+        return Verdict::Remove;
+    };
+    if !pod.is_terminal() {
+        pod.status_mut().phase = Phase::Failed.as_str().to_owned();
+        disruption.into_iter().for_each(|why| {
+            pod.status_mut().set_condition(DISRUPTION_TARGET, "True", "DeletionByPodGC", why, now);
+        });
+    }
+    pod.meta_mut().deletion_timestamp.get_or_insert(now);
+    pod.meta_mut().deletion_grace_period_seconds = Some(0);
+    if object.as_pod() == Some(&pod) { Verdict::Keep } else { Verdict::put(pod) }
 }
 
 /// Marks an object for deletion. If it has a mark already, its time can only become earlier.

@@ -1,6 +1,7 @@
 //! Defaults, status and validation of *documents*: the kinds of objects that are stored as JSON, such as roles and
 //! Deployments. The crates minipod-kube-schema and minipod-identity have most of the rules.
 
+use minipod_controllers::cron_job;
 use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding, validate};
 use minipod_kube_custom::definition;
 use minipod_kube_schema::{defaults, rules};
@@ -33,9 +34,13 @@ pub(super) fn begin(document: &mut Document) {
     set_own_fields(document, || Json::Null);
 }
 
-/// Keeps the fields of a stored document that an update cannot change: the status, and the generated selector of a Job.
+/// Keeps the fields of a stored document that an update cannot change: the status, the generated selector of a Job, and
+/// the addresses of a Service.
 pub(super) fn carry_over(old: &Document, new: &mut Document) {
     set_own_fields(new, || status(old));
+    if old.kind_of() == Some(Kind::Service) {
+        super::addresses::carry_over(old, new);
+    }
 }
 
 fn set_own_fields(document: &mut Document, status: impl FnOnce() -> Json) {
@@ -103,6 +108,10 @@ pub(super) fn check(old: Option<&Object>, new: &Object) -> Vec<Problem> {
         _ if old.is_some_and(|old| old.content == document.content) => Ok(Vec::new()),
         Some(Kind::CustomResourceDefinition) => Ok(match rules::problems(old, document) {
             none if none.is_empty() => definition::problems(&document.to_json()),
+            problems => problems,
+        }),
+        Some(Kind::CronJob) => Ok(match rules::problems(old, document) {
+            none if none.is_empty() => cron_job::problem(&document.to_json()["spec"]).into_iter().collect(),
             problems => problems,
         }),
         Some(kind) if kind.is_open() => Ok(rules::problems(old, document)),

@@ -52,8 +52,8 @@ impl Registry {
             let pod = pod.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
             check_preconditions(&pod.object, &request.uid, &request.resource_version)?;
             // The cache has caught up with the store, so a node that it does not have does not exist.
-            let is_orphan = self.unknown_node(&pod.object).is_some();
-            let grace = if is_orphan { Some(0) } else { request.grace_period_seconds };
+            let lacks_node = self.unknown_node(&pod.object).is_some();
+            let grace = if lacks_node { Some(0) } else { request.grace_period_seconds };
             let plan = decide(&pod.object, &budgets, grace, self.now())?;
             let new = match plan.verdict {
                 Verdict::Keep => {
@@ -99,13 +99,13 @@ impl Registry {
         let now = self.now();
         let mut ended = false;
         let written = self
-            .end(Kind::Pod, &key, |object, is_orphan| {
+            .end(Kind::Pod, &key, |object, lacks_node| {
                 ended = false;
                 if object.meta().uid != uid || object.meta().deletion_timestamp.is_some() {
                     return Ok(Verdict::Keep);
                 }
                 ended = true;
-                delete_with_reason(object, is_orphan, ("PreemptionByScheduler", message), now)
+                delete_with_reason(object, lacks_node, ("PreemptionByScheduler", message), now)
             })
             .await;
         match written {
@@ -150,11 +150,11 @@ impl Registry {
 /// Decides on the deletion of a pod with its own grace period. Sets the condition that gives users the reason.
 pub(super) fn delete_with_reason(
     object: &Object,
-    is_orphan: bool,
+    lacks_node: bool,
     why: (&str, &str),
     now: Time,
 ) -> Result<Verdict, ApiError> {
-    Ok(match delete::decide(object, is_orphan.then_some(0), now)? {
+    Ok(match delete::decide(object, lacks_node.then_some(0), now)? {
         Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, why, now)),
         other => other,
     })

@@ -34,6 +34,12 @@ impl Registry {
         written
     }
 
+    /// Removes a pod of a lost node, so that its controller makes another one. Returns what was written.
+    pub(crate) async fn give_up_pod(&self, entry: &Arc<Entry>, guards: &[Guard]) -> Result<Verdict, ApiError> {
+        let entry = &Arc::clone(entry).complete();
+        self.attempt(entry, delete::give_up(&entry.object, Some("its node is lost"), self.now()), guards).await
+    }
+
     /// Deletes a pod with its grace period, because of a taint. Returns what was written.
     pub(crate) async fn end_tainted(
         &self,

@@ -7,16 +7,17 @@
 //! state in the cache. After an error or [`Verdict::Keep`], the function decides again with the state in the store.
 
 mod accounts;
+pub mod addresses;
 pub mod admission;
 mod commit;
 pub mod delete;
-mod dependents;
 mod documents;
 mod evict;
 mod lost;
 pub mod namespace;
 pub mod owners;
 mod pod_security;
+mod quotas;
 mod resize;
 mod update;
 mod write_batcher;
@@ -178,6 +179,8 @@ pub struct Registry {
     clock: fn() -> Time,
     /// The Pod Security Standard of namespaces that name none.
     pod_security: Level,
+    /// The cluster IPs of Services.
+    pub service_range: addresses::ServiceRange,
     conflicts: Arc<minipod_daemon::metrics::Counter>,
 }
 
@@ -189,7 +192,8 @@ impl Registry {
         let clock = || Time::from(std::time::SystemTime::now());
         let write_batcher = write_batcher::WriteBatcher::new(storage.clone(), metrics);
         let (writers, space, pod_security) = (Writers::default(), Arc::default(), Level::Privileged);
-        Registry { storage, cache, writers, space, write_batcher, clock, pod_security, conflicts }
+        let service_range = addresses::ServiceRange::default();
+        Registry { storage, cache, writers, space, write_batcher, clock, pod_security, service_range, conflicts }
     }
 
     /// The wall clock.
@@ -254,6 +258,9 @@ impl Registry {
             let (uid, value) = (object.meta().uid.clone(), object.encode_inner());
             return Ok(Stored { kind, key, uid, value, revision: 0 });
         }
+        if kind == Kind::Service {
+            return Box::pin(self.insert_service(key, object)).await;
+        }
         let span = Span::child("commit", &object.meta().traceparent);
         self.insert(kind, &key, object, guard).await.inspect_err(|error| span.fail(error))
     }
@@ -263,6 +270,7 @@ impl Registry {
     /// # Errors
     /// When the object is invalid.
     pub(crate) async fn admitted(&self, mut object: Object) -> Result<(Kind, String, Object), ApiError> {
+        self.apply_limit_ranges(&mut object)?;
         let kind = admission::prepare(&mut object, self.now())?;
         if kind == Kind::Pod && admission::resolve_priority(&mut object, &self.cache).is_err() {
             // Another API server may have created the priority class a moment ago.

@@ -12,6 +12,7 @@ use crate::{
     nodes::cidr::ClusterCidr,
     pki,
     pod_security::Level,
+    registry::addresses::ServiceRange,
     storage::EtcdAccess,
 };
 
@@ -138,8 +139,10 @@ pub struct Config {
     pub metrics_listen: Option<SocketAddr>,
     /// The addresses of all pods.
     pub cluster_cidr: ClusterCidr,
-    /// The address at which pods reach the API.
-    pub service_address: std::net::Ipv4Addr,
+    /// The cluster IPs of Services.
+    pub service_range: ServiceRange,
+    /// Whether the server runs the controllers.
+    pub has_controllers: bool,
     /// How long a node may be silent before it is not ready.
     pub node_grace: Duration,
     /// How long the store keeps its history; `None`: somebody else compacts the store.

@@ -14,7 +14,7 @@ use minipod_proto::{
         versions_server::VersionsServer,
     },
 };
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{service::Routes, transport::Server};
 use tonic_health::{
@@ -23,13 +23,11 @@ use tonic_health::{
 };
 use tower::Layer;
 
-use super::{Config, Parts, StartError, StoreAt, upgrades};
+use super::{Config, NodeTables, Parts, StartError, StoreAt, upgrades};
 use crate::{
     auth::{door::Connection, guard::GuardLayer},
-    binding::Binder,
-    extensions::Extensions,
     kubernetes::{KubernetesApi, KubernetesLayer},
-    nodes::{RouteTable, register::Registrar, session},
+    nodes::{register::Registrar, session},
     services::{
         REQUEST_LIMIT_BYTES,
         cluster_keys::ClusterKeysApi,
@@ -97,22 +95,14 @@ pub async fn serve(
 pub fn services(
     parts: &Parts,
     config: &Config,
-    routes: watch::Receiver<Arc<RouteTable>>,
+    (tables, writes): (NodeTables, Arc<Writes>),
     health: HealthReporter,
 ) -> Result<Services, StartError> {
     let registry = || Arc::clone(&parts.registry);
     let tunnels = || Arc::clone(&parts.tunnels);
     let recorder = || parts.recorder.clone();
-    let binder = Arc::new(Binder::new(registry(), recorder(), Arc::clone(&parts.metrics)));
-    let writes = Arc::new(Writes {
-        registry: registry(),
-        binder: Arc::clone(&binder),
-        recorder: recorder(),
-        access: Arc::clone(&parts.access),
-        extensions: Arc::new(Extensions::new(registry(), tunnels())),
-    });
     let objects = Arc::new(ObjectsApi::new(registry(), Arc::clone(&writes)));
-    let scheduling = SchedulingApi::new(registry(), Arc::clone(&binder), recorder());
+    let scheduling = SchedulingApi::new(registry(), Arc::clone(&writes.binder), recorder());
     let explaining = ExplainingApi::new(registry());
     let pod_access = PodAccessApi::new(Arc::clone(&writes), tunnels());
     let images = ImagesApi::new(registry(), tunnels());
@@ -125,7 +115,7 @@ pub fn services(
     services.add_service(HealthServer::new(HealthService::from_health_reporter(health)));
     services.add_service(reflection.build_v1()?);
     services.add_service(encoded::Objects::new(Arc::clone(&objects)));
-    services.add_service(encoded::Nodes::new(Arc::new(nodes(parts, config, routes))));
+    services.add_service(encoded::Nodes::new(Arc::new(nodes(parts, config, tables))));
     services.add_service(SchedulingServer::new(scheduling).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
@@ -159,7 +149,7 @@ pub fn services(
 }
 
 /// The service for the nodes' agents.
-fn nodes(parts: &Parts, config: &Config, routes: watch::Receiver<Arc<RouteTable>>) -> NodesApi {
+fn nodes(parts: &Parts, config: &Config, (routes, rules): NodeTables) -> NodesApi {
     let heartbeat = (config.node_grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
     let (registry, sessions, recorder) = (&parts.registry, &parts.sessions, &parts.recorder);
@@ -174,8 +164,9 @@ fn nodes(parts: &Parts, config: &Config, routes: watch::Receiver<Arc<RouteTable>
         sessions: Arc::clone(sessions),
         recorder: recorder.clone(),
         routes,
+        rules,
         grace: config.node_grace,
-        service_address: config.service_address,
+        service_address: config.service_range.api_address(),
     };
     NodesApi::new(registrar, Arc::new(shared), Arc::clone(&parts.tunnels))
 }

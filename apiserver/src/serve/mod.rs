@@ -45,17 +45,21 @@ use crate::{
         guard::GuardLayer,
         oidc::Provider,
     },
+    binding::Binder,
     cache::{Cache, feed},
     cluster_keys::Keeper,
+    controllers::Controllers,
     events::{Queue, Recorder},
+    extensions::Extensions,
     loops::{
-        self, accounts, budgets, claims, compaction, contact, events, health, memory, namespaces, pki, roles, routes,
-        snapshots, space,
+        self, accounts, budgets, claims, compaction, contact, events, health, memory, namespaces, network, pki, roles,
+        routes, snapshots, space,
     },
     members::Members,
-    nodes::{Identity, RouteTable, Sessions},
+    nodes::{Identity, RouteTable, Sessions, network::RuleTables},
     pki::PkiSlot,
     registry::Registry,
+    services::{usage::UsageApi, writes::Writes},
     tunnels::{Tunnels, relay::Dialer},
 };
 
@@ -76,6 +80,9 @@ pub struct Running {
     pub ended: JoinHandle<Result<(), ServeError>>,
 }
 
+/// The routes between the nodes, and the Services and NetworkPolicies.
+type NodeTables = (watch::Receiver<Arc<RouteTable>>, RuleTables);
+
 /// The parts that the loops and the services share.
 struct Parts {
     registry: Arc<Registry>,
@@ -94,7 +101,7 @@ struct Parts {
 /// # Errors
 /// When it cannot listen, or its configuration is invalid.
 pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
-    config.pki.names.push(config.service_address.to_string());
+    config.pki.names.push(config.service_range.api_address().to_string());
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
     let ports = Ports::bind(&config)?;
     let (audit, provider) = (AuditLog::open(&config.audit)?, Provider::new(&config.oidc)?);
@@ -127,7 +134,9 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
     // Load the keys for Secrets before the cache first reads the store, so that it can decrypt them. If loading fails,
     // the task `pki` tries again and logs the reason.
     let _ = keeper.load();
-    let registry = Arc::new(Registry::new(storage, cache, &metrics).with_pod_security(config.pod_security));
+    let mut registry = Registry::new(storage, cache, &metrics).with_pod_security(config.pod_security);
+    registry.service_range = config.service_range;
+    let registry = Arc::new(registry);
     let (recorder, queue) = Recorder::new(&metrics);
     let members = store.members;
     let parts = Parts { registry, sessions, tunnels, recorder, members, metrics, access, pki: slot, keeper };
@@ -140,8 +149,9 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
         None => None,
     };
     let reporter = HealthReporter::new();
-    let routes = parts.start_loops(&config, queue, reporter.clone(), &shutdown);
-    let services = grpc::services(&parts, &config, routes, reporter)?;
+    let (tables, writes) = (parts.start_loops(&config, queue, reporter.clone(), &shutdown), parts.writes());
+    parts.start_controllers(&config, &writes, &shutdown);
+    let services = grpc::services(&parts, &config, (tables, writes), reporter)?;
     let (plain, secure) = (ports.plain_address, ports.secure_address);
     parts.start_pki(&config, &shutdown);
     let connections = ports.open(parts.pki.clone(), &shutdown);
@@ -177,6 +187,24 @@ async fn serve(
 }
 
 impl Parts {
+    /// The way of all writes but those of nodes and schedulers.
+    fn writes(&self) -> Arc<Writes> {
+        let registry = || Arc::clone(&self.registry);
+        Arc::new(Writes {
+            registry: registry(),
+            binder: Arc::new(Binder::new(registry(), self.recorder.clone(), Arc::clone(&self.metrics))),
+            recorder: self.recorder.clone(),
+            access: Arc::clone(&self.access),
+            extensions: Arc::new(Extensions::new(registry(), Arc::clone(&self.tunnels))),
+        })
+    }
+
+    fn start_controllers(&self, config: &Config, writes: &Arc<Writes>, shutdown: &Shutdown) {
+        let usage = UsageApi::new(Arc::clone(&self.registry), Arc::clone(&self.tunnels));
+        let controllers = Controllers::new(Arc::clone(writes), usage, self.sessions.identity(), config.node_grace);
+        tokio::spawn(controllers.run(config.has_controllers, shutdown.clone()));
+    }
+
     /// Starts the tasks that get the cluster's keys and this server's certificate.
     fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
@@ -198,14 +226,8 @@ impl Parts {
         }
     }
 
-    /// Starts the tasks that run for the life of the process. Returns the table of routes, which one of them updates.
-    fn start_loops(
-        &self,
-        config: &Config,
-        queue: Queue,
-        reporter: HealthReporter,
-        shutdown: &Shutdown,
-    ) -> watch::Receiver<Arc<RouteTable>> {
+    /// Starts the tasks that run for the life of the process. Returns the tables for the nodes, which they update.
+    fn start_loops(&self, config: &Config, queue: Queue, reporter: HealthReporter, shutdown: &Shutdown) -> NodeTables {
         let registry = || Arc::clone(&self.registry);
         let cache = || Arc::clone(&self.registry.cache);
         let storage = || self.registry.storage.clone();
@@ -220,6 +242,8 @@ impl Parts {
         loops::spawn(budgets::run(registry()), shutdown);
         loops::spawn(claims::run(registry(), Arc::clone(&self.tunnels)), shutdown);
         loops::spawn(routes::run(cache(), storage(), table), shutdown);
+        let (tables, rules) = watch::channel(None);
+        loops::spawn(network::run(registry(), tables), shutdown);
         loops::spawn(events::run(registry(), queue), shutdown);
         loops::spawn(health::run(reporter, cache()), shutdown);
         loops::spawn(memory::run(), shutdown);
@@ -229,6 +253,6 @@ impl Parts {
         if let Some(keep) = config.keep_history {
             loops::spawn(compaction::run(storage(), keep), shutdown);
         }
-        routes
+        (routes, rules)
     }
 }

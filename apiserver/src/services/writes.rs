@@ -23,6 +23,7 @@ use tonic::{Request, codegen::http::HeaderMap};
 use crate::{
     auth::{Access, Caller, roles},
     binding::Binder,
+    entry::Entry,
     error::ApiError,
     events::Recorder,
     extensions::{self, Attempt, Extensions, Operation, Served},
@@ -80,6 +81,9 @@ impl Writes {
             request.object = Some(Box::pin(self.review_creation(&attempt, object)).await?);
         }
         request.object.iter().try_for_each(|object| self.access.may_write(&creator.user, None, object))?;
+        if let Some(object) = request.object.as_ref().filter(|object| self.registry.has_quota(object)) {
+            Box::pin(self.charge_creation(object.clone(), dry_run)).await?;
+        }
         let span = begin_trace(&mut request, &creator.traceparent);
         let pod = request.object.as_ref().and_then(Object::as_pod);
         let stored = if pod.is_some_and(|pod| pod.node_name().is_some()) {
@@ -94,6 +98,14 @@ impl Writes {
         }
         self.take_effect(kind).await;
         Ok(stored)
+    }
+
+    async fn charge_creation(&self, object: Object, dry_run: bool) -> Result<(), ApiError> {
+        match self.registry.admitted(object).await? {
+            // The creation will fail, with a better error.
+            (kind, key, _) if self.registry.cache.get(kind, &key).is_some() => Ok(()),
+            (.., admitted) => self.registry.charge_quotas(None, &admitted, dry_run).await,
+        }
     }
 
     async fn review_creation(&self, attempt: &Attempt<'_>, object: Object) -> Result<Object, ApiError> {
@@ -136,6 +148,11 @@ impl Writes {
         // A webhook that guards the whole object must see a change of its replicas too.
         let attempt =
             &Attempt { subresource: if attempt.subresource == "scale" { "" } else { attempt.subresource }, ..*attempt };
+        let can_grow =
+            matches!(attempt.kind, Kind::Service | Kind::PersistentVolumeClaim) && attempt.subresource.is_empty();
+        if let Some(old) = can_grow.then(|| self.limited(attempt.kind, key)).flatten() {
+            Box::pin(self.registry.charge_quotas(Some(&old.object), &edit(&old.object)?, attempt.dry_run)).await?;
+        }
         let object = if self.extensions.concern(attempt) {
             Box::pin(self.review_update(attempt, key, &edit)).await?
         } else {
@@ -143,6 +160,11 @@ impl Writes {
         };
         self.take_effect(attempt.kind).await;
         Ok(object)
+    }
+
+    /// An object in a namespace that has a quota.
+    fn limited(&self, kind: Kind, key: &str) -> Option<Arc<Entry>> {
+        self.registry.cache.get(kind, key).filter(|old| self.registry.has_quota(&old.object))
     }
 
     /// Describes a client for the record of owners.
@@ -243,6 +265,10 @@ impl Writes {
                 &new,
             ))
             .await?;
+        }
+        if let Some(old) = self.limited(Kind::Pod, &format!("{}/{}", request.namespace, request.name)) {
+            let new = Box::pin(self.registry.resize(ResizeRequest { dry_run: true, ..request.clone() })).await?;
+            Box::pin(self.registry.charge_quotas(Some(&old.object), &new, request.dry_run)).await?;
         }
         self.registry.resize(request).await
     }

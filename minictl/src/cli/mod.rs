@@ -20,6 +20,7 @@ use crate::commands::api_resources::{self, ApiResourcesArgs};
 use crate::commands::apply::{self, ApplyArgs};
 use crate::commands::attach::{self, AttachArgs};
 use crate::commands::auth::{self, AuthCommand};
+use crate::commands::autoscale::{self, AutoscaleArgs};
 use crate::commands::check::{self, CheckArgs};
 use crate::commands::completion::{self, CompletionArgs};
 use crate::commands::config::{self, ConfigCommand};
@@ -37,6 +38,7 @@ use crate::commands::events::{self, EventsArgs};
 use crate::commands::evict::{self, EvictArgs};
 use crate::commands::exec::{self, ExecArgs};
 use crate::commands::explain::{self, ExplainArgs};
+use crate::commands::expose::{self, ExposeArgs};
 use crate::commands::fit::{self, FitArgs};
 use crate::commands::get::{self, GetArgs};
 use crate::commands::image::{self, ImageCommand};
@@ -50,7 +52,9 @@ use crate::commands::patch::{self, PatchArgs};
 use crate::commands::port_forward::{self, ForwardArgs};
 use crate::commands::replace::{self, ReplaceArgs};
 use crate::commands::resize::{self, ResizeArgs};
+use crate::commands::rollout::{self, RolloutCommand};
 use crate::commands::run::{self as run_pod, RunArgs};
+use crate::commands::scale::{self, ScaleArgs};
 use crate::commands::secrets::{self, SecretsCommand};
 use crate::commands::store::{self, StoreCommand};
 use crate::commands::timeline::{self, TimelineArgs};
@@ -109,7 +113,16 @@ enum Command {
     Explain(ExplainArgs),
     /// Give your login to kubectl, helm and other tools.
     Kubeconfig(KubeconfigArgs),
-    /// Say why a pod is pending, or not ready.
+    /// Follow, undo, restart or pause the update of a Deployment, a StatefulSet or a DaemonSet.
+    #[command(subcommand)]
+    Rollout(RolloutCommand),
+    /// Set the number of pods of a Deployment, a StatefulSet or a ReplicaSet.
+    Scale(ScaleArgs),
+    /// Let the use of CPU set the number of pods.
+    Autoscale(AutoscaleArgs),
+    /// Make a Service for the pods of a workload, or for one pod.
+    Expose(ExposeArgs),
+    /// Say why a pod, a workload or a Service is not ready.
     Why(WhyArgs),
     /// Show how long each stage of a pod's start took, in milliseconds.
     Timeline(TimelineArgs),
@@ -144,10 +157,10 @@ enum Command {
     Cordon(NodesArgs),
     /// Give nodes back to scheduling.
     Uncordon(NodesArgs),
-    /// End pods, if their disruption budgets allow that now. They are not created again elsewhere.
+    /// End pods, if their disruption budgets allow that now. Only pods with a controller are created again.
     Evict(EvictArgs),
     /// Take nodes out of scheduling and evict their pods as the disruption budgets allow it; wait until they are gone.
-    /// The pods are not created again elsewhere.
+    /// Only pods with a controller are created again. Pods of DaemonSets stay.
     Drain(DrainArgs),
     /// Say who you are for the cluster, and what you may do.
     #[command(subcommand)]
@@ -252,6 +265,10 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::ApiResources(options) => api_resources::run(&connect()?, options).await,
         Command::Explain(options) => explain::run(&connect()?, options).await,
         Command::Kubeconfig(options) => kubeconfig::run(&connect()?, options),
+        Command::Rollout(command) => rollout::run(&connect()?, command).await,
+        Command::Scale(options) => scale::run(&connect()?, options).await,
+        Command::Autoscale(options) => autoscale::run(&connect()?, options).await,
+        Command::Expose(options) => expose::run(&connect()?, options).await,
         Command::Why(options) => why::run(&connect()?, options).await,
         Command::Timeline(options) => timeline::run(&connect()?, options).await,
         Command::Top(command) => top::run(&connect()?, command).await,

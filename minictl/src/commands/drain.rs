@@ -39,7 +39,7 @@ pub struct DrainArgs {
     /// How long to wait at most, such as 30s or 2m; 0: without end.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     pub timeout: Duration,
-    /// Accepted for users of kubectl. minipod has no DaemonSets.
+    /// Accepted for users of kubectl. `drain` always leaves the pods of DaemonSets.
     #[arg(long, hide = true)]
     pub ignore_daemonsets: bool,
     /// Accepted for users of kubectl. `drain` always evicts pods that nothing creates again.
@@ -172,6 +172,16 @@ impl Drain<'_> {
             let query =
                 Query::all().with_fields(format!("spec.nodeName={name}")).with_labels(&self.options.pod_selector);
             pods.extend(self.connection.client.list::<Pod>(&query).await?.items);
+        }
+        // Their DaemonSet would create them again on the same node.
+        let is_of_daemon_set = |pod: &Pod| {
+            pod.meta().owner_references.iter().any(|it| it.kind == "DaemonSet" && it.controller == Some(true))
+        };
+        if pods.iter().any(is_of_daemon_set) {
+            // Version 0.1.0 has stored pods whose DaemonSet does not exist.
+            let sets = self.connection.client.list_objects(Kind::DaemonSet, &Query::all()).await.map(|list| list.items);
+            let exists = |uid: &str| sets.as_ref().is_ok_and(|sets| sets.iter().any(|set| set.meta().uid == uid));
+            pods.retain(|pod| !pod.meta().owner_references.iter().any(|owner| exists(&owner.uid)));
         }
         Ok(pods)
     }

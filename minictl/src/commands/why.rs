@@ -1,23 +1,25 @@
-//! `why`: explains why a pod is pending or not ready.
+//! `why`: explains why a pod, a workload or a Service is not ready.
 
 use std::time::SystemTime;
 
 use clap::Args;
 use minipod_client::Query;
-use minipod_proto::node_loss;
+use minipod_kube_schema::rules::pod_selector;
 use minipod_proto::v1::{Explanation, Node, Pod};
+use minipod_proto::{Kind, node_loss};
 
-use super::events;
+use super::{events, scale::SCALABLE};
 use crate::args::ExplanationFormat;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::targets;
-use crate::view::{explanation, outlook, why};
+use crate::view::{explanation, outlook, text, why, why_workload};
 
 #[derive(Debug, Args)]
 pub struct WhyArgs {
-    /// The pod.
+    /// A pod, or KIND/NAME, such as deployment/web or service/web.
+    #[arg(value_name = "OBJECT")]
     pub pod: String,
     /// wide: every node, however many there are; json: what the scheduler answers.
     #[arg(short, long, value_enum)]
@@ -26,7 +28,7 @@ pub struct WhyArgs {
 
 /// Prints the reasons. For a pod without a node it asks the scheduler. For any other pod it checks the pod's node.
 pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
-    let name = targets::pod_name(&options.pod)?;
+    let Ok(name) = targets::pod_name(&options.pod) else { return explain_workload(connection, options).await };
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
     let answer = match pod.node_name() {
         None => connection.client.explain(&connection.namespace, name).await,
@@ -53,6 +55,29 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
     print(&why::why(&pod, reasons.as_deref(), &events, SystemTime::now().into()))
 }
 
+/// Prints the state of an object that has a controller, and the trouble of its pods.
+async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
+    let others = [Kind::DaemonSet, Kind::Job, Kind::CronJob, Kind::HorizontalPodAutoscaler, Kind::Service, Kind::Pod];
+    let named = targets::OneObjectArgs { object: vec![options.pod.clone()] };
+    let (kind, object) = named.get(connection, &[&SCALABLE[..], &others].concat()).await?;
+    if options.output == Some(ExplanationFormat::Json) {
+        return Err(CliError::usage("only the explanation of a pod has a JSON form", "leave out -o json"));
+    }
+    let json = object.to_json();
+    let pods = match pod_selector(kind, &json["spec"]).ok().filter(|selector| !selector.is_everything()) {
+        Some(selector) => {
+            connection
+                .client
+                .list(&Query::namespace(&connection.namespace).with_labels(selector.to_string()))
+                .await?
+                .items
+        }
+        None => Vec::new(),
+    };
+    let lines = why_workload::lines(kind, &json, &pods, &events::about(connection, &object).await?);
+    print(&lines.iter().map(|line| format!("{}\n", text::line(line))).collect::<String>())
+}
+
 /// Describes the problems of a pod's node, and what follows from them for the pod.
 async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result<String, CliError> {
     let node = match connection.client.get::<Node>("", name).await {
@@ -68,7 +93,7 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
         return Ok(problems + if moves { "this pod is then made anew for another node\n" } else { "" });
     };
     let mut all = Vec::new();
-    if is_movable && node_loss::unreachable(&node).is_some() {
+    if (is_movable || node_loss::replacer(pod).is_some()) && node_loss::unreachable(&node).is_some() {
         // The pod moves to another node only while enough nodes are reachable, so the answer needs all nodes. A user
         // who may not list them still gets the rest of the answer.
         all = connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default();

@@ -4,10 +4,12 @@ pub mod columns;
 pub mod describe;
 pub mod explanation;
 pub mod outlook;
+pub mod progress;
 pub mod table;
 pub mod text;
 pub mod timeline;
 pub mod usage;
 pub mod why;
+pub mod why_workload;
 
 pub use minipod_columns::{age, pod_status};

@@ -1,9 +1,9 @@
 //! Predicts for `minictl why` whether and when a pod will be evicted or moved to another node. That can happen if its
 //! node has a NoExecute taint, shuts down, or no longer answers the API servers.
 
-use minipod_proto::Resource;
 use minipod_proto::node_loss::{self, MOVE_AFTER_GRACE, Stays};
 use minipod_proto::v1::{Node, Pod, Taint, Time};
+use minipod_proto::{Kind, Resource};
 
 /// The prediction as lines of text; empty if nothing will happen. `all` has all nodes of the cluster, because pods move
 /// only while at least half of the nodes answer. It is empty if the nodes are unknown.
@@ -30,10 +30,12 @@ fn waits(node: &Node, why: Stays) -> String {
 }
 
 fn after_loss(pod: &Pod, (node, taint): (&Node, &Taint), all: &[Node], now: Time) -> String {
-    let toleration_end = match node_loss::leaves_at(pod, node, taint) {
-        Ok(due) => due,
-        Err(why) => return waits(node, why),
-    };
+    let replacer = node_loss::replacer(pod).filter(|_| !node_loss::is_movable(pod));
+    let toleration_end =
+        match replacer.map_or_else(|| node_loss::leaves_at(pod, node, taint), |_| node_loss::replaced_at(pod, taint)) {
+            Ok(due) => due,
+            Err(why) => return waits(node, why),
+        };
     let what = if pod.is_terminating() { "removed" } else { "made anew for another node" };
     let reachable = all.iter().filter(|node| node_loss::unreachable(node).is_none()).count();
     if !node_loss::are_enough_heard(reachable, all.len()) {
@@ -44,7 +46,12 @@ fn after_loss(pod: &Pod, (node, taint): (&Node, &Taint), all: &[Node], now: Time
     }
     let lease_end = taint.time_added.unwrap_or(now).plus_seconds(MOVE_AFTER_GRACE.as_secs().try_into().unwrap_or(0));
     let due = std::cmp::max_by_key(toleration_end, lease_end, Time::unix_ms);
-    format!("the pod is {what} {}, unless its node is heard again; its containers end before that", when(due, now))
+    let condition = match replacer {
+        Some((Kind::Job, _)) => "; a Job with podReplacementPolicy: Failed waits for the node instead".to_owned(),
+        Some((kind, owner)) => format!("; its {kind} {} must exist for that", owner.name),
+        None => "; its containers end before that".to_owned(),
+    };
+    format!("the pod is {what} {}, unless its node is heard again{condition}", when(due, now))
 }
 
 fn text(why: Stays) -> &'static str {

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use minipod_proto::Resource;
 use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, Time};
+use minipod_proto::{Phase, Resource};
 
 use super::pod_status::summary;
 use super::{age, columns, text};
@@ -39,6 +39,26 @@ pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> Str
         line(&mut out, 1, &format!("{seen} ago{times}: {}: {}", event.reason, event.message.trim_end()));
     }
     out
+}
+
+/// The first reason why a pod does not serve, as the end of a sentence about it. `None` if it is ready or has succeeded.
+#[must_use]
+pub fn trouble(pod: &Pod) -> Option<String> {
+    let status = pod.status();
+    let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
+    let of_container = containers.find_map(|it| Some(format!("container {}: {}", it.name, container_problem(it)?)));
+    let of_pod =
+        status.conditions.iter().find(|it| it.status != "True" && !it.message.is_empty()).map(|it| it.message.clone());
+    let reason = of_container.or(of_pod).unwrap_or_else(|| [summary(pod).status, status.message.clone()].join(" "));
+    match pod.phase() {
+        Phase::Succeeded => None,
+        Phase::Failed => Some(format!("has failed: {reason}")),
+        _ if pod.is_terminating() => Some("is ending".to_owned()),
+        _ if pod.condition_true("Ready") => None,
+        _ if pod.node_name().is_none() => Some(format!("has no node: {reason}")),
+        Phase::Running => Some(format!("is not ready: {reason}")),
+        _ => Some(format!("cannot start yet: {reason}")),
+    }
 }
 
 /// Describes the problems of a pod's node. Empty if there are none. `node` is `None` if the node does not exist.

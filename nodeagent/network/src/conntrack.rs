@@ -25,6 +25,7 @@ const NLMSG_DONE: u16 = 3;
 const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_IP_V4_SRC: u16 = 1;
+const CTA_IP_V4_DST: u16 = 2;
 const CTA_TUPLE_PROTO: u16 = 2;
 const CTA_PROTO_NUM: u16 = 1;
 const CTA_PROTO_DST_PORT: u16 = 3;
@@ -40,6 +41,8 @@ const ANSWER_BYTES: usize = 64 << 10;
 pub(super) struct Connection {
     /// The sender's address.
     pub(super) from: Ipv4Addr,
+    /// The address that it has sent to.
+    pub(super) to: Ipv4Addr,
     /// [`UDP`] or [`SCTP`].
     pub(super) protocol: u8,
     /// The destination port.
@@ -126,9 +129,12 @@ fn parse_entry(entry: &[u8]) -> Option<(Connection, &[u8])> {
     let (addresses, _) = attribute(tuple, CTA_TUPLE_IP)?;
     let (transport, _) = attribute(tuple, CTA_TUPLE_PROTO)?;
     let from: [u8; 4] = attribute(addresses, CTA_IP_V4_SRC)?.0.try_into().ok()?;
+    let to: [u8; 4] = attribute(addresses, CTA_IP_V4_DST)?.0.try_into().ok()?;
     let protocol = *attribute(transport, CTA_PROTO_NUM)?.0.first()?;
     let port = u16::from_be_bytes(attribute(transport, CTA_PROTO_DST_PORT)?.0.try_into().ok()?);
-    [UDP, SCTP].contains(&protocol).then_some((Connection { from: from.into(), protocol, port }, with_header))
+    [UDP, SCTP]
+        .contains(&protocol)
+        .then_some((Connection { from: from.into(), to: to.into(), protocol, port }, with_header))
 }
 
 /// The value of the first attribute of the kind `wanted`, and the whole attribute with its header.
@@ -171,7 +177,8 @@ mod tests {
             let parts = [nested(CTA_TUPLE_IP, &addresses), nested(CTA_TUPLE_PROTO, &transport)];
             let tuple = nested(CTA_TUPLE_ORIG, &parts);
             let entry = [tuple.clone(), nested(2, &[])].concat();
-            let want = Connection { from: Ipv4Addr::new(192, 0, 2, 7), protocol, port: 2905 };
+            let want =
+                Connection { from: Ipv4Addr::new(192, 0, 2, 7), to: Ipv4Addr::new(192, 0, 2, 1), protocol, port: 2905 };
             assert_eq!(parse_entry(&entry), is_one.then_some((want, &tuple[..])));
         }
         assert_eq!(parse_entry(&[]), None);

@@ -238,6 +238,12 @@ pub fn resolv_conf(input: &DnsInput<'_>) -> ResolvConf {
     out
 }
 
+/// The nameservers in a resolv.conf.
+#[must_use]
+pub fn nameservers(file: &str) -> Vec<IpAddr> {
+    DnsSettings::of(file).nameservers.iter().filter_map(|server| server.parse().ok()).collect()
+}
+
 /// The settings in a resolv.conf that the agent keeps. It ignores all other lines.
 #[derive(Debug, Default)]
 struct DnsSettings {

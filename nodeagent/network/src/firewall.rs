@@ -1,5 +1,5 @@
 //! Makes the packet rules of the pod network with `nft`, and lets the kernel forward packets of pods. If this fails
-//! when the agent starts, the agent only logs a warning, because pods of this node still reach each other. But a pod
+//! when the agent starts, the agent only logs a warning, because many pods need no other machine. But a pod
 //! that requests a `hostPort` does not start without the rule for it.
 
 use std::fs;
@@ -16,6 +16,12 @@ const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 const IPV6: &str = "/proc/net/if_inet6";
 /// The directories of `nft` and `iptables`. The `PATH` that a minimal init process sets may lack them.
 const PROGRAM_DIRS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
+
+/// The port of the node's DNS server. Pods ask port 53 of the bridge's address, which a program of the machine may have.
+pub const DNS_PORT: u16 = 7653;
+/// The ends of the names of the tables for Services and NetworkPolicies.
+pub(super) const SERVICES: &str = "_services";
+pub(super) const POLICIES: &str = "_policies";
 
 /// A forwarding rule: pods call the API at a fixed address, and the node passes these connections to one API server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,9 +56,9 @@ pub(super) fn enable(config: &NetConfig, wanted: &RuleInputs) {
 /// Makes the machine forward packets of pods.
 pub(super) fn enable_forwarding(config: &NetConfig) {
     if let Err(error) = enable_ip_forward() {
-        tracing::warn!(%error, "no IPv4 forwarding: pods reach only pods of this node");
+        tracing::warn!(%error, "no IPv4 forwarding: pods reach only this node");
     }
-    if let Err(error) = accept_in_forward_chain(&config.bridge) {
+    if let Err(error) = accept_in_forward_chain(&config.bridge).and_then(|()| accept_dns(&config.bridge, true)) {
         tracing::warn!(%error, "the machine's own rules may drop what pods send beyond their node");
     }
 }
@@ -70,12 +76,12 @@ pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the agent's rules exist. A firewall service that reloads its rules first deletes the rules of all programs.
+/// Whether a table of the agent exists. A firewall service that reloads its rules first deletes the rules of all programs.
 ///
 /// # Errors
 /// An error of nft.
-pub(super) fn table_exists(bridge: &str) -> io::Result<bool> {
-    let ours = format!("table ip {}", table_name(bridge));
+pub(super) fn table_exists(table: &str) -> io::Result<bool> {
+    let ours = format!("table ip {table}");
     Ok(run_nft(&["list", "tables"], "")?.lines().any(|line| line == ours))
 }
 
@@ -100,6 +106,24 @@ fn route_localnet(bridge: &str, is_needed: bool) {
 /// The agent's rules come last, after those of the machine's administrator.
 fn accept_in_forward_chain(bridge: &str) -> io::Result<()> {
     edit_forward_chain("-A", bridge, |chain| if chain.drops_by_default() { chain.missing(bridge) } else { Vec::new() })
+}
+
+/// Lets the DNS queries of pods through the machine's own INPUT chain if that drops by default, as with ufw. Without
+/// `is_wanted` it removes these rules.
+fn accept_dns(bridge: &str, is_wanted: bool) -> io::Result<()> {
+    let Some(iptables) = find_program("iptables") else { return Ok(()) };
+    let iptables = |words: &str| run(&iptables, &format!("-w 5 {words}").split(' ').collect::<Vec<_>>(), "");
+    let chain = iptables("-S INPUT")?;
+    let has = |wanted: &str| chain.lines().any(|line| line == wanted);
+    for protocol in ["udp", "tcp"] {
+        let rule = format!("INPUT -i {bridge} -p {protocol} -m {protocol} --dport {DNS_PORT} -j ACCEPT");
+        match (is_wanted, has(&format!("-A {rule}"))) {
+            (true, false) if has("-P INPUT DROP") => iptables(&format!("-A {rule}"))?,
+            (false, true) => iptables(&format!("-D {rule}"))?,
+            _ => continue,
+        };
+    }
+    Ok(())
 }
 
 /// Removes the rules that [`accept_in_forward_chain`] has made.
@@ -149,13 +173,18 @@ impl ForwardChain {
 /// Removes the agent's rules.
 pub(super) fn disable(bridge: &str) {
     let name = table_name(bridge);
-    let removed = nft(&format!(
-        "table ip {name}\ndelete table ip {name}\n{}",
-        delete_ipv6_table(&name, Path::new(IPV6).exists())
-    ));
-    if let Err(error) = removed.and_then(|()| remove_from_forward_chain(bridge)) {
+    let tables = ["", SERVICES, POLICIES].map(|end| delete_table(&format!("{name}{end}")));
+    let removed = nft(&(tables.concat() + &delete_ipv6_table(&name, Path::new(IPV6).exists())));
+    if let Err(error) =
+        removed.and_then(|()| remove_from_forward_chain(bridge)).and_then(|()| accept_dns(bridge, false))
+    {
         tracing::debug!(%error, "packet rules are not removed");
     }
+}
+
+/// The commands for nft that remove a table, which need not exist.
+pub(super) fn delete_table(table: &str) -> String {
+    format!("table ip {table}\ndelete table ip {table}\n")
 }
 
 /// The commands for nft that remove the agent's IPv6 table.
@@ -174,6 +203,11 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// Chain `segments`: lowers the segment size that a pod announces in TCP's first packet. A pod knows only the MTU of
 /// its own link, and the machine's link may have a smaller one, as in many clouds. Larger packets would be lost without
 /// notice (RFC 2923).
+///
+/// Chain `neighbours`: keeps the kernel from telling a pod to reach its neighbour directly. Answers would then miss the
+/// rules of Services.
+///
+/// Chains `dns_*`: pass the queries of pods to the node's DNS server, and keep other machines from it.
 ///
 /// Chain `tunnel`: accepts packets to the tunnel's port only from nodes. Any other sender could send packets into the
 /// pod network under a false address.
@@ -209,6 +243,8 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
 "#
         )
     };
+    let gateway = pods.gateway();
+    let to_dns = format!("ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport");
     let port = config.tunnel_port;
     let guard = |who: &str| {
         format!(
@@ -238,6 +274,22 @@ table ip {table} {{
     chain segments {{
         type filter hook forward priority mangle; policy accept;
         iifname "{bridge}" tcp flags syn tcp option maxseg size set rt mtu
+    }}
+    chain neighbours {{
+        type filter hook output priority filter; policy accept;
+        oifname "{bridge}" icmp type redirect drop
+    }}
+    chain dns_prerouting {{
+        type nat hook prerouting priority -101; policy accept;
+        {to_dns} 53 dnat to {gateway}:{DNS_PORT}
+    }}
+    chain dns_output {{
+        type nat hook output priority -101; policy accept;
+        {to_dns} 53 dnat to {gateway}:{DNS_PORT}
+    }}
+    chain dns_input {{
+        type filter hook input priority filter; policy accept;
+        {to_dns} {DNS_PORT} iifname != {{ "{bridge}", "lo" }} drop
     }}
 {api}{forwarding}{tunnel}    chain postrouting {{
         type nat hook postrouting priority srcnat; policy accept;
@@ -279,7 +331,7 @@ fn port_rule(forward: &PortForward) -> String {
 }
 
 /// The name of the agent's table. nft allows fewer characters in this name than the kernel allows in the bridge's.
-fn table_name(bridge: &str) -> String {
+pub(super) fn table_name(bridge: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     format!("minipod_{}", bridge.chars().map(plain).collect::<String>())
 }
@@ -291,7 +343,7 @@ fn enable_ip_forward() -> io::Result<()> {
     fs::write(IP_FORWARD, "1")
 }
 
-fn nft(rules: &str) -> io::Result<()> {
+pub(super) fn nft(rules: &str) -> io::Result<()> {
     run_nft(&["-f", "-"], rules).map(drop)
 }
 
@@ -351,7 +403,7 @@ mod tests {
         let config = config("mp0");
         let without = rules(&config, &RuleInputs::default(), true);
         let guard = "iifname \"mp0\" ip daddr 127.0.0.0/8 drop";
-        assert!(!without.contains("dnat") && without.contains(guard), "{without}");
+        assert!(!without.contains("chain ports") && without.contains(guard), "{without}");
         let forwards = vec![
             forward(Protocol::Tcp, None, 8080, "10.244.1.2", 80),
             forward(Protocol::Udp, Some("192.0.2.1"), 53, "10.244.1.3", 5353),

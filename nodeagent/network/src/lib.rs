@@ -4,6 +4,7 @@
 //! # Entry points
 //!
 //! - [`Network`] sets up the node's side and connects pods to it.
+//! - [`ServiceRules`] makes the packet rules for Services and NetworkPolicies.
 //! - [`Changes`] reports that somebody has changed the node's links, addresses or routes.
 //! - [`files`] makes a pod's `hosts`, `hostname` and `resolv.conf`.
 //! - [`remove_from_machine`] takes the network of a stopped agent away.
@@ -37,17 +38,19 @@ mod ports;
 mod reachability;
 mod requests;
 mod routes;
+mod services;
 
 pub use changes::Changes;
 pub use cidr::{Cidr, mac_of};
 pub use error::NetError;
-pub use firewall::ApiForward;
+pub use firewall::{ApiForward, DNS_PORT};
 pub use inspect::Attachment;
 pub use netns::Netns;
 pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, remove_from_machine};
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;
 pub use routes::{NodeRoute, Tunnel};
+pub use services::ServiceRules;
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, AsRawFd};
 
-use netlink_packet_route::address::{AddressAttribute, AddressMessage};
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
 use netlink_packet_route::link::{
     AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind,
     InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
@@ -104,8 +104,8 @@ pub(super) fn set_no_link_local(name: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(link)
 }
 
-/// Lets the bridge send a frame back to the link that it came from. A pod that connects to itself through a port of the
-/// node needs this: with br_netfilter, the bridge itself sends these packets back.
+/// Lets the bridge send a frame back to the link that it came from. A pod that connects to itself through a Service or a
+/// port of the node needs this: with br_netfilter, the bridge itself sends these packets back.
 pub(super) fn set_hairpin(name: &str) -> RouteNetlinkMessage {
     let mut link = LinkMessage::default();
     let port = InfoPortData::BridgePort(vec![InfoBridgePort::HairpinMode(true)]);
@@ -149,6 +149,21 @@ pub(super) fn address(index: u32, ip: Ipv4Addr, prefix: u8) -> AddressMessage {
     message.header.prefix_len = prefix;
     message.header.index = index;
     message.attributes = vec![AddressAttribute::Local(IpAddr::V4(ip)), AddressAttribute::Address(IpAddr::V4(ip))];
+    message
+}
+
+/// As [`address`], without the route to the other addresses of its subnet.
+pub(super) fn address_without_route(index: u32, ip: Ipv4Addr, prefix: u8) -> AddressMessage {
+    let mut message = address(index, ip, prefix);
+    message.attributes.push(AddressAttribute::Flags(AddressFlags::Noprefixroute));
+    message
+}
+
+/// A route to one address on a link.
+pub(super) fn route_to_neighbour(neighbour: Ipv4Addr, index: u32) -> RouteMessage {
+    let mut message = agent_route(Cidr::around(neighbour, 32));
+    (message.header.kind, message.header.scope) = (RouteType::Unicast, RouteScope::Link);
+    message.attributes.push(RouteAttribute::Oif(index));
     message
 }
 

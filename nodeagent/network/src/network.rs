@@ -150,8 +150,7 @@ struct State {
 
 impl Network {
     /// Makes the bridge with its address, turns on forwarding and masquerade, and reads the records of addresses and
-    /// ports. Without forwarding or masquerade it only logs a warning, because pods of this node still reach each
-    /// other.
+    /// ports. Without forwarding or masquerade it only logs a warning, because many pods need neither.
     ///
     /// # Errors
     /// When the bridge cannot be made or the records cannot be read.
@@ -204,10 +203,8 @@ impl Network {
             state.detached.remove(uid);
             let ip = state.ipam.reserve(uid)?;
             let (name, index) = self.shared.connect(&mut state.netlink, &mut inside, uid, ip, netns)?;
-            if !mappings.is_empty() {
-                let hairpin = state.netlink.call(links::set_hairpin(&name), 0);
-                hairpin.map_err(|e| netlink_error("turn frames around on veth", &name, e))?;
-            }
+            let hairpin = state.netlink.call(links::set_hairpin(&name), 0);
+            hairpin.map_err(|e| netlink_error("turn frames around on veth", &name, e))?;
             (ip, name, index)
         };
         let cidr = self.shared.config.pod_cidr;
@@ -224,6 +221,12 @@ impl Network {
             gateway: cidr.gateway(),
             host_ifname,
         })
+    }
+
+    /// The node's pod CIDR, and the cluster's if it is known.
+    #[must_use]
+    pub fn ranges(&self) -> (Cidr, Option<Cidr>) {
+        (self.shared.config.pod_cidr, self.shared.lock().cluster)
     }
 
     /// The pod's address, if it has one.
@@ -402,7 +405,8 @@ impl Network {
     pub fn repair(&self) -> Result<(), NetError> {
         // The next two calls run without the lock, because iptables waits while another program changes the rules.
         firewall::enable_forwarding(&self.shared.config);
-        let were_gone = firewall::table_exists(&self.shared.config.bridge).is_ok_and(|there| !there);
+        let were_gone =
+            firewall::table_exists(&firewall::table_name(&self.shared.config.bridge)).is_ok_and(|there| !there);
         let mut state = self.shared.lock();
         let repaired = self.shared.update_routes(&mut state, true);
         if were_gone {
@@ -617,7 +621,7 @@ impl Shared {
 }
 
 /// Deletes the kernel's entries for these UDP and SCTP connections, so that new packets follow the present rules.
-fn delete_connections(is_meant: impl Fn(&conntrack::Connection) -> bool) {
+pub(super) fn delete_connections(is_meant: impl Fn(&conntrack::Connection) -> bool) {
     if let Err(error) = conntrack::delete_entries(is_meant) {
         tracing::warn!(%error, "who has sent by UDP or SCTP before may go on to reach the wrong pod, or nobody");
     }
@@ -646,7 +650,8 @@ fn remove_veths(netlink: &mut Netlink, uid: &str) -> Result<(), NetError> {
     Ok(())
 }
 
-/// Configures a pod's interfaces: sets `lo` and `eth0` up, and adds the address and the default route.
+/// Configures a pod's interfaces: sets `lo` and `eth0` up, and adds the address and the routes. The only neighbour is the
+/// gateway. So packets to the other pods of the node pass the node's rules too, which Services and NetworkPolicies need.
 fn configure_inside(
     inside: &mut Netlink,
     index: u32,
@@ -658,6 +663,7 @@ fn configure_inside(
         "keep IPv6 from eth0 in pod",
         "set up eth0 in pod",
         "add the address of pod",
+        "add the route to the gateway of pod",
         "add the default route of pod",
     ];
     let anew = NLM_F_CREATE | NLM_F_REPLACE;
@@ -666,7 +672,8 @@ fn configure_inside(
             (links::set_up(LOOPBACK), 0),
             (links::set_no_link_local(POD_IFNAME), 0),
             (links::set_up(index), 0),
-            (RouteNetlinkMessage::NewAddress(links::address(index, ip, cidr.prefix)), anew),
+            (RouteNetlinkMessage::NewAddress(links::address_without_route(index, ip, cidr.prefix)), anew),
+            (RouteNetlinkMessage::NewRoute(links::route_to_neighbour(cidr.gateway(), index)), anew),
             (RouteNetlinkMessage::NewRoute(links::route(None, cidr.gateway(), RouteProtocol::Static)), anew),
         ])
         .map_err(|e| ("talk to the namespace of pod", e))?;

@@ -34,11 +34,13 @@ use crate::housekeeping::{Housekeeper, HousekeepingSettings};
 use crate::image::pull::Puller;
 use crate::image::{ImageError, ImageStore, StoreOptions};
 use crate::metrics::Metrics;
-use crate::net::{Cidr, NetConfig};
+use crate::net::{Cidr, NetConfig, ServiceRules};
 use crate::node::allocatable;
+use crate::node::dns::DnsProcess;
 use crate::node::local::{LocalNode, NodeSettings, StatusInputs};
 use crate::node::machine::Machine;
 use crate::node::network::NodeNetwork;
+use crate::node::services::NodeServices;
 use crate::paths::Paths;
 use crate::pod::execute::make_mount_points;
 use crate::pod::host::{PodHost, PodSettings};
@@ -95,6 +97,8 @@ pub struct Agent {
     pub node: Arc<LocalNode>,
     /// The pods' addresses, and the routes to the pods of other nodes.
     pub network: Arc<NodeNetwork>,
+    /// The packet rules and the names of Services.
+    pub services: Arc<NodeServices>,
     /// The agent's metrics.
     pub metrics: Arc<Metrics>,
     /// The node's pods.
@@ -141,6 +145,9 @@ impl Agent {
         let settings = node_settings(config, leases.features());
         let known = KnownServers::load(paths.api_servers());
         let network = Arc::new(NodeNetwork::new(net_config(config, &settings, &known), paths.pod_cidr()));
+        let (rules, dns) =
+            (ServiceRules::new(&config.bridge, &name), DnsProcess::new(paths.clone(), config.resolv_conf.clone()));
+        let services = Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns));
         let cluster = Arc::new(Membership::load(paths.cluster()));
         let outbox = Arc::<Outbox>::default();
         let inputs = StatusInputs {
@@ -168,6 +175,7 @@ impl Agent {
             paths: paths.clone(),
             node: node.clone(),
             network: network.clone(),
+            services: services.clone(),
             sources: sources.clone(),
             tokens: Arc::new(Tokens::new(config.max_token_age_ms)),
             refreshing: Mutex::default(),
@@ -212,6 +220,7 @@ impl Agent {
         Ok(Self {
             node,
             network,
+            services,
             metrics,
             pods,
             host,

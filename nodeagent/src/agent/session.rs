@@ -85,6 +85,14 @@ impl SessionHandler for Agent {
             Some(Message::LeaseGrant(grant)) => self.host.leases.take(&grant),
             Some(Message::PodStatusAck(ack)) => self.take_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
+            Some(Message::NetworkRules(rules)) => {
+                let is_first = rules.is_complete;
+                self.services.take(rules);
+                // The pods of the snapshot need the DNS server.
+                if is_first {
+                    self.services.apply().await;
+                }
+            }
             Some(Message::ApiServers(servers)) => self.use_servers(server, &servers).await,
             Some(Message::Heartbeat(_)) | None => {}
         }

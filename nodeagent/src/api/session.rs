@@ -203,6 +203,7 @@ impl Sessions {
             boot_id: self.boot_id.clone(),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             routes_version: Some(self.routes.version()),
+            wants_network_rules: true,
         };
         // The channel is new, so it has room.
         let _ = sender.send(wrap(Message::Hello(hello))).await;

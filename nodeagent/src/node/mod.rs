@@ -3,10 +3,12 @@
 pub mod address;
 pub mod admission;
 pub mod allocatable;
+pub mod dns;
 pub mod local;
 pub mod machine;
 pub mod network;
 pub mod pressure;
+pub mod services;
 pub mod status;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -21,6 +21,7 @@ use crate::manifest::{Uid, key_of};
 use crate::metrics::Metrics;
 use crate::node::local::LocalNode;
 use crate::node::network::NodeNetwork;
+use crate::node::services::NodeServices;
 use crate::paths::Paths;
 use crate::pod_facts::PodFacts;
 use crate::security::Security;
@@ -53,6 +54,8 @@ pub struct PodHost {
     pub node: Arc<LocalNode>,
     /// The pods' addresses, and the routes to the pods of other nodes.
     pub network: Arc<NodeNetwork>,
+    /// The cluster's Services, and the nameserver for them.
+    pub services: Arc<NodeServices>,
     /// The ConfigMaps, Secrets and volume claims that the pods refer to.
     pub sources: Arc<Sources>,
     /// The tokens of the pods' service accounts.
@@ -188,12 +191,15 @@ pub(super) mod tests {
             apparmor: crate::apparmor::Support::None,
             allowed_sysctls: Vec::new(),
         };
+        let rules = crate::net::ServiceRules::new("mptest0", "node");
+        let dns = crate::node::dns::DnsProcess::new(paths.clone(), PathBuf::new());
         let helper = PathBuf::from("/bin/true");
         Arc::new(PodHost {
             tokens: Arc::new(Tokens::new(1_000)),
             refreshing: Mutex::default(),
             settings: PodSettings { max_restart_backoff_ms: 300_000, ..PodSettings::default() },
             node,
+            services: Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns)),
             network,
             sources: Arc::new(crate::api::sources::Sources::load(paths.sources())),
             outbox,

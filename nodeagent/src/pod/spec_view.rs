@@ -213,7 +213,7 @@ mod tests {
 
         let spec = PodSpec { containers: vec![app], termination_grace_period_seconds: forever, ..PodSpec::default() };
         let mut view = pod_spec_view(&Pod { spec: Some(spec), ..Pod::default() });
-        view.deletion = Some(Deletion { since_ms: now_ms, grace_ms: view.grace_ms });
+        view.deletion = Some(Deletion { since_ms: now_ms, grace_ms: view.grace_ms, drain_ms: 0 });
         let mut observed =
             ObservedPod { shim: Shim::Up, sandbox: SandboxState::Up, sandbox_attempt: 1, ..ObservedPod::default() };
         let run = Run { attempt: 0, sandbox: 1, started_wall_ms: 1, state: RunState::Running };

@@ -14,6 +14,9 @@ use crate::{port::free_port, rest::Rest, target::Target};
 const WITHOUT_PLUGINS: &str = "ServiceAccount,TaintNodesByCondition,DefaultTolerationSeconds";
 
 impl Plane {
+    /// Keeps kube-controller-manager from taking nodes without agents for lost.
+    pub const WITHOUT_NODE_CONTROLLER: &str = "--controllers=*,-node-lifecycle-controller";
+
     /// A token of the administrator at Kubernetes' API server.
     pub const TOKEN: &str = "token-for-tests";
 
@@ -70,10 +73,14 @@ impl Plane {
     ///
     /// # Errors
     /// When the process cannot be started.
-    pub fn start_client(&mut self, program: &'static str) -> Result<(), String> {
+    pub fn start_client(&mut self, program: &'static str, flags: &[&str]) -> Result<(), String> {
         let fixed = ["--leader-elect=false", "--secure-port=0", "--kube-api-qps=5000", "--kube-api-burst=5000"];
-        let arguments: Vec<String> =
-            fixed.map(str::to_owned).into_iter().chain([self.flag("kubeconfig", "admin.conf")]).collect();
+        let arguments: Vec<String> = fixed
+            .iter()
+            .chain(flags)
+            .map(|flag| (*flag).to_owned())
+            .chain([self.flag("kubeconfig", "admin.conf")])
+            .collect();
         self.spawn(program, &Plane::judge(program)?, &arguments)
     }
 

@@ -61,6 +61,14 @@ impl Plane {
     /// # Errors
     /// When a process cannot be started. The error contains the process's log.
     pub fn start(store: Store, port: Port, parent: &Path) -> Result<Plane, String> {
+        Plane::start_with(store, port, parent, &[GRACE])
+    }
+
+    /// As [`Plane::start`], with other flags for the API server.
+    ///
+    /// # Errors
+    /// As [`Plane::start`].
+    pub fn start_with(store: Store, port: Port, parent: &Path, flags: &[&str]) -> Result<Plane, String> {
         let mut plane = Plane::empty(parent)?;
         let store = match store {
             Store::Etcd => vec![format!("--store=etcd://{}", plane.start_etcd()?), plane.flag("data-dir", "apiserver")],
@@ -69,7 +77,8 @@ impl Plane {
         let port_file = plane.dir.join("port");
         let (mut arguments, server) = plane.configure_port(port)?;
         arguments.extend(store);
-        arguments.extend([plane.flag("port-file", "port"), CIDR.to_owned(), GRACE.to_owned()]);
+        arguments.extend([plane.flag("port-file", "port"), CIDR.to_owned()]);
+        arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         plane.spawn("apiserver", &bin_dir().join("minipod-apiserver"), &arguments)?;
         plane.apiserver_arguments = arguments;
         plane.wait("apiserver", || port_file.exists().then_some(()))?;

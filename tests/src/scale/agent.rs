@@ -136,6 +136,7 @@ impl Agent {
         let registered: PartialRegisterResponse = timeout(limit, register).await??;
         let (sender, receiver) = mpsc::unbounded_channel();
         let hello = AgentHello {
+            wants_network_rules: true,
             node: node_name(self.index),
             boot_id: format!("{:032x}", self.index),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),

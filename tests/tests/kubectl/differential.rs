@@ -109,7 +109,8 @@ fn compare(path: &str, ours: &Json, theirs: &Json, found: &mut Vec<(String, Stri
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
 async fn minipod_answers_as_kubernetes_does() {
     let dir = tempfile::tempdir().expect("a directory");
-    let minipod = Plane::start(Store::Embedded, Port::Secure, dir.path()).expect("minipod");
+    let minipod =
+        Plane::start_with(Store::Embedded, Port::Secure, dir.path(), &["--controllers=none"]).expect("minipod");
     let (kubernetes, _) = Plane::start_kubernetes(dir.path(), &[]).await.expect("Kubernetes");
     let mut servers =
         [&minipod, &kubernetes].map(|plane| Server(Rest::to(plane.admin()).expect("a login"), HashMap::new()));

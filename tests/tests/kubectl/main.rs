@@ -4,15 +4,21 @@
 //! variable `MINIPOD_JUDGES`.
 
 mod differential;
+mod scenarios;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use minictl::local::{NodeOptions, Options};
 use minipod_tests::cluster::{Cluster, bin_dir, text};
 use minipod_tests::port::free_port;
 
-/// The page whose commands must work as they stand.
-const PAGE: &str = include_str!("../../../docs/kubectl.md");
+/// The pages whose commands must work as they stand.
+const PAGES: [&str; 3] = [
+    include_str!("../../../docs/kubectl.md"),
+    include_str!("../../../docs/services.md"),
+    include_str!("../../../docs/workloads.md"),
+];
 
 /// A shell with kubectl and the administrator's login.
 struct Shell {
@@ -34,8 +40,14 @@ fn clients() -> PathBuf {
 
 impl Shell {
     async fn start() -> Shell {
-        let (cluster, home) =
-            (Cluster::start(&[("a", "1Gi"), ("b", "1Gi")]).await, tempfile::tempdir().expect("a directory"));
+        Shell::start_with(&[]).await
+    }
+
+    /// Starts a cluster of the nodes `a` and `b`, whose API server gets these flags.
+    async fn start_with(flags: &[&str]) -> Shell {
+        let mut options = Options::new(bin_dir(), ["a", "b"].map(|name| NodeOptions::with_memory(name, "1Gi")).into());
+        options.apiserver_flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        let (cluster, home) = (Cluster::start_with(options).await, tempfile::tempdir().expect("a directory"));
         for (name, target) in [("deploy", "deploy"), ("files", "tests/tests/kubectl")] {
             std::os::unix::fs::symlink(repository().join(target), home.path().join(name)).expect("a link");
         }
@@ -46,7 +58,9 @@ impl Shell {
     fn run(&self, script: &str) -> (bool, String) {
         let path = std::env::var("PATH").expect("a path");
         let mut shell = Command::new("timeout");
-        shell.args(["60", "bash", "-o", "pipefail", "-c", &format!("exec 2>&1; {script}")]).current_dir(&self.home);
+        shell
+            .args(["120", "bash", "-o", "pipefail", "-c", &format!("exec 2>&1; . files/functions.sh; {script}")])
+            .current_dir(&self.home);
         shell
             .env("PATH", format!("{}:{}:{path}", clients().display(), bin_dir().display()))
             .env("HOME", self.home.path());
@@ -57,8 +71,10 @@ impl Shell {
         (output.status.success(), text(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" "))
     }
 
-    /// Runs the commands of a story. `$` begins a command that must succeed, and `!` one that must fail. Its output must
-    /// contain the lines that follow, in their order. A line that begins with `#` is a comment.
+    /// Runs the commands of a story. `$` begins a command that must succeed, and `!` one that must fail. The lines that
+    /// follow must be in its output, in their order. A line that begins with `#` is a comment.
+    ///
+    /// The commands can use the functions of `functions.sh`.
     fn play(self, story: &str) {
         let lines: Vec<&str> = story.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
         let mut wrong = Vec::new();
@@ -90,9 +106,10 @@ async fn kubectl_works_with_running_pods() {
 }
 
 #[tokio::test]
-async fn the_commands_of_the_page_work() {
-    let commands = PAGE
-        .lines()
+async fn the_commands_of_the_pages_work() {
+    let commands = PAGES
+        .iter()
+        .flat_map(|page| page.lines())
         .filter(|line| line.starts_with("kubectl ") || line.starts_with("minictl "))
         .map(|line| format!("$ {line}\n"));
     let story: String = commands.collect();
@@ -123,6 +140,22 @@ async fn webhooks_in_a_pod_change_and_refuse_writes() {
 
 #[tokio::test]
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
-async fn the_controllers_of_kubernetes_and_helm_work() {
-    Shell::start().await.play(include_str!("controllers.txt"));
+async fn the_controllers_of_kubernetes_work() {
+    Shell::start_with(&["--controllers=none"]).await.play(include_str!("controllers.txt"));
+}
+
+#[tokio::test]
+async fn workloads_run_and_explain_themselves() {
+    Shell::start().await.play(include_str!("workloads.txt"));
+}
+
+#[tokio::test]
+async fn services_names_and_policies_work() {
+    Shell::start().await.play(include_str!("services.txt"));
+}
+
+#[tokio::test]
+#[ignore = "needs the programs that `cargo xtask judge` installs"]
+async fn helm_traefik_and_prometheus_work() {
+    Shell::start().await.play(include_str!("programs.txt"));
 }

@@ -4,6 +4,7 @@
 
 mod chapters;
 mod processes;
+mod shop;
 mod stage;
 
 use std::path::PathBuf;
@@ -91,5 +92,6 @@ async fn chapters(cluster: &LocalCluster, options: &DemoArgs) -> Result<Vec<Stri
     chapters::shared_data(&stage).await?;
     chapters::init_order(&stage).await?;
     chapters::sidecar(&stage).await?;
+    shop::run(&stage).await?;
     Ok(images)
 }

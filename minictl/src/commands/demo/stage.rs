@@ -21,12 +21,12 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(50);
 /// Pause in which the user can read.
 const READING_PAUSE: Duration = Duration::from_secs(2);
-const NAMESPACE: &str = "default";
+pub const NAMESPACE: &str = "default";
 
 /// Runs the steps of a chapter on the cluster and prints them.
 #[derive(Debug)]
 pub struct Stage {
-    client: Client,
+    pub client: Client,
     examples: PathBuf,
     fast: bool,
 }
@@ -84,10 +84,14 @@ impl Stage {
 
     /// Creates the objects of an example. Returns the pod.
     pub async fn apply(&self, file: &str) -> Result<Pod, CliError> {
+        self.create_all(self.read(file)?).await
+    }
+
+    /// Shows the command that applies an example, and returns the example's objects.
+    pub fn read(&self, file: &str) -> Result<Vec<Object>, CliError> {
         let path = self.examples.join(file).display().to_string();
         self.say(&format!("minictl apply -f {path}"));
-        let objects = manifests::read_in_namespace(&[path], false, NAMESPACE, false)?;
-        self.create_all(objects).await
+        manifests::read_in_namespace(&[path], false, NAMESPACE, false)
     }
 
     /// Creates the objects of a manifest. Returns the pod.

@@ -1,6 +1,10 @@
 //! Writes the files in a pod's /etc: hosts, hostname and resolv.conf.
 
-use super::sandbox::{CLUSTER_DOMAIN, hostnames};
+use std::net::IpAddr;
+
+use minipod_nodeagent_dns::CLUSTER_DOMAIN;
+
+use super::sandbox::hostnames;
 use super::{Job, StepError, set_mode};
 use crate::api::events::{Severity, pod_event};
 use crate::manifest::key_of;
@@ -55,7 +59,7 @@ fn resolv_conf(job: &Job) -> String {
         host_network: spec.host_network,
         node_file: &node_file.unwrap_or_default(),
         upstream_file: &std::fs::read_to_string(UPSTREAM_RESOLV_CONF).unwrap_or_default(),
-        cluster_dns: &[],
+        cluster_dns: job.host.services.nameserver().map(IpAddr::V4).as_slice(),
         cluster_domain: CLUSTER_DOMAIN,
         namespace: &namespace,
         nameservers: &dns.nameservers,

@@ -20,9 +20,6 @@ use crate::pod::shim::ShimError;
 use crate::volumes::is_mount_point;
 use minipod_podshim::file_error::file_error;
 
-/// The domain of the pods' DNS names.
-pub(super) const CLUSTER_DOMAIN: &str = "cluster.local";
-
 /// Creates the sandbox. If the supervisor already has a network namespace for it, the agent attaches the pod's network
 /// at the same time.
 pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput, StepError> {
@@ -115,7 +112,7 @@ pub(super) fn hostnames(job: &Job) -> Result<Hostnames, StepError> {
         hostname: &spec.hostname,
         subdomain: &spec.subdomain,
         set_hostname_as_fqdn: spec.set_hostname_as_fqdn.unwrap_or(false),
-        cluster_domain: CLUSTER_DOMAIN,
+        cluster_domain: minipod_nodeagent_dns::CLUSTER_DOMAIN,
         of_machine: spec.host_network.then_some(&job.host.node.machine.hostname),
     })
     .map_err(StepError::Config)

@@ -74,7 +74,10 @@ pub fn plan(spec: &PodSpecView, observed: &ObservedPod, now_ms: u64) -> Plan {
     if observed.terminal.is_none() {
         planner.out.terminal.clone_from(&terminal);
     }
-    if let Some(deletion) = spec.deletion {
+    let drained_ms = spec.deletion.map(|deletion| deletion.since_ms.saturating_add(deletion.drain_ms));
+    if let Some(drained_ms) = drained_ms.filter(|drained_ms| now_ms < *drained_ms && terminal.is_none()) {
+        planner.wake_at(drained_ms);
+    } else if let Some(deletion) = spec.deletion {
         // A node under pressure also evicts pods that are already being deleted. Then the shorter of the two grace
         // periods counts.
         let evicted = terminal.as_ref().and_then(|terminal| Some(terminal.since_ms.saturating_add(terminal.grace_ms?)));

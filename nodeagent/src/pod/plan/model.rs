@@ -186,6 +186,8 @@ pub struct Deletion {
     pub since_ms: u64,
     /// The grace period of the containers.
     pub grace_ms: u64,
+    /// The first part of the grace period, in which the pod still takes the connections of Services.
+    pub drain_ms: u64,
 }
 
 /// The pod as it should be.

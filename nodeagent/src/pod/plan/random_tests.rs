@@ -353,7 +353,7 @@ fn whatever_happens_order_holds_and_deletion_ends_with_nothing() {
             world.apply_random_event(false);
         }
         let grace_ms = [0, 2_000, 30_000][world.random.below(3)];
-        world.spec.deletion = Some(Deletion { since_ms: world.now_ms, grace_ms });
+        world.spec.deletion = Some(Deletion { since_ms: world.now_ms, grace_ms, drain_ms: 0 });
         let mut finished = false;
         for _ in 0..600 {
             let plan = world.plan();

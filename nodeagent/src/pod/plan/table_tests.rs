@@ -63,7 +63,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
         match word.split_once('=').unwrap_or((word, "")) {
             ("delete", times) => {
                 let (since, grace) = times.split_once('/').expect("delete=SINCE/GRACE");
-                spec.deletion = Some(Deletion { since_ms: millis(since), grace_ms: millis(grace) });
+                spec.deletion = Some(Deletion { since_ms: millis(since), grace_ms: millis(grace), drain_ms: 0 });
             }
             ("deadline", at) => spec.deadline_ms = Some(millis(at)),
             ("shutdown", at) => spec.shutdown_ms = Some(millis(at)),

@@ -16,6 +16,9 @@ use crate::pod::record;
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::security::sysctls;
 
+/// The programs of a deleted endpoint get TERM only after this time, in which all nodes stop sending it connections.
+const DRAIN_MS: u64 = 2_000;
+
 impl Worker {
     /// Reads the newest desired pod, and updates the planner's input `self.spec` from it.
     pub(super) fn apply_desired(&mut self) {
@@ -38,7 +41,13 @@ impl Worker {
             // The error belongs to the former change of resources.
             self.observed.resize_error.clear();
         }
-        self.spec.deletion = earlier_deletion(old.deletion, deletion_of(&self.pod, desired.is_deleted, now_ms));
+        let deletion = deletion_of(&self.pod, desired.is_deleted, now_ms).map(|mut deletion| {
+            if old.deletion.is_none() && self.host.services.is_endpoint(&self.pod.status().pod_ip) {
+                deletion.drain_ms = DRAIN_MS.min(deletion.grace_ms / 2);
+            }
+            deletion
+        });
+        self.spec.deletion = earlier_deletion(old.deletion, deletion);
         if desired.evicted.is_some() && old.evicted.is_none() && self.observed.terminal.is_none() {
             let message = desired.evicted.as_ref().map(|evicted| evicted.message.clone()).unwrap_or_default();
             self.pod_event(Severity::Warning, EVICTED, message);
@@ -144,12 +153,12 @@ fn deletion_of(pod: &Pod, is_deleted: bool, now_ms: u64) -> Option<Deletion> {
     let meta = pod.metadata.as_ref();
     if is_deleted {
         // Nobody waits for the pod's status any more, so the containers get only the minimum grace period.
-        return Some(Deletion { since_ms: now_ms, grace_ms: 0 });
+        return Some(Deletion { since_ms: now_ms, grace_ms: 0, drain_ms: 0 });
     }
     meta.and_then(|meta| meta.deletion_timestamp)?;
     let spec_s = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
     let seconds = meta.and_then(|meta| meta.deletion_grace_period_seconds).or(spec_s).unwrap_or(DEFAULT_GRACE_S);
-    Some(Deletion { since_ms: now_ms, grace_ms: grace_ms(seconds) })
+    Some(Deletion { since_ms: now_ms, grace_ms: grace_ms(seconds), drain_ms: 0 })
 }
 
 /// Chooses the deletion that ends earlier. A later request can end the pod sooner, but never later.

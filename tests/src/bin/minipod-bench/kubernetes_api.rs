@@ -28,8 +28,8 @@ const POD_PATH: &str = "/api/v1/namespaces/default/pods";
 pub async fn run() -> Result<(), String> {
     measure("", Plane::start(Store::Embedded, Port::Secure, Path::new("."))?).await?;
     let (mut peer, _) = Plane::start_kubernetes(Path::new("."), &[]).await?;
-    peer.start_client("kube-scheduler")?;
-    peer.start_client("kube-controller-manager")?;
+    peer.start_client("kube-scheduler", &[])?;
+    peer.start_client("kube-controller-manager", &[])?;
     measure("peer_", peer).await
 }
 
@@ -45,7 +45,7 @@ async fn measure(prefix: &str, mut plane: Plane) -> Result<(), String> {
     let servers_cpu =
         || plane.cpu_seconds().iter().filter(|(name, _)| *name != "load").map(|(_, seconds)| seconds).sum::<f64>();
     let (start, cpu_before) = (Instant::now(), servers_cpu());
-    let all_bound = tokio::time::timeout(Duration::from_secs(900), until_bound(&rest));
+    let all_bound = tokio::time::timeout(Duration::from_secs(900), until_bound(&rest, POD_PATH, PODS));
     let (created, bound) = tokio::join!(create_all(&rest, POD_PATH, PODS, pod), all_bound);
     created.and(bound.map_err(|_| "not all pods were bound within 15 minutes")?)?;
     report("pods_s", PODS as f64 / start.elapsed().as_secs_f64());
@@ -71,7 +71,7 @@ async fn measure(prefix: &str, mut plane: Plane) -> Result<(), String> {
     Ok(())
 }
 
-fn node(number: usize) -> Json {
+pub fn node(number: usize) -> Json {
     let room = json!({"cpu": "8", "memory": "32Gi", "pods": "110"});
     let status = json!({"capacity": room, "allocatable": room, "conditions": [{"type": "Ready", "status": "True"}]});
     json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": format!("node-{number}")}, "status": status})
@@ -83,7 +83,7 @@ fn pod(number: usize) -> Json {
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [container]}})
 }
 
-async fn create_all(rest: &Rest, path: &str, count: usize, object: fn(usize) -> Json) -> Result<(), String> {
+pub async fn create_all(rest: &Rest, path: &str, count: usize, object: fn(usize) -> Json) -> Result<(), String> {
     let create = async |number| match rest.send("POST", path, JSON, object(number).to_string()).await? {
         (201, _) => Ok(()),
         other => Err(format!("POST {path}: {other:?}")),
@@ -92,13 +92,13 @@ async fn create_all(rest: &Rest, path: &str, count: usize, object: fn(usize) -> 
 }
 
 /// Follows the bound pods until there are all. A server may end the watch of a slow client, so it may begin anew.
-async fn until_bound(rest: &Rest) -> Result<(), String> {
+pub async fn until_bound(rest: &Rest, pods: &str, count: usize) -> Result<(), String> {
     loop {
-        let path = format!("{POD_PATH}?watch=1&fieldSelector=spec.nodeName!=");
+        let path = format!("{pods}?watch=1&fieldSelector=spec.nodeName!=");
         let (mut events, mut seen) = (rest.open("GET", &path, JSON, String::new()).await?.into_body(), 0);
         while let Some(Ok(frame)) = events.frame().await {
             seen += frame.data_ref().map_or(0, |data| data.iter().filter(|byte| **byte == b'\n').count());
-            if seen >= PODS {
+            if seen >= count {
                 return Ok(());
             }
         }

@@ -6,6 +6,7 @@ mod failover;
 mod kubernetes_api;
 mod login;
 mod up;
+mod workloads;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -65,6 +66,11 @@ enum Bench {
     },
     /// Pods through Kubernetes' HTTP API, beside a real control plane of Kubernetes.
     KubernetesApi,
+    /// A Deployment beside kube-controller-manager, the change of a Service, and DNS.
+    Workloads,
+    /// The part of `workloads` that runs in a node's network.
+    #[command(hide = true)]
+    Dns { server: std::net::Ipv4Addr },
     /// The cost of TLS, of roles and of the token in each pod.
     Login,
     /// From `minictl up` to the first running pod.
@@ -109,6 +115,8 @@ async fn main() -> ExitCode {
             ("apiserver", scale::measure::run(nodes.into(), &dir, show).await)
         }
         Bench::KubernetesApi => ("kubernetes-api", kubernetes_api::run().await),
+        Bench::Workloads => ("workloads", workloads::run().await),
+        Bench::Dns { server } => ("dns", workloads::ask_dns(server).map_err(|error| error.to_string())),
         Bench::Up => ("up", up::run()),
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),

@@ -1,0 +1,91 @@
+//! The cache as the controllers read it.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    sync::Arc,
+    time::Instant,
+};
+
+use minipod_controllers::{Held, View};
+use minipod_proto::{Kind, selector::LabelSelector};
+use sha2::{Digest, Sha256};
+
+use super::Cache;
+use crate::entry::Entry;
+
+/// The record that says which API server runs the controllers.
+#[derive(Debug, Clone)]
+pub struct LeaderSeen {
+    /// The server's id and address, with a blank between them.
+    pub holder: String,
+    /// The revision of the record.
+    pub revision: i64,
+    /// When the record reached this server.
+    pub at: Instant,
+}
+
+/// The kinds and keys of the objects that name an owner, by the owner's uid.
+#[derive(Default)]
+pub(super) struct Dependents(HashMap<String, BTreeSet<(Kind, String)>>);
+
+impl Dependents {
+    pub fn change(&mut self, kind: Kind, before: Option<&Entry>, after: Option<&Entry>) {
+        let owners = |entry: Option<&Entry>| -> Vec<String> {
+            entry
+                .iter()
+                .flat_map(|entry| &entry.object.meta().owner_references)
+                .map(|owner| owner.uid.clone())
+                .collect()
+        };
+        let (old, new) = (owners(before), owners(after));
+        let Some(key) = before.or(after).filter(|_| old != new).map(|entry| (kind, entry.key.clone())) else { return };
+        for uid in old {
+            if self.0.get_mut(&uid).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
+                self.0.remove(&uid);
+            }
+        }
+        for uid in new {
+            self.0.entry(uid).or_default().insert(key.clone());
+        }
+    }
+}
+
+/// A short form of a uid, for the list of the objects whose owners have no effect.
+pub fn uid_digest(uid: &str) -> [u8; 8] {
+    Sha256::digest(uid).first_chunk().copied().unwrap_or_default()
+}
+
+impl Cache {
+    /// The API server that has run the controllers last.
+    pub fn leader(&self) -> Option<LeaderSeen> {
+        self.read().leader.clone()
+    }
+
+    /// Sets the objects whose `ownerReferences` have no effect. Until then, those of no object have any.
+    pub fn set_old_dependents(&self, digests: HashSet<[u8; 8]>) {
+        self.write().old_dependents = Some(digests);
+    }
+}
+
+impl View for Cache {
+    fn get(&self, kind: Kind, key: &str) -> Option<Held> {
+        Cache::get(self, kind, key).map(|entry| Held(entry))
+    }
+
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<Held> {
+        let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
+        let entries = state.kind(kind).objects.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
+        let selected = entries.filter(|(_, entry)| labels.matches(&entry.object.meta().labels));
+        selected.map(|(_, entry)| Held(Arc::<Entry>::clone(entry))).collect()
+    }
+
+    fn dependents(&self, uid: &str) -> Vec<Held> {
+        let state = self.read();
+        let keys = state.dependents.0.get(uid).into_iter().flatten();
+        keys.filter_map(|(kind, key)| Some(Held(Arc::<Entry>::clone(state.kind(*kind).objects.get(key)?)))).collect()
+    }
+
+    fn obeys_owners(&self, uid: &str) -> bool {
+        self.read().old_dependents.as_ref().is_some_and(|old| old.is_empty() || !old.contains(&uid_digest(uid)))
+    }
+}

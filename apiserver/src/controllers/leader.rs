@@ -1,0 +1,85 @@
+//! Lets one API server at a time write for the controllers.
+//!
+//! A server that has something to write puts its name under one key of the store, and renews that while it has more.
+//! The others wait until they have seen no renewal for a while, by their own clocks. So an idle cluster writes nothing.
+//!
+//! A server that is frozen in the middle of a plan may still finish it later. That does no lasting harm: changes compare
+//! the object's revision or uid, pods of Jobs and StatefulSets have fixed names, and surplus pods of other kinds are deleted.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+
+use tokio::sync::Mutex;
+
+use crate::{
+    cache::LeaderSeen,
+    keys,
+    nodes::Identity,
+    registry::Registry,
+    storage::{Guard, Outcome, Write},
+};
+
+/// The shortest and the longest time for which a renewal keeps the other servers away.
+const TERM: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
+
+pub(super) struct Leader {
+    registry: Arc<Registry>,
+    /// This server's id and address, with a blank between them.
+    name: String,
+    term: Duration,
+    /// The revision of the record that this server has found at its start.
+    found: OnceLock<i64>,
+    /// When this server has sent its last renewal that succeeded.
+    renewed: Mutex<Option<Instant>>,
+}
+
+impl Leader {
+    pub fn new(registry: Arc<Registry>, server: &Identity, node_grace: Duration) -> Leader {
+        let (name, term) = (format!("{} {}", server.id, server.relay), (node_grace * 2 / 3).clamp(TERM.0, TERM.1));
+        Leader { registry, name, term, found: OnceLock::new(), renewed: Mutex::default() }
+    }
+
+    /// Whether no other server leads, as far as the cache knows.
+    pub fn may_lead(&self) -> bool {
+        self.registry.cache.trouble().is_none() && self.is_free(self.registry.cache.leader().as_ref())
+    }
+
+    fn is_free(&self, seen: Option<&LeaderSeen>) -> bool {
+        let found = *self.found.get_or_init(|| seen.map_or(0, |seen| seen.revision));
+        seen.is_none_or(|seen| {
+            // The process before this one had the same address.
+            let is_predecessor = seen.revision == found && seen.holder.split(' ').nth(1) == self.name.split(' ').nth(1);
+            seen.holder == self.name || is_predecessor || seen.at.elapsed() > self.term
+        })
+    }
+
+    /// Takes or renews the lead if that is needed. Returns whether a plan that was made just now may be performed.
+    pub async fn confirm(&self) -> bool {
+        let mut renewed = self.renewed.lock().await;
+        let seen = self.registry.cache.leader();
+        let is_ours = seen.as_ref().is_some_and(|seen| seen.holder == self.name);
+        if is_ours && renewed.is_some_and(|at| at.elapsed() < self.term / 3) {
+            return true;
+        } else if !self.is_free(seen.as_ref()) {
+            return false;
+        }
+        let (sent, guard) = (Instant::now(), Guard::new(keys::leader(), seen.map_or(0, |seen| seen.revision)));
+        let written =
+            self.registry.storage.txn(vec![guard], vec![Write::Put(keys::leader(), self.name.clone().into())]).await;
+        let Ok(Outcome::Done { revision }) = written else { return false };
+        *renewed = self.registry.cache.reach(revision).await.ok().map(|()| sent);
+        // After a takeover, the plan may not have seen the last writes of the server before.
+        is_ours && renewed.is_some()
+    }
+
+    /// Lets the next server take over at once.
+    pub async fn resign(&self) {
+        if let Some(own) = self.registry.cache.leader().filter(|seen| seen.holder == self.name) {
+            let (guard, gone) = (Guard::new(keys::leader(), own.revision), Write::Delete(keys::leader()));
+            // If this fails, the next server only waits longer.
+            let _ = self.registry.storage.txn(vec![guard], vec![gone]).await;
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Runs the controllers of the crate minipod-controllers on this server's cache and registry.
+//!
+//! ```text
+//!  cache ──changes──▶ Triggers ──tasks──▶ queue ──▶ plan ──writes──▶ perform ──▶ store ──▶ cache
+//! ```
+//!
+//! Every API server collects the tasks, and the [`leader`] performs them. So another server can take over without
+//! reading all objects again. A task stays *running* until the cache shows its writes. So its next plan sees them.
+
+mod leader;
+mod perform;
+mod queue;
+mod setup;
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use leader::Leader;
+use minipod_controllers::{Moment, Plan, Task, Triggers, autoscaler};
+use minipod_daemon::shutdown::Shutdown;
+use minipod_identity::{User, user::MASTERS};
+use minipod_proto::{
+    Kind,
+    v1::{UsageRequest, usage_server::Usage},
+};
+use queue::{Outcome, Queue};
+use tokio::task::JoinSet;
+
+use crate::{
+    cache::{Cache, States},
+    nodes::Identity,
+    services::{usage::UsageApi, writes::Writes},
+};
+
+/// The user that webhooks see in the controllers' writes. Some of them know Kubernetes' name.
+const USER: &str = "system:kube-controller-manager";
+/// Maximum number of tasks that run at the same time: about as many writes fit into one transaction of the store.
+const TASKS_AT_ONCE: usize = 128;
+/// Pause between two checks whether this server may take over.
+const STANDBY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The parts that all tasks use.
+pub struct Controllers {
+    writes: Arc<Writes>,
+    usage: UsageApi,
+    user: Arc<User>,
+    leader: Leader,
+    /// By the key of the autoscaler.
+    histories: Mutex<HashMap<String, autoscaler::History>>,
+}
+
+impl Controllers {
+    /// Makes them. Another server takes over within `node_grace` after this one has stopped.
+    pub fn new(writes: Arc<Writes>, usage: UsageApi, server: &Identity, node_grace: Duration) -> Arc<Controllers> {
+        let leader = Leader::new(Arc::clone(&writes.registry), server, node_grace);
+        let user = Arc::new(User::new(USER, [MASTERS.to_owned()]));
+        Arc::new(Controllers { writes, usage, user, leader, histories: Mutex::default() })
+    }
+
+    fn cache(&self) -> &Cache {
+        &self.writes.registry.cache
+    }
+
+    /// Prepares the cluster. If `is_on`, it then runs the controllers until the shutdown.
+    pub async fn run(self: Arc<Self>, is_on: bool, shutdown: Shutdown) {
+        let work = async {
+            setup::run(&self.writes.registry).await;
+            if is_on {
+                self.work().await;
+            }
+        };
+        tokio::select! {
+            () = work => {}
+            () = shutdown.asked() => self.leader.resign().await,
+        }
+    }
+
+    async fn work(self: &Arc<Self>) {
+        let follower = self.cache().follow(|_, _| true);
+        let (mut triggers, mut queue, mut running) = (Triggers::default(), Queue::default(), JoinSet::new());
+        loop {
+            let may_lead = self.leader.may_lead();
+            while may_lead
+                && running.len() < TASKS_AT_ONCE
+                && let Some((task, refusal)) = queue.start_next(Instant::now())
+            {
+                let controllers = Arc::clone(self);
+                running.spawn(async move { (controllers.step(&task, refusal).await, task) });
+            }
+            let wake = match may_lead {
+                true => queue.next_timer().filter(|_| running.len() < TASKS_AT_ONCE),
+                false => Some(Instant::now() + STANDBY_PAUSE),
+            };
+            // All arms are cancel safe.
+            tokio::select! {
+                changes = follower.next() => self.note(changes, &mut triggers, &mut queue).await,
+                Some(Ok((outcome, task))) = running.join_next() => queue.finish(task, outcome, Instant::now()),
+                () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now).into()), if wake.is_some() => {}
+            }
+        }
+    }
+
+    /// Queues the tasks that follow from changes. For `None`, all objects count as new.
+    async fn note(&self, changes: Option<Vec<States>>, triggers: &mut Triggers, queue: &mut Queue) {
+        let changes = changes.unwrap_or_else(|| {
+            *triggers = Triggers::default();
+            // The tasks of all DaemonSets and Services come anyway, and each node would add them again.
+            let all = self.cache().in_namespace("").into_iter().flat_map(|(_, entries)| entries);
+            let all = all.filter(|it| it.object.as_node().is_none() || !it.object.meta().owner_references.is_empty());
+            all.map(|entry| (None, Some(entry))).collect()
+        });
+        for (before, after) in changes {
+            if let (Some(gone), None) = (&before, &after)
+                && let Some(kind) = gone.object.kind_of()
+            {
+                queue.forget(kind, &gone.key);
+                if kind == Kind::HorizontalPodAutoscaler {
+                    self.histories.lock().unwrap_or_else(PoisonError::into_inner).remove(&gone.key);
+                }
+            }
+            let [before, after] = [&before, &after].map(|state| state.as_ref().map(|entry| &entry.object));
+            triggers.after(self.cache(), before, after).into_iter().for_each(|task| queue.push(task));
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    /// Makes the plan of a task and performs it.
+    async fn step(&self, task: &Task, refusal: Option<String>) -> Outcome {
+        let registry = &self.writes.registry;
+        let plan = match task {
+            Task::Control(Kind::HorizontalPodAutoscaler, key) => self.plan_autoscaler(key).await,
+            _ => minipod_controllers::plan(
+                task,
+                &Moment { view: self.cache(), now: registry.now(), refusal: refusal.as_deref() },
+            ),
+        };
+        let wait_ms = |at: minipod_proto::v1::Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
+        let again_at = plan.again_at.map(|at| Instant::now() + Duration::from_millis(wait_ms(at).min(3_600_000) + 1));
+        if plan.writes.is_empty() && plan.events.is_empty() && plan.warning.is_none() {
+            return Outcome::Done { again_at };
+        }
+        if !self.leader.confirm().await {
+            return Outcome::Outdated;
+        }
+        let outcome = self.perform(task, plan).await;
+        while registry.catch_up().await.is_err() {
+            tokio::time::sleep(STANDBY_PAUSE).await;
+        }
+        outcome.err().unwrap_or(Outcome::Done { again_at })
+    }
+
+    async fn plan_autoscaler(&self, key: &str) -> Plan {
+        let mut usage = Vec::new();
+        if let Some(label_selector) = autoscaler::selector(key, self.cache()) {
+            let namespace = key.split_once('/').unwrap_or_default().0.to_owned();
+            let request = tonic::Request::new(UsageRequest { namespace, label_selector, ..UsageRequest::default() });
+            // Without figures the autoscaler changes nothing, and its status says so.
+            let nodes = self.usage.pods(request).await.map(|report| report.into_inner().nodes).unwrap_or_default();
+            usage.extend(nodes.into_iter().flat_map(|node| node.containers));
+        }
+        let mut histories = self.histories.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = histories.remove(key).unwrap_or_default();
+        let moment = Moment { view: self.cache(), now: self.writes.registry.now(), refusal: None };
+        let plan = autoscaler::plan(key, (&usage, &mut history), &moment);
+        histories.extend(plan.again_at.map(|_| (key.to_owned(), history)));
+        plan
+    }
+}

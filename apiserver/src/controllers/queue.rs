@@ -1,0 +1,128 @@
+//! The order and the times of the controllers' tasks. A task is in the queue at most once, and never runs twice at a time.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::{Duration, Instant},
+};
+
+use minipod_controllers::Task;
+use minipod_proto::Kind;
+
+/// The pause after a task's first failure, and the longest one. It doubles with each failure in a row.
+const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(20));
+/// The pause before an outdated plan is made again. It gives the cache time to follow.
+const REPLAN: Duration = Duration::from_millis(5);
+
+/// How a task has ended.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Done {
+        again_at: Option<Instant>,
+    },
+    /// An object has changed since the plan was made.
+    Outdated,
+    /// A write has failed. `refusal` is the reason, if it was a creation.
+    Failed {
+        refusal: Option<String>,
+    },
+}
+
+#[derive(Default)]
+struct State {
+    /// When the task shall start.
+    due: Option<Instant>,
+    is_running: bool,
+    failures: u32,
+    refusal: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    states: HashMap<Task, State>,
+    /// The tasks that are due at some time and do not run.
+    order: BTreeSet<(Instant, Task)>,
+}
+
+impl Queue {
+    /// Makes a task due now.
+    pub fn push(&mut self, task: Task) {
+        self.push_at(task, Instant::now());
+    }
+
+    fn push_at(&mut self, task: Task, at: Instant) {
+        let state = self.states.entry(task.clone()).or_default();
+        if state.due.is_some_and(|due| due <= at) {
+            return;
+        }
+        state.due.replace(at).into_iter().for_each(|later| _ = self.order.remove(&(later, task.clone())));
+        if !state.is_running {
+            self.order.insert((at, task));
+        }
+    }
+
+    /// Drops the waiting tasks of an object that is gone.
+    pub fn forget(&mut self, kind: Kind, key: &str) {
+        for task in [Task::Control(kind, key.to_owned()), Task::Collect(kind, key.to_owned())] {
+            if self.states.get(&task).is_some_and(|state| !state.is_running) {
+                self.states.remove(&task).and_then(|state| state.due).map(|due| self.order.remove(&(due, task)));
+            }
+        }
+    }
+
+    pub fn next_timer(&self) -> Option<Instant> {
+        self.order.first().map(|(due, _)| *due)
+    }
+
+    /// The task that has been due longest, with the refusal of its last run.
+    pub fn start_next(&mut self, now: Instant) -> Option<(Task, Option<String>)> {
+        self.next_timer().filter(|due| *due <= now)?;
+        let (_, task) = self.order.pop_first()?;
+        let state = self.states.get_mut(&task)?;
+        (state.due, state.is_running) = (None, true);
+        Some((task, state.refusal.clone()))
+    }
+
+    pub fn finish(&mut self, task: Task, outcome: Outcome, now: Instant) {
+        let Some(old) = self.states.remove(&task) else { return };
+        let (again_at, failures, refusal) = match outcome {
+            // The status may still show the refusal.
+            Outcome::Done { again_at } => (old.refusal.map(|_| now).or(again_at), 0, None),
+            Outcome::Outdated => (Some(now + REPLAN), old.failures, old.refusal),
+            Outcome::Failed { refusal } => {
+                (Some(now + (RETRY.0 * (1 << old.failures.min(10))).min(RETRY.1)), old.failures + 1, refusal)
+            }
+        };
+        // A failed task may have changed objects itself. These changes must not make it spin.
+        let changed_at = old.due.map(|due| if failures > 0 { now + RETRY.0 } else { due });
+        if let Some(due) = changed_at.into_iter().chain(again_at).min() {
+            self.states.insert(task.clone(), State { failures, refusal, ..State::default() });
+            self.push_at(task, due);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_runs_alone_and_ever_later_after_failures() {
+        let (mut queue, task) = (Queue::default(), Task::Control(Kind::Job, "a/b".into()));
+        let soon = || Instant::now() + Duration::from_millis(1);
+        queue.push(task.clone());
+        queue.push(task.clone());
+        assert_eq!(queue.start_next(soon()), Some((task.clone(), None)));
+        queue.push(task.clone());
+        assert_eq!(queue.start_next(soon()), None, "it runs");
+        queue.finish(task.clone(), Outcome::Done { again_at: None }, soon());
+        let mut now = soon();
+        for (refusal, pause_ms) in [(None, 100), (Some("full"), 200), (Some("full"), 400)] {
+            assert_eq!(queue.start_next(now), Some((task.clone(), refusal.map(str::to_owned))));
+            queue.finish(task.clone(), Outcome::Failed { refusal: Some("full".into()) }, now);
+            now += Duration::from_millis(pause_ms);
+            assert_eq!(queue.next_timer(), Some(now));
+        }
+        queue.forget(Kind::Job, "a/b");
+        assert!(queue.states.is_empty() && queue.order.is_empty());
+    }
+}

@@ -1,0 +1,74 @@
+//! Prepares a cluster for the controllers, at each start of an API server.
+
+use std::time::Duration;
+
+use minipod_daemon::backoff::Backoff;
+use minipod_proto::{
+    Kind, claims,
+    v1::{Document, Object},
+};
+use serde_json::json;
+
+use crate::{
+    cache::uid_digest,
+    error::ApiError,
+    keys,
+    registry::Registry,
+    storage::{Guard, Write},
+};
+
+/// Tries until it has succeeded.
+pub(super) async fn run(registry: &Registry) {
+    let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
+    while let Err(error) = note_old_dependents(registry).await {
+        tracing::debug!(%error, "the controllers wait for the store");
+        tokio::time::sleep(pauses.next_wait()).await;
+    }
+    for object in built_in() {
+        let is_missing = || object.kind_of().is_some_and(|kind| registry.cache.get(kind, &object.key()).is_none());
+        while is_missing()
+            && let Err(error) = registry.create_if_missing(object.clone()).await
+        {
+            tracing::debug!(%error, object = object.key(), "a built-in object is not there yet");
+            // The controllers must not wait for space in the store, because their deletions may make it.
+            if !matches!(error, ApiError::Store(_) | ApiError::Unavailable(_)) || registry.space.trouble().is_some() {
+                break;
+            }
+            tokio::time::sleep(pauses.next_wait()).await;
+        }
+    }
+}
+
+/// Version 0.1.0 stored `ownerReferences` without effect, for example those of a pod that was exported from Kubernetes.
+/// An upgrade must not end such a pod. So the first server with a garbage collector lists all objects that have owners.
+async fn note_old_dependents(registry: &Registry) -> Result<(), ApiError> {
+    loop {
+        registry.catch_up().await?;
+        if let (Some(list), _) = registry.storage.get(keys::old_dependents()).await? {
+            registry.cache.set_old_dependents(list.value.as_chunks().0.iter().copied().collect());
+            return Ok(());
+        }
+        let all = registry.cache.in_namespace("").into_iter().flat_map(|(_, entries)| entries);
+        // An object that the cache has seen arrive is newer than this server.
+        let old = all.filter(|entry| entry.committed_us == 0 && !entry.object.meta().owner_references.is_empty());
+        let list = old.flat_map(|entry| uid_digest(&entry.object.meta().uid)).collect();
+        let (guard, write) = (Guard::new(keys::old_dependents(), 0), Write::Put(keys::old_dependents(), list));
+        registry.storage.txn(vec![guard], vec![write]).await?;
+    }
+}
+
+/// The Service for the API, and the class of the volumes on nodes.
+fn built_in() -> impl Iterator<Item = Object> {
+    let service = json!({
+        "kind": Kind::Service.name(),
+        "metadata": {"namespace": "default", "name": "kubernetes", "labels": {"component": "apiserver", "provider": "kubernetes"}},
+        "spec": {"ports": [{"name": "https", "port": 443, "targetPort": 6443}]},
+    });
+    let class = json!({
+        "kind": Kind::StorageClass.name(),
+        "metadata": {"name": claims::CLASS, "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+        "provisioner": "minipod.dev/local-path",
+        "volumeBindingMode": "WaitForFirstConsumer",
+    });
+    [service, class].into_iter().filter_map(|json| Document::from_json(json).ok()).map(Object::from)
+}

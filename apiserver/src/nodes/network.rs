@@ -1,0 +1,79 @@
+//! The table of Services and NetworkPolicies, and the messages that tell it to the agents. An agent gets the whole table
+//! when its session begins, and then the changes.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
+
+use bytes::Bytes;
+use minipod_proto::{Kind, v1::NetworkRules};
+use prost::Message;
+use tokio::sync::watch;
+
+use crate::wire::EncodedMessage;
+
+/// Each Service and each policy as an encoded [`NetworkRules`] that has only it. Protobuf merges messages that follow
+/// each other.
+pub type Rows = BTreeMap<(Kind, Arc<str>), Bytes>;
+
+/// The newest table; `None` until the cache has caught up with the store.
+pub type RuleTables = watch::Receiver<Option<Arc<RuleTable>>>;
+
+/// One state of the table.
+pub struct RuleTable {
+    /// Counts the tables of this server.
+    number: u64,
+    rows: Rows,
+    /// The changes since the table before, which nearly all sessions need.
+    last_changes: OnceLock<Bytes>,
+}
+
+impl RuleTable {
+    /// The table with this number.
+    #[must_use]
+    pub fn new(number: u64, rows: Rows) -> RuleTable {
+        RuleTable { number, rows, last_changes: OnceLock::new() }
+    }
+
+    fn changes_since(&self, old: Option<&RuleTable>) -> Bytes {
+        let none = Rows::new();
+        let before = old.map_or(&none, |old| &old.rows);
+        let removed = |wanted: Kind| {
+            let gone = before.keys().filter(|key| key.0 == wanted && !self.rows.contains_key(key));
+            gone.map(|(_, key)| key.to_string()).collect()
+        };
+        let (removed_services, removed_policies) = (removed(Kind::Service), removed(Kind::NetworkPolicy));
+        let head =
+            NetworkRules { removed_services, removed_policies, is_complete: old.is_none(), ..Default::default() };
+        let mut message = head.encode_to_vec();
+        self.rows.iter().filter(|(key, row)| before.get(key) != Some(row)).for_each(|(_, row)| message.extend(row));
+        message.into()
+    }
+}
+
+/// The table that the agent of a session has.
+pub(super) struct AgentRules {
+    tables: RuleTables,
+    sent: Option<Arc<RuleTable>>,
+}
+
+impl AgentRules {
+    pub(super) fn new(tables: RuleTables) -> AgentRules {
+        AgentRules { tables, sent: None }
+    }
+
+    /// Waits for a table that the agent lacks, and returns the message for it. Cancel safe.
+    pub(super) async fn next(&mut self) -> EncodedMessage {
+        let sent = self.sent.as_ref().map(|sent| sent.number);
+        let table = self.tables.wait_for(|table| table.as_ref().map(|table| table.number) != sent).await;
+        // The tables end only with the server.
+        let Some(table) = table.ok().and_then(|table| table.clone()) else { return std::future::pending().await };
+        EncodedMessage::NetworkRules(match self.sent.replace(Arc::clone(&table)) {
+            Some(old) if old.number + 1 == table.number => {
+                table.last_changes.get_or_init(|| table.changes_since(Some(&old))).clone()
+            }
+            old => table.changes_since(old.as_deref()),
+        })
+    }
+}

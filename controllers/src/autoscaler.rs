@@ -1,0 +1,277 @@
+//! Sets the replicas of a workload by the CPU and memory that its pods use (HorizontalPodAutoscaler).
+
+use minipod_kube_schema::{elements, rules::pod_selector, text};
+use minipod_proto::{
+    Kind, Resource,
+    quantity::Quantity,
+    resources::{self, CPU, MEMORY},
+    v1::{ContainerUsage, Pod, Time},
+};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    Moment, Plan, View, Write,
+    conditions::Conditions,
+    owner::{Owner, count, int},
+    pods,
+};
+
+/// Pause between two decisions.
+const PERIOD_S: i64 = 15;
+/// The use may differ from the target by this part before the replicas change.
+const TOLERANCE: f64 = 0.1;
+/// The replicas go down only to the highest wish of this time, unless `behavior` has another one.
+const DOWN_WINDOW_S: i64 = 300;
+/// The longest window and period that `behavior` may have.
+const MEMORY_S: i64 = 3_600;
+
+/// The earlier decisions of one autoscaler. They exist only in memory, as in Kubernetes.
+#[derive(Debug, Default)]
+pub struct History {
+    /// The replicas that the measurements have asked for.
+    wishes: Vec<(Time, i64)>,
+    /// The replicas that there were before each change.
+    changes: Vec<(Time, i64)>,
+}
+
+/// The autoscaler, and its workload if that exists.
+fn find(key: &str, view: &dyn View) -> Option<(Owner, Option<Owner>)> {
+    let scaler = view.get(Kind::HorizontalPodAutoscaler, key).and_then(Owner::of)?;
+    let target = &scaler.spec()["scaleTargetRef"];
+    let kind = Kind::from_name(text(&target["kind"])).filter(|kind| kind.has_scale());
+    let workload = kind.and_then(|kind| view.get(kind, &scaler.key_of(text(&target["name"])))).and_then(Owner::of);
+    Some((scaler, workload))
+}
+
+/// The label selector of the pods that must be measured for an autoscaler.
+#[must_use]
+pub fn selector(key: &str, view: &dyn View) -> Option<String> {
+    let workload = find(key, view)?.1?;
+    Some(pod_selector(workload.kind, workload.spec()).ok()?.to_string())
+}
+
+/// The next step of an autoscaler. `usage` has the containers of the pods that [`selector`] selects.
+#[must_use]
+pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), moment: &Moment) -> Plan {
+    let mut plan = Plan::default();
+    let Some((scaler, workload)) = find(key, moment.view) else { return plan };
+    plan.wake_at(moment.now.plus_seconds(PERIOD_S));
+    let mut conditions = Conditions::of(scaler.status(), moment.now, None);
+    let mut status = json!({"lastScaleTime": scaler.status()["lastScaleTime"]});
+    if let Some(workload) = workload {
+        conditions.set("AbleToScale", "True", "ReadyForNewScale", "the workload exists");
+        let present = int(&workload.spec()["replicas"]);
+        let (least, most) = (scaler.spec()["minReplicas"].as_i64().unwrap_or(1), int(&scaler.spec()["maxReplicas"]));
+        let (wish, metrics) = measure(&scaler, &workload, usage, &mut conditions, moment);
+        let steady =
+            wish.map_or(present, |wish| history.steady(&scaler.spec()["behavior"], (present, wish), moment.now));
+        let wanted = if present == 0 { 0 } else { steady.max(least).min(most) };
+        match steady {
+            _ if steady > most => {
+                conditions.set("ScalingLimited", "True", "TooManyReplicas", "the load needs more than maxReplicas")
+            }
+            _ if steady < least => {
+                conditions.set("ScalingLimited", "True", "TooFewReplicas", "the load needs fewer than minReplicas")
+            }
+            _ => {
+                conditions.set("ScalingLimited", "False", "DesiredWithinRange", "the replicas are within their bounds")
+            }
+        }
+        if wanted != present {
+            history.changes.push((moment.now, present));
+            status["lastScaleTime"] = json!(moment.now);
+            plan.events.push(("SuccessfulRescale", format!("scaled {} from {present} to {wanted}", workload.name())));
+            plan.writes.push(Write::Update(workload.with(|json| json["spec"]["replicas"] = wanted.into())));
+        }
+        (status["currentReplicas"], status["desiredReplicas"], status["currentMetrics"]) =
+            (present.into(), wanted.into(), metrics);
+    } else {
+        let message =
+            "scaleTargetRef names no Deployment, StatefulSet, ReplicaSet or ReplicationController that exists";
+        conditions.set("AbleToScale", "False", "FailedGetScale", message);
+    }
+    status["conditions"] = conditions.into_json();
+    scaler.set_status(status, &mut plan);
+    plan
+}
+
+/// The replicas that the metrics ask for, and the metrics for the status.
+fn measure(
+    scaler: &Owner,
+    workload: &Owner,
+    usage: &[ContainerUsage],
+    conditions: &mut Conditions,
+    moment: &Moment,
+) -> (Option<i64>, Json) {
+    let present = int(&workload.spec()["replicas"]);
+    if present == 0 {
+        conditions.set("ScalingActive", "False", "ScalingDisabled", "the workload has 0 replicas");
+        return (None, Json::Null);
+    }
+    let selector = pod_selector(workload.kind, workload.spec()).unwrap_or_default();
+    let selected = moment.view.select(Kind::Pod, &scaler.meta().namespace, &selector);
+    let complete: Vec<_> = selected.iter().filter_map(|pod| moment.view.get(Kind::Pod, &pod.key())).collect();
+    let active: Vec<&Pod> = pods::pods(&complete).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)).collect();
+    let results: Vec<_> =
+        elements(&scaler.spec()["metrics"]).iter().map(|metric| wish(metric, &active, usage, present)).collect();
+    let problem = results.iter().find_map(|result| result.as_ref().err());
+    // A metric without figures might need all present pods.
+    let most =
+        results.iter().flatten().map(|(wish, _)| *wish).max().filter(|most| problem.is_none() || *most >= present);
+    match problem.filter(|_| most.is_none()) {
+        Some(problem) => conditions.set("ScalingActive", "False", "FailedGetResourceMetric", problem),
+        None => conditions.set("ScalingActive", "True", "ValidMetricFound", "the replicas follow the measurements"),
+    }
+    (most, results.into_iter().flatten().map(|(_, status)| status).collect())
+}
+
+/// The replicas that one metric asks for, and its entry for the status.
+fn wish(metric: &Json, pods: &[&Pod], usage: &[ContainerUsage], present: i64) -> Result<(i64, Json), String> {
+    let field = if metric["type"] == "ContainerResource" { "containerResource" } else { "resource" };
+    let (source, target) = (&metric[field], &metric[field]["target"]);
+    let resource = text(&source["name"]);
+    if ![CPU, MEMORY].contains(&resource) {
+        return Err("minipod measures only the resources cpu and memory".to_owned());
+    }
+    let is_meant = |container: &str| source["container"].is_null() || source["container"] == container;
+    let amount =
+        |quantity: Quantity| if resource == CPU { quantity.milli_value_ceil() } else { quantity.value_ceil() } as f64;
+    let (mut used, mut aim, mut requested, mut measured) = (0.0, 0.0, 0.0, 0);
+    // The targets of the pods without figures: of those that are not ready, and of the others.
+    let (mut unready, mut missing) = (Vec::new(), Vec::new());
+    for pod in pods {
+        let running =
+            pod.spec().containers.iter().chain(pod.spec().init_containers.iter().filter(|it| it.is_sidecar()));
+        let requests = running
+            .filter(|it| is_meant(&it.name))
+            .map(|it| resources::container_requests(it).map_or(0, |it| it.get(resource)));
+        let request = requests.map(|request| (request > 0).then_some(request as f64)).sum::<Option<f64>>();
+        let own_aim = match target["averageUtilization"].as_f64() {
+            Some(percent) => {
+                request.ok_or_else(|| format!("a container of pod {} requests no {resource}", pod.name()))? * percent
+                    / 100.0
+            }
+            None => text(&target["averageValue"]).parse().map(amount).unwrap_or_default(),
+        };
+        let figures =
+            usage.iter().filter(|it| it.pod == pod.name() && is_meant(&it.container)).filter_map(|it| it.used);
+        let figures =
+            figures.map(|it| if resource == CPU { it.cpu_micros as f64 / 1e3 } else { it.memory_bytes as f64 });
+        match figures.reduce(|a, b| a + b) {
+            _ if !pods::is_ready(pod) => unready.push(own_aim),
+            None => missing.push(own_aim),
+            Some(own) => {
+                (used, aim, requested, measured) =
+                    (used + own, aim + own_aim, requested + request.unwrap_or(0.0), measured + 1)
+            }
+        }
+    }
+    if aim <= 0.0 {
+        return Err(format!("no ready pod has figures of its {resource}"));
+    }
+    let current = json!({
+        "averageValue": resources::amount_text(resource, (used / measured as f64) as i64),
+        "averageUtilization": target.get("averageUtilization").map(|_| (used * 100.0 / requested) as i32),
+    });
+    let status = json!({"type": metric["type"], field: {"name": resource, "container": source["container"], "current": current}});
+    // Pods without figures count against the change: as idle if it goes up, and as on target if it goes down.
+    let goes_up = used > aim;
+    let assumed: Vec<f64> = missing.into_iter().chain(unready.into_iter().filter(|_| goes_up)).collect();
+    let assumed_aim: f64 = assumed.iter().sum();
+    let ratio = (used + if goes_up { 0.0 } else { assumed_aim }) / (aim + assumed_aim);
+    let replicas = (ratio * (measured + count(&assumed)) as f64).ceil().min(i32::MAX.into()) as i64;
+    let stays = (ratio - 1.0).abs() <= TOLERANCE || (ratio > 1.0) != goes_up || (replicas > present) != goes_up;
+    Ok((if stays { present } else { replicas }, status))
+}
+
+impl History {
+    /// Notes a wish, and returns the replicas that the windows and the rates of `behavior` allow for it.
+    fn steady(&mut self, behavior: &Json, (present, wish): (i64, i64), now: Time) -> i64 {
+        let within = |list: &[(Time, i64)], seconds: i64| -> Vec<(Time, i64)> {
+            list.iter().filter(|(time, _)| (0..seconds).contains(&(now.seconds - time.seconds))).copied().collect()
+        };
+        // Another API server may have decided meanwhile.
+        if within(&self.wishes, 4 * PERIOD_S).is_empty() {
+            self.wishes.push((now, present));
+        }
+        (self.wishes, self.changes) = (within(&self.wishes, MEMORY_S), within(&self.changes, MEMORY_S));
+        let (up, down) = (&behavior["scaleUp"], &behavior["scaleDown"]);
+        let wishes = |seconds: i64| within(&self.wishes, seconds).into_iter().map(|(_, wish)| wish);
+        let floor = wishes(int(&up["stabilizationWindowSeconds"])).fold(wish, i64::min);
+        let ceiling = wishes(down["stabilizationWindowSeconds"].as_i64().unwrap_or(DOWN_WINDOW_S)).fold(wish, i64::max);
+        let steady = present.max(floor).min(ceiling);
+        self.wishes.push((now, wish));
+        if behavior.is_null() {
+            return steady.min((2 * present).max(4));
+        }
+        let (rules, sign) = if steady > present { (up, 1) } else { (down, -1) };
+        let step = |policy: &Json| {
+            let start =
+                within(&self.changes, int(&policy["periodSeconds"])).first().map_or(present, |(_, before)| *before);
+            let allowed = if policy["type"] == "Pods" {
+                int(&policy["value"])
+            } else {
+                (start * int(&policy["value"]) + 99) / 100
+            };
+            (allowed - sign * (present - start)).max(0)
+        };
+        let steps = elements(&rules["policies"]).iter().map(step);
+        let step = match text(&rules["selectPolicy"]) {
+            "Disabled" => Some(0),
+            "Min" => steps.min(),
+            _ => steps.max(),
+        };
+        present + sign * (steady - present).abs().min(step.unwrap_or(i64::MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::Amounts;
+
+    use super::*;
+    use crate::fake::{Cluster, TEMPLATE};
+
+    /// The replicas after each period, in which the ready pods share a load in thousandths of a CPU.
+    fn replicas(fields: &str, loads: &[u64]) -> String {
+        let template = TEMPLATE.replace("image: old", "image: old, resources: {requests: {cpu: 125m}}");
+        let mut cluster = Cluster::with(&format!(
+            "kind: ReplicaSet\nmetadata: {{name: a}}\nspec: {{replicas: 2, {template}}}\n---\n\
+             kind: HorizontalPodAutoscaler\nmetadata: {{name: h}}\n\
+             spec: {{scaleTargetRef: {{kind: ReplicaSet, name: a}}, maxReplicas: 9, {fields}}}"
+        ));
+        let (mut history, mut seen) = (History::default(), Vec::new());
+        for load in loads {
+            let names = cluster.set_phase("", "Ready").pass(PERIOD_S).names("Pod");
+            let used = Some(Amounts { cpu_micros: load * 1_000 / names.split(' ').count() as u64, memory_bytes: 0 });
+            let of_pod =
+                |pod: &str| ContainerUsage { pod: pod.into(), container: "c".into(), used, ..Default::default() };
+            let usage: Vec<_> = names.split(' ').map(of_pod).collect();
+            let plan = plan("default/h", (&usage, &mut history), &cluster.moment());
+            seen.push(cluster.perform(plan).column("ReplicaSet", "/spec/replicas"));
+        }
+        seen.join(" ")
+    }
+
+    #[test]
+    fn replicas_follow_the_load() {
+        let slowly = "behavior: {scaleUp: {policies: [{type: Pods, value: 1, periodSeconds: 30}]}}";
+        for (fields, loads, want) in [
+            ("", &[200, 215, 300][..], "2 2 3"),
+            ("", &[5_000, 5_000, 5_000], "4 8 9"),
+            ("", &[400, 10, 10], "4 4 4"),
+            ("minReplicas: 3", &[10], "3"),
+            ("behavior: {scaleDown: {stabilizationWindowSeconds: 20}}", &[400, 10, 10], "4 4 1"),
+            ("behavior: {scaleDown: {stabilizationWindowSeconds: 0, selectPolicy: Disabled}}", &[10, 10], "2 2"),
+            (slowly, &[900, 900, 900, 900], "3 3 4 4"),
+            (
+                "metrics: [{type: Resource, resource: {name: cpu, target: {type: AverageValue, averageValue: 50m}}}]",
+                &[200],
+                "4",
+            ),
+            ("metrics: [{type: External}]", &[900], "2"),
+        ] {
+            assert_eq!(replicas(fields, loads), want, "{fields} {loads:?}");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! The garbage collector: deletes an object when all its owners are gone, and finishes the deletions that wait for
+//! dependents.
+
+use minipod_kube_schema::text;
+use minipod_proto::{
+    Kind,
+    v1::{Object, OwnerReference},
+};
+
+use crate::{
+    Change, Held, Moment, Plan, Propagation, Target, View, Write,
+    job::TRACKING,
+    owner::{Owner, controller_of},
+};
+
+/// The finalizer that keeps a deleted object until its dependents are gone.
+pub const FOREGROUND: &str = "foregroundDeletion";
+/// The finalizer that keeps a deleted object until its dependents no longer name it.
+pub const ORPHAN: &str = "orphan";
+
+/// The state of an object's owner.
+#[derive(PartialEq, Eq)]
+enum State {
+    /// It exists, or its kind is not known here.
+    Present,
+    /// It is deleted, and waits for its dependents.
+    Waiting,
+    Gone,
+}
+
+fn has_finalizer(object: &Object, name: &str) -> bool {
+    object.meta().finalizers.iter().any(|other| other == name)
+}
+
+/// Whether a deleted object has this finalizer.
+pub(crate) fn waits(object: &Object, finalizer: &str) -> bool {
+    object.meta().deletion_timestamp.is_some() && has_finalizer(object, finalizer)
+}
+
+/// The kind and the key of an owner. `None` if the kind is not known, or cannot own an object in this namespace.
+pub(crate) fn locate(view: &dyn View, owner: &OwnerReference, namespace: &str) -> Option<(Kind, String)> {
+    let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
+    let key = |is_namespaced: bool| match is_namespaced {
+        true => (!namespace.is_empty()).then(|| format!("{namespace}/{}", owner.name)),
+        false => Some(owner.name.clone()),
+    };
+    if let Some(kind) = Kind::from_name(&owner.kind).filter(|kind| kind.group() == group) {
+        return Some((kind, key(kind.namespaced())?));
+    }
+    let mut definitions = view.list(Kind::CustomResourceDefinition, "");
+    definitions.retain(|definition| definition.meta().name.split_once('.').is_some_and(|(_, its)| its == group));
+    let mut definitions = definitions.into_iter().filter_map(Owner::of);
+    let definition = definitions.find(|definition| definition.spec()["names"]["kind"] == owner.kind)?;
+    let (plural, is_namespaced) =
+        (text(&definition.spec()["names"]["plural"]), definition.spec()["scope"] == "Namespaced");
+    Some((Kind::Custom, format!("{group}/{plural}/{}", key(is_namespaced)?)))
+}
+
+fn state(view: &dyn View, owner: &OwnerReference, namespace: &str) -> State {
+    let Some((kind, key)) = locate(view, owner, namespace) else { return State::Present };
+    match view.get(kind, &key).filter(|found| found.meta().uid == owner.uid) {
+        Some(found) if waits(&found, FOREGROUND) => State::Waiting,
+        Some(_) => State::Present,
+        None => State::Gone,
+    }
+}
+
+pub(crate) fn plan(kind: Kind, key: &str, moment: &Moment) -> Plan {
+    let (view, mut plan) = (moment.view, Plan::default());
+    let Some(object) = view.get(kind, key) else { return plan };
+    let meta = object.meta();
+    let dependents = || -> Vec<Held> {
+        view.dependents(&meta.uid).into_iter().filter(|dependent| view.obeys_owners(&dependent.meta().uid)).collect()
+    };
+    // No Job will count this pod any more.
+    let job = || controller_of(meta).filter(|job| job.kind == Kind::Job.name());
+    if has_finalizer(&object, TRACKING) && job().is_none_or(|job| state(view, job, &meta.namespace) == State::Gone) {
+        plan.change(&object, Change::RemoveFinalizer(TRACKING));
+    } else if waits(&object, ORPHAN) {
+        dependents().iter().for_each(|dependent| plan.change(dependent, Change::RemoveOwner(meta.uid.clone())));
+        if plan.writes.is_empty() {
+            plan.change(&object, Change::RemoveFinalizer(ORPHAN));
+        }
+    } else if waits(&object, FOREGROUND) {
+        let blocks = |owner: &OwnerReference| owner.uid == meta.uid && owner.block_owner_deletion == Some(true);
+        if !dependents().iter().any(|dependent| dependent.meta().owner_references.iter().any(blocks)) {
+            plan.change(&object, Change::RemoveFinalizer(FOREGROUND));
+        }
+    } else if meta.deletion_timestamp.is_none() && view.obeys_owners(&meta.uid) {
+        follow_owners(&object, view, dependents, &mut plan);
+    }
+    plan
+}
+
+/// Deletes an object that has no owner left. If it has one, it only forgets the others.
+fn follow_owners(object: &Object, view: &dyn View, dependents: impl Fn() -> Vec<Held>, plan: &mut Plan) {
+    let meta = object.meta();
+    let owners: Vec<_> =
+        meta.owner_references.iter().map(|owner| (owner, state(view, owner, &meta.namespace))).collect();
+    let has = |wanted: State| owners.iter().any(|(_, state)| *state == wanted);
+    if has(State::Present) || owners.is_empty() {
+        let former = owners.iter().filter(|(_, state)| *state != State::Present);
+        return former.for_each(|(owner, _)| plan.change(object, Change::RemoveOwner(owner.uid.clone())));
+    }
+    let below = if has(State::Waiting) { dependents() } else { Vec::new() };
+    let is_blocking = meta.owner_references.iter().any(|owner| owner.block_owner_deletion == Some(true));
+    // Objects that own each other would wait for ever.
+    if is_blocking && below.iter().any(|dependent| waits(dependent, FOREGROUND)) {
+        return plan.change(object, Change::UnblockOwners);
+    }
+    let propagation = if below.is_empty() { Propagation::Background } else { Propagation::Foreground };
+    // The deletion fails if the object has got another owner meanwhile.
+    plan.writes.push(Write::Delete(Target::unchanged(object), propagation));
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fake::Cluster;
+
+    fn map(name: &str, owner: &str) -> String {
+        format!("kind: ConfigMap\nmetadata: {{name: {name}, ownerReferences: [{{{owner}}}]}}")
+    }
+
+    #[test]
+    fn only_a_known_owner_that_is_gone_ends_an_object() {
+        for (name, owner, stays) in [
+            ("a", "apiVersion: v1, kind: Pod, name: p, uid: u", false),
+            ("a", "apiVersion: example.com/v1, kind: Pod, name: p, uid: u", true),
+            ("a", "apiVersion: v1, kind: ConfigMap, name: a, uid: of-another", false),
+            ("a", "apiVersion: v1, kind: ConfigMap, name: a, uid: ConfigMap-a", true),
+            ("of-version-0.1.0", "apiVersion: v1, kind: Pod, name: p, uid: u", true),
+        ] {
+            assert_eq!(Cluster::with(&map(name, owner)).names("ConfigMap") == name, stays, "{name} {owner}");
+        }
+    }
+
+    #[test]
+    fn objects_that_own_each_other_go() {
+        let owner = |name: &str| {
+            format!("apiVersion: v1, kind: ConfigMap, name: {name}, uid: ConfigMap-{name}, blockOwnerDeletion: true")
+        };
+        let mut cluster = Cluster::with(&format!("{}\n---\n{}", map("a", &owner("b")), map("b", &owner("a"))));
+        assert_eq!(
+            cluster.patch("ConfigMap a", "metadata: {finalizers: [foregroundDeletion]}").names("ConfigMap"),
+            "a b"
+        );
+        assert_eq!(cluster.delete("ConfigMap a").names("ConfigMap"), "");
+    }
+}

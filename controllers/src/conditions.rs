@@ -1,0 +1,61 @@
+//! The list `status.conditions` of an object in JSON.
+
+use minipod_kube_schema::{elements, text};
+use minipod_proto::v1::Time;
+use serde_json::{Value as Json, json};
+
+/// The conditions of one object.
+pub(crate) struct Conditions {
+    list: Vec<Json>,
+    now: Time,
+    /// The kind's field for the time of the last `set`, such as `lastUpdateTime`.
+    touched: Option<&'static str>,
+}
+
+impl Conditions {
+    pub fn of(status: &Json, now: Time, touched: Option<&'static str>) -> Conditions {
+        Conditions { list: elements(&status["conditions"]).to_vec(), now, touched }
+    }
+
+    /// A condition; null if it is absent.
+    pub fn get(&self, kind: &str) -> &Json {
+        self.list.iter().find(|one| one["type"] == kind).unwrap_or(&Json::Null)
+    }
+
+    pub fn reason(&self, kind: &str) -> &str {
+        text(&self.get(kind)["reason"])
+    }
+
+    pub fn is_true(&self, kind: &str) -> bool {
+        self.get(kind)["status"] == "True"
+    }
+
+    /// Sets a condition, unless it says the same already.
+    pub fn set(&mut self, kind: &str, status: &str, reason: &str, message: &str) {
+        let old = self.get(kind);
+        if old["status"] != status || old["reason"] != reason || old["message"] != message {
+            self.renew(kind, status, reason, message);
+        }
+    }
+
+    /// Sets a condition with the present time.
+    pub fn renew(&mut self, kind: &str, status: &str, reason: &str, message: &str) {
+        let old = self.get(kind);
+        let since = if old["status"] == status { old["lastTransitionTime"].clone() } else { json!(self.now) };
+        let mut new =
+            json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
+        self.touched.into_iter().for_each(|field| new[field] = json!(self.now));
+        match self.list.iter_mut().find(|one| one["type"] == kind) {
+            Some(old) => *old = new,
+            None => self.list.push(new),
+        }
+    }
+
+    pub fn remove(&mut self, kind: &str) {
+        self.list.retain(|one| one["type"] != kind);
+    }
+
+    pub fn into_json(self) -> Json {
+        self.list.into()
+    }
+}

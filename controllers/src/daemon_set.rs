@@ -1,0 +1,167 @@
+//! Keeps one pod of a DaemonSet on each node that its template allows. The scheduler binds the pods, by an affinity to
+//! their node.
+
+use std::collections::BTreeMap;
+
+use minipod_proto::{
+    Kind, Resource,
+    scheduling::{self, FIELD_NODE_NAME, NO_EXECUTE, NO_SCHEDULE},
+    v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Object, Pod, PodSpec, Toleration},
+};
+use serde_json::json;
+
+use crate::{
+    Moment, Plan,
+    owner::{Owner, at_most, count, created_ms, int, share},
+    pods::{self, BURST, is_available, is_ready},
+    revisions::{LABEL, Revisions},
+};
+
+/// The pods of one node, oldest first.
+type Pods<'a> = Vec<(&'a Object, &'a Pod)>;
+
+/// A node that should have a pod.
+struct Place<'a> {
+    node: &'a str,
+    /// The node's pod of the present template, and whether it is available.
+    new: Option<(&'a Object, bool)>,
+    /// The same for a pod of another template.
+    old: Option<(&'a Object, bool)>,
+    /// Whether the node has a pod that has ended or is ending.
+    is_clearing: bool,
+}
+
+pub(crate) fn plan(set: &Owner, moment: &Moment, plan: &mut Plan) {
+    let Some(owned) = set.claim((moment.view, Kind::Pod), |_| true, plan) else { return };
+    let Some(revisions) = Revisions::of(set, moment, plan) else { return };
+    let Some(mut model) = pods::from_template(set, &set.spec()["template"]) else { return };
+    model.meta_mut().labels.insert(LABEL.to_owned(), revisions.newest().to_owned());
+    tolerate_trouble(model.spec_mut());
+
+    let mut by_node: BTreeMap<&str, Pods> = BTreeMap::new();
+    pods::pods(&owned).for_each(|pod| by_node.entry(node_of(pod.1)).or_default().push(pod));
+    let nodes = moment.view.list(Kind::Node, "");
+    let (mut places, mut unwanted, mut misplaced, mut ready) = (Vec::new(), Vec::new(), 0, 0);
+    for node in nodes.iter().filter_map(|node| node.as_node()) {
+        let mut pods = by_node.remove(node.name()).unwrap_or_default();
+        pods.sort_by_key(|(pod, _)| created_ms(pod));
+        if !allows(node, model.spec(), &[NO_SCHEDULE, NO_EXECUTE]) {
+            misplaced += i64::from(!pods.is_empty());
+            unwanted.extend(pods.iter().map(|(pod, _)| *pod).filter(|_| !allows(node, model.spec(), &[NO_EXECUTE])));
+            continue;
+        }
+        ready += i64::from(pods.iter().any(|(_, pod)| pods::is_active(pod) && is_ready(pod)));
+        let mut place = Place { node: node.name(), new: None, old: None, is_clearing: false };
+        for (object, pod) in pods {
+            let is_new = pod.meta().labels.get(LABEL) == model.meta().labels.get(LABEL);
+            match if is_new { &mut place.new } else { &mut place.old } {
+                _ if !pods::is_active(pod) => place.is_clearing = true,
+                Some(_) => unwanted.push(object),
+                free => *free = Some((object, is_available(pod, int(&set.spec()["minReadySeconds"]), moment, plan))),
+            }
+        }
+        places.push(place);
+    }
+    // The remaining pods belong to nodes that are gone.
+    unwanted.extend(by_node.into_values().flatten().map(|(pod, _)| pod));
+
+    let available = count(places.iter().filter(|place| place.is_available()));
+    let status = json!({
+        "observedGeneration": set.meta().generation,
+        "desiredNumberScheduled": places.len(),
+        "currentNumberScheduled": count(places.iter().filter(|place| place.new.or(place.old).is_some() || place.is_clearing)),
+        "updatedNumberScheduled": count(places.iter().filter(|place| place.new.is_some() && place.old.is_none())),
+        "numberMisscheduled": misplaced,
+        "numberReady": ready,
+        "numberAvailable": available,
+        "numberUnavailable": count(&places) - available,
+    });
+    set.set_status(status, plan);
+    if set.is_deleted() {
+        return;
+    }
+    revisions.trim(set, (&owned, ""), plan);
+    pods::delete_ended(&owned, moment, plan);
+    plan.delete_pods(unwanted, "the node needs no such pod");
+    let (surged, outdated) = update(set, &places);
+    plan.delete_pods(outdated, "the template has changed");
+    let empty = places.iter().filter(|place| place.new.or(place.old).is_none() && !place.is_clearing);
+    let new = empty.map(|place| place.node).chain(surged).take(BURST).map(|node| for_node(&model, node));
+    plan.create_pods(new, "a node had none of the present template");
+}
+
+impl Place<'_> {
+    fn is_available(&self) -> bool {
+        self.new.into_iter().chain(self.old).any(|(_, is_available)| is_available)
+    }
+}
+
+/// The next step of an update: the nodes that get a new pod beside their old one, and the old pods that go.
+fn update<'a>(set: &Owner, places: &[Place<'a>]) -> (Vec<&'a str>, Vec<&'a Object>) {
+    let strategy = &set.spec()["updateStrategy"];
+    let limit = |name: &str| share(&strategy["rollingUpdate"][name], count(places), true);
+    let (mut surged, mut outdated) = (Vec::new(), Vec::new());
+    let surges = strategy["type"] != "OnDelete" && limit("maxSurge") > 0;
+    let mut budget = at_most(match surges {
+        true => limit("maxSurge") - count(places.iter().filter(|place| place.new.and(place.old).is_some())),
+        false => limit("maxUnavailable").max(1) - count(places.iter().filter(|place| !place.is_available())),
+    });
+    for place in places {
+        let Some((old, is_old_available)) = place.old else { continue };
+        match place.new {
+            Some((_, is_new_available)) if is_new_available || !is_old_available || !surges => outdated.push(old),
+            Some(_) => {}
+            None if strategy["type"] == "OnDelete" || (is_old_available && budget == 0) => {}
+            None => {
+                budget -= usize::from(is_old_available);
+                if surges { surged.push(place.node) } else { outdated.push(old) }
+            }
+        }
+    }
+    (surged, outdated)
+}
+
+/// Lets the pods run on nodes that are cordoned, silent or under pressure.
+fn tolerate_trouble(spec: &mut PodSpec) {
+    let for_all = [
+        ("not-ready", NO_EXECUTE),
+        ("unreachable", NO_EXECUTE),
+        ("disk-pressure", NO_SCHEDULE),
+        ("memory-pressure", NO_SCHEDULE),
+        ("pid-pressure", NO_SCHEDULE),
+        ("unschedulable", NO_SCHEDULE),
+    ];
+    for (name, effect) in for_all.into_iter().chain(spec.host_network.then_some(("network-unavailable", NO_SCHEDULE))) {
+        let (key, operator, effect) = (format!("node.kubernetes.io/{name}"), "Exists".to_owned(), effect.to_owned());
+        spec.tolerations.retain(|other| (&other.key, &other.effect) != (&key, &effect));
+        spec.tolerations.push(Toleration { key, operator, effect, ..Toleration::default() });
+    }
+}
+
+/// Whether the pod matches the node, and tolerates its taints with these effects.
+fn allows(node: &Node, spec: &PodSpec, effects: &[&str]) -> bool {
+    let mut taints = node.spec().taints.iter().filter(|taint| effects.contains(&taint.effect.as_str()));
+    (spec.node_name.is_empty() || spec.node_name == node.name())
+        && scheduling::node_matches(spec, &node.meta().labels, node.name())
+        && taints.all(|taint| scheduling::tolerates(&spec.tolerations, taint))
+}
+
+fn for_node(model: &Pod, node: &str) -> Object {
+    let name =
+        NodeSelectorRequirement { key: FIELD_NODE_NAME.into(), operator: "In".into(), values: vec![node.into()] };
+    let term = NodeSelectorTerm { match_fields: vec![name], ..NodeSelectorTerm::default() };
+    let mut pod = model.clone();
+    let affinity = pod.spec_mut().affinity.get_or_insert_default().node_affinity.get_or_insert_default();
+    affinity.required_during_scheduling_ignored_during_execution =
+        Some(NodeSelector { node_selector_terms: vec![term] });
+    pod.into()
+}
+
+/// The node that a pod has or waits for.
+fn node_of(pod: &Pod) -> &str {
+    let wanted = || {
+        let term = scheduling::required_node_affinity(pod.spec())?.node_selector_terms.first()?;
+        Some(term.match_fields.first()?.values.first()?.as_str())
+    };
+    pod.node_name().or_else(wanted).unwrap_or_default()
+}

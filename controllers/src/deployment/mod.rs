@@ -1,0 +1,168 @@
+//! Moves the pods of a Deployment from its old ReplicaSets to the *new* one, which has its present template.
+//!
+//! The annotations and conditions are those that `kubectl rollout` reads.
+
+mod scaling;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use minipod_kube_schema::text;
+use minipod_proto::{Kind, v1::ObjectMeta};
+use scaling::{Limits, Size};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    Moment, Plan, Propagation, Target, Write,
+    owner::{Owner, at_most, created_ms, document, int, letters, name_with},
+};
+
+/// The label that tells the pods of different ReplicaSets apart.
+const HASH: &str = "pod-template-hash";
+/// The beginning of the annotations that this controller writes.
+const OURS: &str = "deployment.kubernetes.io/";
+const REVISION: &str = "deployment.kubernetes.io/revision";
+const HISTORY: &str = "deployment.kubernetes.io/revision-history";
+/// The Deployment's replicas when the ReplicaSet was scaled last.
+const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
+/// The same with the allowed surge.
+const MAX: &str = "deployment.kubernetes.io/max-replicas";
+/// Number of earlier revisions that a ReplicaSet names in [`HISTORY`].
+const HISTORY_LENGTH: usize = 100;
+
+pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
+    let Some(owned) = deployment.claim((moment.view, Kind::ReplicaSet), |_| true, plan) else { return };
+    let mut sets: Vec<Owner> = owned.into_iter().filter_map(Owner::of).collect();
+    sets.sort_by_key(|set| created_ms(&set.object));
+    let spec = deployment.spec();
+    let new = sets.iter().position(|set| without_hash(&set.spec()["template"]) == spec["template"]);
+    let old = || sets.iter().enumerate().filter(|(index, _)| Some(*index) != new).map(|(_, set)| set);
+    let next_revision = old().map(|set| number(set, REVISION)).max().unwrap_or(0) + 1;
+    let revision = new.map(|new| number(&sets[new], REVISION).max(next_revision));
+    let limits = Limits::of(spec);
+    let is_complete = status::write(deployment, (&sets, new.zip(revision)), &limits, moment, plan);
+    // The next step rests on the counts of the ReplicaSets, so these must have seen the last one.
+    let is_seen = |set: &Owner| int(&set.status()["observedGeneration"]) >= set.meta().generation;
+    if deployment.is_deleted() || !sets.iter().filter(|set| !set.is_deleted()).all(is_seen) {
+        return;
+    }
+
+    let mut sizes: Vec<Size> = sets.iter().map(size).collect();
+    let (is_paused, recreates) = (spec["paused"] == true, spec["strategy"]["type"] == "Recreate");
+    let is_rescaled = |set: &Owner| {
+        size(set).replicas > 0
+            && set.meta().annotations.get(DESIRED).is_some_and(|was| *was != limits.replicas.to_string())
+    };
+    if is_paused || sets.iter().any(is_rescaled) {
+        scaling::rescale(&mut sizes, new, &limits, recreates);
+    } else if recreates && old().any(|set| size(set).replicas > 0 || has_pods(set, moment)) {
+        sizes.iter_mut().enumerate().filter(|(index, _)| Some(*index) != new).for_each(|(_, size)| size.replicas = 0);
+    } else if let Some(new) = new {
+        scaling::roll(&mut sizes, new, &limits);
+    } else {
+        return create(deployment, (next_revision, scaling::room(&sizes, 0, &limits)), &limits, moment, plan);
+    }
+    for (index, (set, size)) in sets.iter().zip(&sizes).enumerate() {
+        update(deployment, set, (size.replicas, revision.filter(|_| Some(index) == new)), &limits, plan);
+    }
+    if is_complete || is_paused {
+        delete_history(old().collect(), int(&spec["revisionHistoryLimit"]), plan);
+    }
+}
+
+fn without_hash(template: &Json) -> Json {
+    let mut template = template.clone();
+    template.pointer_mut("/metadata/labels").and_then(Json::as_object_mut).map(|labels| labels.swap_remove(HASH));
+    template
+}
+
+/// The number in an annotation; 0 if there is none.
+fn number(set: &Owner, annotation: &str) -> i64 {
+    set.meta().annotations.get(annotation).and_then(|text| text.parse::<i32>().ok()).map_or(0, i64::from)
+}
+
+fn size(set: &Owner) -> Size {
+    let replicas = int(&set.spec()["replicas"]);
+    // The status of a ReplicaSet still counts the pods that it is about to delete.
+    Size { replicas, available: int(&set.status()["availableReplicas"]).min(replicas), former_max: number(set, MAX) }
+}
+
+/// Whether processes of a ReplicaSet may still run.
+fn has_pods(set: &Owner, moment: &Moment) -> bool {
+    set.children(moment.view, Kind::Pod).iter().any(|pod| pod.as_pod().is_some_and(|pod| !pod.is_terminal()))
+}
+
+fn note_size(annotations: &mut BTreeMap<String, String>, limits: &Limits) {
+    annotations.insert(DESIRED.to_owned(), limits.replicas.to_string());
+    annotations.insert(MAX.to_owned(), limits.max().to_string());
+}
+
+/// Gives the new ReplicaSet its revision, and the user's annotations such as the cause of the change.
+fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Owner, revision: i64) {
+    let is_copied = |name: &str| !name.starts_with(OURS) && name != "kubectl.kubernetes.io/last-applied-configuration";
+    annotations.extend(deployment.meta().annotations.clone().into_iter().filter(|(name, _)| is_copied(name)));
+    if let Some(former) = annotations.insert(REVISION.to_owned(), revision.to_string())
+        && former != revision.to_string()
+    {
+        let history = annotations.remove(HISTORY).unwrap_or_default();
+        let all: Vec<&str> = history.split(',').filter(|one| !one.is_empty()).chain([former.as_str()]).collect();
+        annotations.insert(HISTORY.to_owned(), all[all.len().saturating_sub(HISTORY_LENGTH)..].join(","));
+    }
+}
+
+fn create(deployment: &Owner, (revision, replicas): (i64, i64), limits: &Limits, moment: &Moment, plan: &mut Plan) {
+    let spec = deployment.spec();
+    let named = |attempt: u32| {
+        let hash = letters(&format!("{}{attempt}", spec["template"]), 10);
+        (name_with(deployment.name(), &hash, 253), hash)
+    };
+    // Somebody else's ReplicaSet may have the name.
+    let is_free = |name: &str| moment.view.get(Kind::ReplicaSet, &deployment.key_of(name)).is_none();
+    let Some((name, hash)) = (0..u32::MAX).map(named).find(|(name, _)| is_free(name)) else { return };
+    let (mut template, mut selector) = (spec["template"].clone(), spec["selector"].clone());
+    template["metadata"]["labels"][HASH] = hash.as_str().into();
+    selector["matchLabels"][HASH] = hash.into();
+    let labels = template["metadata"]["labels"].as_object().into_iter().flatten();
+    let labels = labels.map(|(name, value)| (name.clone(), text(value).to_owned())).collect();
+    let mut meta = ObjectMeta { name, labels, ..deployment.child() };
+    note_revision(&mut meta.annotations, deployment, revision);
+    note_size(&mut meta.annotations, limits);
+    plan.events.push(("ScalingReplicaSet", format!("created replica set {} with {replicas} replicas", meta.name)));
+    let spec = json!({
+        "replicas": replicas, "minReadySeconds": spec["minReadySeconds"], "selector": selector, "template": template,
+    });
+    plan.writes.push(Write::Create(document(Kind::ReplicaSet, meta, json!({"spec": spec}))));
+}
+
+/// Writes the size of a ReplicaSet. Only the new one has a `revision`.
+fn update(deployment: &Owner, set: &Owner, (replicas, revision): (i64, Option<i64>), limits: &Limits, plan: &mut Plan) {
+    let (mut meta, before) = (set.meta().clone(), size(set).replicas);
+    if replicas != before || replicas > 0 {
+        note_size(&mut meta.annotations, limits);
+    }
+    revision.into_iter().for_each(|revision| note_revision(&mut meta.annotations, deployment, revision));
+    let min_ready_s = &if revision.is_some() { deployment } else { set }.spec()["minReadySeconds"];
+    if replicas == before && meta == *set.meta() && *min_ready_s == set.spec()["minReadySeconds"] {
+        return;
+    }
+    if replicas != before {
+        let message = format!("scaled replica set {} from {before} to {replicas}", set.name());
+        plan.events.push(("ScalingReplicaSet", message));
+    }
+    let mut json = set.json.clone();
+    (json["spec"]["replicas"], json["spec"]["minReadySeconds"]) = (replicas.into(), min_ready_s.clone());
+    plan.writes.push(Write::Update(document(Kind::ReplicaSet, meta, json)));
+}
+
+/// Deletes the oldest ReplicaSets beyond the limit, if they are empty.
+fn delete_history(mut old: Vec<&Owner>, limit: i64, plan: &mut Plan) {
+    old.retain(|set| !set.is_deleted());
+    old.sort_by_key(|set| number(set, REVISION));
+    for set in &old[..old.len().saturating_sub(at_most(limit))] {
+        if size(set).replicas == 0 && int(&set.status()["replicas"]) == 0 {
+            plan.writes.push(Write::Delete(Target::unchanged(&set.object), Propagation::Background));
+        }
+    }
+}

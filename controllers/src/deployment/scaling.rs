@@ -1,0 +1,111 @@
+//! Computes the sizes of a Deployment's ReplicaSets. Lists of them begin with the oldest.
+
+use std::cmp::Reverse;
+
+use serde_json::Value as Json;
+
+use crate::owner::{int, share};
+
+/// The bounds within which a Deployment keeps its pods.
+pub(super) struct Limits {
+    pub replicas: i64,
+    /// How many more pods may exist.
+    pub surge: i64,
+    /// How many fewer pods may be available.
+    pub unavailable: i64,
+}
+
+impl Limits {
+    pub fn of(spec: &Json) -> Limits {
+        let (replicas, rolling) = (int(&spec["replicas"]), &spec["strategy"]["rollingUpdate"]);
+        let surge = share(&rolling["maxSurge"], replicas, true);
+        // If both are rounded to 0, an update could not begin.
+        let least = i64::from(surge == 0 && !rolling.is_null());
+        Limits {
+            replicas,
+            surge,
+            unavailable: share(&rolling["maxUnavailable"], replicas, false).max(least).min(replicas),
+        }
+    }
+
+    pub fn max(&self) -> i64 {
+        self.replicas + self.surge
+    }
+
+    pub fn min_available(&self) -> i64 {
+        self.replicas - self.unavailable
+    }
+}
+
+/// One ReplicaSet.
+pub(super) struct Size {
+    pub replicas: i64,
+    pub available: i64,
+    /// [`Limits::max`] at the time when it was scaled last; 0 if that is not known.
+    pub former_max: i64,
+}
+
+fn total(sizes: &[Size]) -> i64 {
+    sizes.iter().map(|size| size.replicas).sum()
+}
+
+/// The number of pods by which the new ReplicaSet, which has `present` replicas, may grow.
+pub(super) fn room(sizes: &[Size], present: i64, limits: &Limits) -> i64 {
+    (limits.max() - total(sizes)).min(limits.replicas - present).max(0)
+}
+
+/// One step of an update: the new ReplicaSet grows if it may, and otherwise the old ones shrink as far as they may.
+pub(super) fn roll(sizes: &mut [Size], new: usize, limits: &Limits) {
+    let present = sizes[new].replicas;
+    sizes[new].replicas = present.min(limits.replicas) + room(sizes, present, limits);
+    // Pods of the new ReplicaSet that are not available may never be, so no old pod goes for them.
+    let mut spare = total(sizes) - limits.min_available() - (present - sizes[new].available);
+    if sizes[new].replicas != present || spare <= 0 {
+        return;
+    }
+    let mut spare_available = sizes.iter().map(|size| size.available).sum::<i64>() - limits.min_available();
+    for (_, size) in sizes.iter_mut().enumerate().filter(|(index, _)| *index != new) {
+        let unavailable = (size.replicas - size.available).min(spare);
+        (size.replicas, spare) = (size.replicas - unavailable, spare - unavailable);
+    }
+    for (_, size) in sizes.iter_mut().enumerate().filter(|(index, _)| *index != new) {
+        let available = size.replicas.min(spare_available.max(0));
+        (size.replicas, spare_available) = (size.replicas - available, spare_available - available);
+    }
+}
+
+/// Follows a change of the Deployment's replicas. In the middle of an update, the ReplicaSets keep their proportion.
+pub(super) fn rescale(sizes: &mut [Size], new: Option<usize>, limits: &Limits, recreates: bool) {
+    let mut active: Vec<usize> = (0..sizes.len()).filter(|index| sizes[*index].replicas > 0).collect();
+    if active.len() <= 1 {
+        let only = active.first().copied().or(new).or(sizes.len().checked_sub(1));
+        return only.into_iter().for_each(|only| sizes[only].replicas = limits.replicas);
+    }
+    let is_full = |new: &usize| sizes[*new].replicas == limits.replicas && sizes[*new].available == limits.replicas;
+    if let Some(new) = new.filter(is_full) {
+        return active.into_iter().filter(|index| *index != new).for_each(|old| sizes[old].replicas = 0);
+    }
+    if recreates {
+        return;
+    }
+    let (before, allowed) = (total(sizes), if limits.replicas == 0 { 0 } else { limits.max() });
+    let mut left = allowed - before;
+    // The largest comes first. Among equals, the newest grows first and the oldest shrinks first.
+    if left > 0 {
+        active.reverse();
+    }
+    active.sort_by_key(|index| Reverse(sizes[*index].replicas));
+    for index in &active {
+        let size = &mut sizes[*index];
+        let former = i128::from(if size.former_max > 0 { size.former_max } else { before });
+        let rounded = (2 * i128::from(size.replicas) * i128::from(allowed) + former) / (2 * former);
+        let wanted = i64::try_from(rounded).unwrap_or(allowed) - size.replicas;
+        let change = match left {
+            0 => 0,
+            1.. => wanted.min(left),
+            _ => wanted.max(left),
+        };
+        (size.replicas, left) = (size.replicas + change, left - change);
+    }
+    sizes[active[0]].replicas = (sizes[active[0]].replicas + left).max(0);
+}

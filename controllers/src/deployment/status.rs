@@ -1,0 +1,112 @@
+//! Makes the status of a Deployment from those of its ReplicaSets.
+
+use minipod_kube_schema::text;
+use minipod_proto::Kind;
+use serde_json::{Value as Json, json};
+
+use super::{REVISION, scaling::Limits};
+use crate::{
+    Moment, Plan, Write,
+    conditions::Conditions,
+    owner::{Owner, document, int, is_same, time},
+};
+
+const PROGRESSING: &str = "Progressing";
+const FINISHED: &str = "NewReplicaSetAvailable";
+const TIMED_OUT: &str = "ProgressDeadlineExceeded";
+const PAUSED: &str = "DeploymentPaused";
+
+/// Plans to write the status, and returns whether the update is complete. `new` has the index and the revision of the
+/// new ReplicaSet.
+pub(super) fn write(
+    deployment: &Owner,
+    (sets, new): (&[Owner], Option<(usize, i64)>),
+    limits: &Limits,
+    moment: &Moment,
+    plan: &mut Plan,
+) -> bool {
+    let sum = |part: &str, field: &str| sets.iter().map(|set| int(&set.json[part][field])).sum::<i64>();
+    let (all, available) = (sum("status", "replicas"), sum("status", "availableReplicas"));
+    let updated = new.map_or(0, |(new, _)| int(&sets[new].status()["replicas"]));
+    let is_complete = new.is_some() && [all, updated, available].iter().all(|count| *count == limits.replicas);
+    let mut status = json!({
+        "observedGeneration": deployment.meta().generation,
+        "replicas": all,
+        "updatedReplicas": updated,
+        "readyReplicas": sum("status", "readyReplicas"),
+        "availableReplicas": available,
+        "unavailableReplicas": (sum("spec", "replicas") - available).max(0),
+    });
+
+    let mut conditions = Conditions::of(deployment.status(), moment.now, Some("lastUpdateTime"));
+    if available >= limits.min_available() {
+        conditions.set("Available", "True", "MinimumReplicasAvailable", "enough pods are available");
+    } else {
+        conditions.set("Available", "False", "MinimumReplicasUnavailable", "too few pods are available");
+    }
+    let mut meta = deployment.meta().clone();
+    meta.annotations.extend(new.map(|(_, revision)| (REVISION.to_owned(), revision.to_string())));
+    let has_new_revision = meta != *deployment.meta();
+    let name = new.map_or("the new replica set".to_owned(), |(new, _)| format!("replica set {}", sets[new].name()));
+    let has_new_template = new.is_none() && deployment.status()["observedGeneration"] != status["observedGeneration"];
+    let has_moved = has_new_revision || has_new_template || has_progressed(deployment.status(), &status);
+    let is_only_scaled = new.is_some() && all == updated && !has_new_revision;
+    note_progress(deployment, &name, (is_complete, has_moved, is_only_scaled), &mut conditions, moment, plan);
+
+    let failures = sets.iter().rev().map(|set| Conditions::of(set.status(), moment.now, None));
+    let failure =
+        failures.filter(|of_set| of_set.is_true("ReplicaFailure")).map(|it| it.get("ReplicaFailure").clone()).next();
+    match failure {
+        Some(failure) => conditions.set("ReplicaFailure", "True", text(&failure["reason"]), text(&failure["message"])),
+        None => conditions.remove("ReplicaFailure"),
+    }
+    status["conditions"] = conditions.into_json();
+    if has_new_revision || !is_same(deployment.status(), &status) {
+        let content = json!({"spec": deployment.spec(), "status": status});
+        plan.writes.push(Write::Status(document(Kind::Deployment, meta, content)));
+    }
+    is_complete
+}
+
+fn has_progressed(before: &Json, after: &Json) -> bool {
+    let old_pods = |status: &Json| int(&status["replicas"]) - int(&status["updatedReplicas"]);
+    let has_grown = |field: &&str| int(&after[field]) > int(&before[field]);
+    old_pods(after) < old_pods(before)
+        || ["updatedReplicas", "readyReplicas", "availableReplicas"].iter().any(has_grown)
+}
+
+/// Sets the condition `Progressing`. Its `lastUpdateTime` is the time of the last progress.
+fn note_progress(
+    deployment: &Owner,
+    set: &str,
+    (is_complete, has_moved, is_only_scaled): (bool, bool, bool),
+    conditions: &mut Conditions,
+    moment: &Moment,
+    plan: &mut Plan,
+) {
+    let deadline_s = int(&deployment.spec()["progressDeadlineSeconds"]);
+    let reason = conditions.reason(PROGRESSING).to_owned();
+    if deadline_s == i64::from(i32::MAX) {
+        return conditions.remove(PROGRESSING);
+    } else if deployment.spec()["paused"] == true {
+        if reason != TIMED_OUT {
+            conditions.set(PROGRESSING, "Unknown", PAUSED, "the deployment is paused");
+        }
+        return;
+    } else if is_complete || (is_only_scaled && reason == FINISHED) {
+        return conditions.set(PROGRESSING, "True", FINISHED, &format!("{set} has replaced all old pods"));
+    } else if has_moved || reason.is_empty() || reason == FINISHED {
+        conditions.renew(PROGRESSING, "True", "ReplicaSetUpdated", &format!("{set} makes progress"));
+    } else if reason == PAUSED {
+        conditions.renew(PROGRESSING, "Unknown", "DeploymentResumed", "the deployment is resumed");
+    } else if reason == TIMED_OUT {
+        return;
+    }
+    // The stored time is rounded down to whole seconds.
+    match time(&conditions.get(PROGRESSING)["lastUpdateTime"]).unwrap_or(moment.now).plus_seconds(deadline_s + 1) {
+        due if moment.is_past(due) => {
+            conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{set} has made no progress for {deadline_s} s"));
+        }
+        due => plan.wake_at(due),
+    }
+}

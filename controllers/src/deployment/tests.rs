@@ -1,0 +1,51 @@
+//! Checks the bounds of an update at each of its steps. `tests/tests/workloads` compares end states with Kubernetes.
+
+use crate::fake::{Cluster, TEMPLATE};
+
+const NEW_IMAGE: &str = "spec: {template: {spec: {containers: [{name: c, image: new}]}}}";
+
+fn cluster(fields: &str) -> Cluster {
+    let mut cluster =
+        Cluster::with(&format!("kind: Deployment\nmetadata: {{name: a}}\nspec: {{{fields}, {TEMPLATE}}}"));
+    cluster.set_phase("", "Ready");
+    cluster
+}
+
+#[test]
+fn an_update_keeps_its_bounds_at_every_step() {
+    for replicas in [1, 2, 5, 10] {
+        for (surge, unavailable) in [(0, 1), (1, 0), (3, 2), (0, 10), (20, 0)] {
+            let rolling = format!("{{maxSurge: {surge}, maxUnavailable: {unavailable}}}");
+            let mut cluster = cluster(&format!("replicas: {replicas}, strategy: {{rollingUpdate: {rolling}}}"));
+            cluster.patch("Deployment a", NEW_IMAGE);
+            loop {
+                let (pods, waiting) = (cluster.all("Pod"), cluster.pending());
+                assert!(pods.len() <= replicas + surge, "{replicas} {rolling}: {} pods", pods.len());
+                assert!(pods.len() - waiting.len() + unavailable >= replicas, "{replicas} {rolling}: too few");
+                let Some(next) = waiting.first() else { break };
+                cluster.set_phase(next, "Ready");
+            }
+            let images = cluster.column("Pod", "/spec/containers/0/image");
+            assert_eq!(images, vec!["new"; replicas].join(" "), "{rolling}");
+        }
+    }
+}
+
+#[test]
+fn only_an_update_has_a_deadline() {
+    let mut cluster = cluster("replicas: 2, progressDeadlineSeconds: 60");
+    let reason = |cluster: &mut Cluster| cluster.column("Deployment", "/status/conditions/1/reason");
+    assert_eq!(reason(cluster.patch("Deployment a", "spec: {replicas: 3}").pass(100)), "NewReplicaSetAvailable");
+    assert_eq!(reason(cluster.set_phase("", "Ready").patch("Deployment a", NEW_IMAGE).pass(59)), "ReplicaSetUpdated");
+    assert_eq!(reason(cluster.pass(2)), "ProgressDeadlineExceeded");
+    assert_eq!(reason(cluster.set_phase("", "Ready")), "ReplicaSetUpdated");
+}
+
+#[test]
+fn recreate_waits_until_the_old_pods_are_gone() {
+    let mut cluster = cluster("replicas: 1, strategy: {type: Recreate}");
+    let old = format!("Pod {}", cluster.names("Pod"));
+    cluster.patch(&old, "metadata: {finalizers: [a/b]}").patch("Deployment a", NEW_IMAGE);
+    assert_eq!(cluster.column("Pod", "/spec/containers/0/image"), "old");
+    assert_eq!(cluster.patch(&old, "metadata: {finalizers: null}").column("Pod", "/spec/containers/0/image"), "new");
+}

@@ -1,0 +1,103 @@
+//! Lists the addresses behind a Service in EndpointSlices, which the nodes follow.
+//!
+//! The addresses come from the pods that the Service selects. They also go into an Endpoints object, for older programs.
+//! A Service without a selector takes them from an Endpoints object that the user writes.
+
+mod legacy;
+mod slices;
+
+use std::collections::BTreeMap;
+
+use minipod_kube_schema::{elements, rules::pod_selector, text};
+use minipod_proto::{
+    Kind, Resource,
+    v1::{Node, Pod},
+};
+use serde_json::{Value as Json, json};
+pub(crate) use slices::SERVICE_NAME;
+
+use crate::{Moment, Plan, owner::Owner, pods};
+
+/// Maximum number of nodes in the status of a LoadBalancer.
+const LISTED_NODES: usize = 100;
+
+/// Endpoints in the form of an EndpointSlice, by their list of ports as JSON text.
+type Groups = BTreeMap<String, Vec<Json>>;
+
+pub(crate) fn plan(key: &str, moment: &Moment) -> Plan {
+    let mut plan = Plan::default();
+    let stored = moment.view.get(Kind::Endpoints, key).and_then(Owner::of);
+    let Some(service) = moment.view.get(Kind::Service, key).and_then(Owner::of) else {
+        stored.iter().filter(|stored| legacy::is_ours(stored)).for_each(|stored| plan.delete(&stored.object));
+        return plan;
+    };
+    if service.is_deleted() {
+        return plan;
+    }
+    list_nodes(&service, moment, &mut plan);
+    let spec = service.spec();
+    let selector = pod_selector(Kind::Service, spec).ok();
+    match selector.filter(|selector| !selector.is_everything() && spec["type"] != "ExternalName") {
+        Some(selector) => {
+            let mut groups = Groups::new();
+            let selected = moment.view.select(Kind::Pod, &service.meta().namespace, &selector);
+            for (_, pod) in
+                pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && !pod.status().pod_ip.is_empty())
+            {
+                groups.entry(ports(spec, pod).to_string()).or_default().push(endpoint(&service, pod));
+            }
+            legacy::write(&service, stored.as_ref(), &groups, &mut plan);
+            slices::write(&service, Some(groups), slices::OF_PODS, moment, &mut plan);
+            slices::write(&service, None, slices::OF_ENDPOINTS, moment, &mut plan);
+        }
+        None => {
+            let groups = stored.filter(|_| spec["type"] != "ExternalName").as_ref().and_then(legacy::read);
+            slices::write(&service, None, slices::OF_PODS, moment, &mut plan);
+            slices::write(&service, groups, slices::OF_ENDPOINTS, moment, &mut plan);
+        }
+    }
+    plan
+}
+
+/// The ports of a Service with the numbers that they have in this pod. A named port that the pod lacks is left out.
+fn ports(spec: &Json, pod: &Pod) -> Json {
+    let resolved = |port: &Json| {
+        let mut declared = pod.spec().all_containers().flat_map(|container| &container.ports);
+        let named = declared.find(|one| port["targetPort"] == one.name && port["protocol"] == one.protocol);
+        let number = port["targetPort"].as_i64().or(named.map(|one| one.container_port.into()))?;
+        Some(
+            json!({"name": text(&port["name"]), "port": number, "protocol": port["protocol"], "appProtocol": port["appProtocol"]}),
+        )
+    };
+    elements(&spec["ports"]).iter().filter_map(resolved).collect()
+}
+
+fn endpoint(service: &Owner, pod: &Pod) -> Json {
+    let (serving, terminating) = (pods::is_ready(pod), pod.is_terminating());
+    let ready = service.spec()["publishNotReadyAddresses"] == true || (serving && !terminating);
+    json!({
+        "addresses": [pod.status().pod_ip],
+        "conditions": {"ready": ready, "serving": serving, "terminating": terminating},
+        "hostname": Some(&pod.spec().hostname).filter(|name| !name.is_empty() && pod.spec().subdomain == service.name()),
+        "nodeName": pod.node_name(),
+        "targetRef": {"kind": "Pod", "namespace": pod.namespace(), "name": pod.name(), "uid": pod.uid()},
+    })
+}
+
+/// The address at which a node answers for LoadBalancers, while it is ready.
+pub(crate) fn public_address(node: &Node) -> Option<&str> {
+    node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| node.is_ready())
+}
+
+/// Writes the addresses of the nodes into the status of a LoadBalancer. A Service with a class belongs to another program.
+fn list_nodes(service: &Owner, moment: &Moment, plan: &mut Plan) {
+    if service.spec()["loadBalancerClass"].is_null() {
+        let is_balancer = service.spec()["type"] == "LoadBalancer";
+        let nodes = if is_balancer { moment.view.list(Kind::Node, "") } else { Vec::new() };
+        let addresses = nodes.iter().filter_map(|node| public_address(node.as_node()?)).take(LISTED_NODES);
+        let mut status = service.status().clone();
+        status["loadBalancer"] =
+            json!({"ingress": addresses.map(|ip| json!({"ip": ip, "ipMode": "VIP"})).collect::<Json>()});
+        service.set_status(status, plan);
+    }
+}

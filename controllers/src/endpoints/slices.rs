@@ -1,0 +1,101 @@
+//! Spreads endpoints over EndpointSlices. An endpoint stays in its slice, so a change of one pod writes one slice.
+
+use std::collections::BTreeMap;
+
+use minipod_kube_schema::{elements, text};
+use minipod_proto::{Kind, v1::ObjectMeta};
+use serde_json::{Value as Json, json};
+
+use super::Groups;
+use crate::{
+    Moment, Plan, Write,
+    owner::{Owner, document, is_same},
+};
+
+/// The label of a slice that names its Service.
+pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
+const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+/// The values of [`MANAGED_BY`] for the two sources of endpoints. They are those of Kubernetes' controllers.
+pub(super) const OF_PODS: &str = "endpointslice-controller.k8s.io";
+pub(super) const OF_ENDPOINTS: &str = "endpointslicemirroring-controller.k8s.io";
+const ENDPOINTS_PER_SLICE: usize = 100;
+
+/// The labels of a Service's slices and of its Endpoints.
+pub(super) fn labels(service: &Owner) -> BTreeMap<String, String> {
+    let mut labels = service.meta().labels.clone();
+    labels.extend(
+        (service.spec()["clusterIP"] == "None").then(|| ("service.kubernetes.io/headless".into(), String::new())),
+    );
+    labels
+}
+
+/// Makes the slices of one source have exactly these endpoints. For `None` it deletes them.
+pub(super) fn write(service: &Owner, groups: Option<Groups>, source: &str, moment: &Moment, plan: &mut Plan) {
+    let mut stored = service.children(moment.view, Kind::EndpointSlice);
+    stored.retain(|slice| slice.meta().labels.get(MANAGED_BY).is_some_and(|its| its == source));
+    let mut stored: Vec<Owner> = stored.into_iter().filter_map(Owner::of).filter(|slice| !slice.is_deleted()).collect();
+    let mut wanted: Vec<(Option<Owner>, Json, Vec<Json>)> = Vec::new();
+    let keeps_one = groups.is_some() && source == OF_PODS;
+    for (ports, endpoints) in groups.unwrap_or_default() {
+        let (ports, first): (Json, _) = (serde_json::from_str(&ports).unwrap_or_default(), wanted.len());
+        let mut homeless: BTreeMap<String, Json> = endpoints.into_iter().map(|one| (identity(&one), one)).collect();
+        for slice in stored.extract_if(.., |slice| is_same(&slice.json["ports"], &ports)) {
+            let kept =
+                elements(&slice.json["endpoints"]).iter().filter_map(|one| homeless.remove(&identity(one))).collect();
+            wanted.push((Some(slice), ports.clone(), kept));
+        }
+        let mut homeless = homeless.into_values().peekable();
+        for (.., endpoints) in &mut wanted[first..] {
+            endpoints.extend(homeless.by_ref().take(ENDPOINTS_PER_SLICE.saturating_sub(endpoints.len())));
+        }
+        while homeless.peek().is_some() {
+            wanted.push((None, ports.clone(), homeless.by_ref().take(ENDPOINTS_PER_SLICE).collect()));
+        }
+    }
+    stored.extend(wanted.extract_if(.., |(.., endpoints)| endpoints.is_empty()).filter_map(|(slice, ..)| slice));
+    // An empty slice tells readers that the Service has no endpoints, and not that the controller is late.
+    if keeps_one && wanted.is_empty() {
+        wanted.push((None, Json::Null, Vec::new()));
+    }
+    let mut labels = labels(service);
+    labels.extend([(SERVICE_NAME.into(), service.name().into()), (MANAGED_BY.into(), source.into())]);
+    for (slice, ports, endpoints) in wanted {
+        let (content, labels) =
+            (json!({"addressType": "IPv4", "ports": ports, "endpoints": endpoints}), labels.clone());
+        let slice_of = |meta: ObjectMeta, content| document(Kind::EndpointSlice, meta, content);
+        match slice.or_else(|| stored.pop()) {
+            Some(slice) if slice.meta().labels == labels && is_same(&slice.json, &content) => {}
+            Some(slice) => {
+                plan.writes.push(Write::Update(slice_of(ObjectMeta { labels, ..slice.meta().clone() }, content)))
+            }
+            None => {
+                let generate_name = format!("{}-", service.name());
+                plan.writes
+                    .push(Write::Create(slice_of(ObjectMeta { generate_name, labels, ..service.child() }, content)));
+            }
+        }
+    }
+    stored.iter().for_each(|slice| plan.delete(&slice.object));
+}
+
+fn identity(endpoint: &Json) -> String {
+    format!("{} {}", text(&endpoint["targetRef"]["name"]), text(&endpoint["addresses"][0]))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fake::{Cluster, TEMPLATE};
+
+    #[test]
+    fn a_change_of_one_pod_writes_one_slice() {
+        let service = "kind: Service\nmetadata: {name: s}\nspec: {selector: {app: a}, ports: [{port: 80}]}";
+        let set = format!("kind: ReplicaSet\nmetadata: {{name: a}}\nspec: {{replicas: 230, {TEMPLATE}}}");
+        let mut cluster = Cluster::with(&format!("{set}\n---\n{service}"));
+        let before = cluster.set_phase("", "Ready").all("EndpointSlice");
+        let sizes: Vec<usize> =
+            before.iter().map(|slice| minipod_kube_schema::elements(&slice["endpoints"]).len()).collect();
+        assert_eq!(sizes, [100, 100, 30]);
+        let after = cluster.delete("Pod a-100").all("EndpointSlice");
+        assert_eq!(after.iter().filter(|slice| !before.contains(slice)).count(), 1);
+    }
+}

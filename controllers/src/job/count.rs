@@ -1,0 +1,185 @@
+//! Counts each finished pod of a Job exactly once, also if the pod is deleted or the controller stops in between.
+//!
+//! A new pod has the finalizer [`TRACKING`], so it cannot disappear. When it has finished, three plans follow:
+//!
+//! 1. The status lists its uid in `uncountedTerminatedPods`.
+//! 2. The pod loses the finalizer.
+//! 3. The uid leaves the list, and `succeeded` or `failed` grows, in one write.
+//!
+//! A pod of an indexed Job that has succeeded needs no list, because `completedIndexes` has each index only once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_kube_schema::{elements, text};
+use minipod_proto::{
+    Kind, Phase, Resource,
+    v1::{Object, Pod},
+};
+use serde_json::{Value as Json, json};
+
+use super::{
+    FAILURE, SUCCESS, indexes,
+    verdict::{self, Action},
+};
+use crate::{
+    Change, Held, Moment, Plan,
+    conditions::Conditions,
+    owner::{Owner, count, int},
+    pods,
+};
+
+/// The finalizer of a pod that is not counted yet.
+pub(crate) const TRACKING: &str = "batch.kubernetes.io/job-tracking";
+/// The annotation and the label with a pod's index.
+pub(super) const INDEX: &str = "batch.kubernetes.io/job-completion-index";
+/// The annotation that says how many earlier pods of the same index have failed.
+pub(super) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
+
+/// The pods with one result.
+#[derive(Default)]
+pub(super) struct Counter<'a> {
+    counted: i64,
+    listed: BTreeSet<&'a str>,
+}
+
+impl<'a> Counter<'a> {
+    /// Reads the stored counter, and counts the listed pods that have lost the finalizer.
+    fn of(status: &'a Json, field: &str, tracked: &BTreeSet<&str>) -> Counter<'a> {
+        let all = elements(&status["uncountedTerminatedPods"][field]).iter().map(text);
+        let (listed, free): (BTreeSet<&str>, BTreeSet<&str>) = all.partition(|uid| tracked.contains(uid));
+        Counter { counted: int(&status[field]) + count(free), listed }
+    }
+
+    pub fn total(&self) -> i64 {
+        self.counted + count(&self.listed)
+    }
+}
+
+/// The state of a Job's pods.
+#[derive(Default)]
+pub(super) struct Tally<'a> {
+    pub active: Vec<(&'a Object, &'a Pod)>,
+    pub terminating: i64,
+    succeeded: Counter<'a>,
+    pub failed: Counter<'a>,
+    is_indexed: bool,
+    has_limit_per_index: bool,
+    pub completed_indexes: BTreeSet<i64>,
+    pub failed_indexes: BTreeSet<i64>,
+    /// The number of failures of each index whose last pod has failed.
+    pub index_failures: BTreeMap<i64, i64>,
+    /// The message of a rule that fails the whole Job.
+    pub fatal: Option<String>,
+    /// Whether a pod still has the finalizer.
+    is_tracking: bool,
+}
+
+pub(super) fn is_tracked(pod: &Object) -> bool {
+    pod.meta().finalizers.iter().any(|name| name == TRACKING)
+}
+
+pub(super) fn annotation(pod: &Pod, name: &str) -> Option<i64> {
+    pod.meta().annotations.get(name)?.parse::<u32>().ok().map(i64::from)
+}
+
+/// Whether a pod that is being deleted must stop before it counts as failed and gets a successor.
+pub(super) fn waits_for_stop(job: &Owner) -> bool {
+    job.spec()["podReplacementPolicy"] == "Failed"
+}
+
+impl<'a> Tally<'a> {
+    /// Counts the pods, and plans to take the finalizer from those whose result is stored.
+    pub fn of(job: &'a Owner, owned: &'a [Held], conditions: &Conditions, moment: &Moment, plan: &mut Plan) -> Self {
+        let (spec, status) = (job.spec(), job.status());
+        let tracked: BTreeSet<&str> = owned.iter().filter(|pod| is_tracked(pod)).map(|pod| &*pod.meta().uid).collect();
+        let stored = |field: &str| indexes::parse(text(&status[field]), int(&spec["completions"]));
+        let (stored_completed, stored_failed) = (stored("completedIndexes"), stored("failedIndexes"));
+        let mut tally = Tally {
+            active: pods::pods(owned).filter(|(_, pod)| pods::is_active(pod)).collect(),
+            terminating: count(pods::pods(owned).filter(|(_, pod)| pod.is_terminating() && !pod.is_terminal())),
+            succeeded: Counter::of(status, "succeeded", &tracked),
+            failed: Counter::of(status, "failed", &tracked),
+            is_indexed: spec["completionMode"] == "Indexed",
+            has_limit_per_index: !spec["backoffLimitPerIndex"].is_null(),
+            completed_indexes: stored_completed.clone(),
+            failed_indexes: stored_failed.clone(),
+            is_tracking: !tracked.is_empty(),
+            ..Tally::default()
+        };
+        let (has_succeeded, has_failed) = (conditions.is_true(SUCCESS.0), conditions.is_true(FAILURE.0));
+        let index_of = |pod: &Pod| annotation(pod, INDEX).filter(|index| *index < int(&spec["completions"]));
+        let mut newest: BTreeMap<Option<i64>, i64> = BTreeMap::new();
+        for (object, pod) in pods::pods(owned) {
+            let known = newest.entry(index_of(pod)).or_default();
+            *known = crate::owner::created_ms(object).max(*known);
+        }
+        for (object, pod) in pods::pods(owned).filter(|(pod, _)| is_tracked(pod)) {
+            let index = index_of(pod);
+            let is_listed = tally.failed.listed.contains(pod.uid());
+            let is_failed = pod.phase() == Phase::Failed || (pod.is_terminating() && !waits_for_stop(job));
+            let is_stored = if pod.phase() == Phase::Succeeded && !is_listed && tally.is_indexed {
+                tally.completed_indexes.extend(index);
+                index.is_none_or(|index| stored_completed.contains(&index))
+            } else if pod.phase() == Phase::Succeeded && !is_listed {
+                !tally.succeeded.listed.insert(pod.uid())
+            } else if has_succeeded && !is_listed && !pod.is_terminal() {
+                true
+            } else if is_failed || is_listed || has_failed {
+                let is_ignored = tally.note_failure(job, pod, index, moment);
+                // Only this pod knows the failures of its index, until its successor has them in an annotation.
+                let is_needed = index.is_some_and(|index| {
+                    let is_decided = stored_completed.contains(&index) || stored_failed.contains(&index);
+                    let is_over = has_succeeded || has_failed || job.is_deleted() || is_decided;
+                    tally.has_limit_per_index && !is_over && newest[&Some(index)] == crate::owner::created_ms(object)
+                });
+                !is_needed && (is_ignored || !tally.failed.listed.insert(pod.uid()))
+            } else {
+                false
+            };
+            if is_stored {
+                plan.change(object, Change::RemoveFinalizer(TRACKING));
+            }
+        }
+        tally.failed_indexes.retain(|index| !tally.completed_indexes.contains(index));
+        tally
+    }
+
+    /// Applies the Job's rules to a failed pod. Returns whether the failure does not count.
+    fn note_failure(&mut self, job: &Owner, pod: &Pod, index: Option<i64>, moment: &Moment) -> bool {
+        let complete = moment.view.get(Kind::Pod, &pod.key());
+        let complete = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod);
+        let (action, message) = verdict::action(&job.spec()["podFailurePolicy"], complete);
+        if action == Action::FailJob {
+            self.fatal.get_or_insert(message);
+        }
+        if let Some(index) = index.filter(|_| self.has_limit_per_index) {
+            let failures = annotation(pod, INDEX_FAILURES).unwrap_or(0) + i64::from(action != Action::Ignore);
+            self.index_failures.entry(index).and_modify(|known| *known = failures.max(*known)).or_insert(failures);
+            if action == Action::FailIndex || failures > int(&job.spec()["backoffLimitPerIndex"]) {
+                self.failed_indexes.insert(index);
+            }
+        }
+        action == Action::Ignore
+    }
+
+    pub fn successes(&self) -> i64 {
+        if self.is_indexed { count(&self.completed_indexes) } else { self.succeeded.total() }
+    }
+
+    /// Whether all pods are counted.
+    pub fn is_settled(&self) -> bool {
+        !self.is_tracking
+    }
+
+    /// The counts for the Job's status.
+    pub fn status(&self) -> Json {
+        json!({
+            "succeeded": if self.is_indexed { self.successes() } else { self.succeeded.counted },
+            "failed": self.failed.counted,
+            "terminating": self.terminating,
+            "completedIndexes": indexes::format(&self.completed_indexes),
+            "failedIndexes": self.has_limit_per_index.then(|| indexes::format(&self.failed_indexes)),
+            "uncountedTerminatedPods": {"succeeded": self.succeeded.listed, "failed": self.failed.listed},
+        })
+    }
+}

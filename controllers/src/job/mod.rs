@@ -1,0 +1,100 @@
+//! Runs the pods of a Job until enough of them have succeeded, or too many have failed.
+
+mod count;
+mod indexes;
+mod pending;
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+pub(crate) use count::TRACKING;
+use count::Tally;
+use minipod_kube_schema::{elements, text};
+use minipod_proto::{Kind, v1::Time};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    Change, Held, Moment, Plan, Propagation, Target, Write,
+    conditions::Conditions,
+    owner::{Owner, count, time},
+    pods::{self, is_ready},
+};
+
+/// The conditions that say how a Job will end, each with the condition that follows when its pods are gone.
+const SUCCESS: (&str, &str) = ("SuccessCriteriaMet", "Complete");
+const FAILURE: (&str, &str) = ("FailureTarget", "Failed");
+
+/// Whether a Job has succeeded, and when it has ended. `None` while it runs.
+pub(crate) fn end(status: &Json) -> Option<(bool, Time)> {
+    let is_final = |one: &&Json| (one["type"] == SUCCESS.1 || one["type"] == FAILURE.1) && one["status"] == "True";
+    let last = elements(&status["conditions"]).iter().find(is_final)?;
+    Some((last["type"] == SUCCESS.1, time(&last["lastTransitionTime"]).unwrap_or_default()))
+}
+
+pub(crate) fn plan(job: &Owner, moment: &Moment, plan: &mut Plan) {
+    if let Some((_, ended)) = end(job.status()) {
+        return clean_up(job, ended, moment, plan);
+    }
+    if !matches!(text(&job.spec()["managedBy"]), "" | "kubernetes.io/job-controller") {
+        return;
+    }
+    let Some(owned) = job.claim((moment.view, Kind::Pod), |_| true, plan) else { return };
+    let mut conditions = Conditions::of(job.status(), moment.now, Some("lastProbeTime"));
+    let tally = Tally::of(job, &owned, &conditions, moment, plan);
+    let is_suspended = job.spec()["suspend"] == true;
+    let is_resumed = !is_suspended && conditions.is_true("Suspended");
+    let start = time(&job.status()["startTime"]).filter(|_| !is_resumed).or((!is_suspended).then_some(moment.now));
+
+    if !conditions.is_true(SUCCESS.0) && !conditions.is_true(FAILURE.0) {
+        if let Some((kind, reason, message)) =
+            verdict::decide(job, &tally, start.filter(|_| !is_suspended), moment, plan)
+        {
+            conditions.set(kind, "True", reason, &message);
+        } else if !job.is_deleted() {
+            pending::adjust(job, &owned, &tally, moment, plan);
+            if is_suspended {
+                conditions.set("Suspended", "True", "JobSuspended", "the job is suspended");
+            } else if is_resumed {
+                conditions.set("Suspended", "False", "JobResumed", "the job is resumed");
+            }
+        }
+    } else {
+        finish(&owned, &tally, &mut conditions, plan);
+    }
+
+    let mut status = tally.status();
+    status["active"] = tally.active.len().into();
+    status["ready"] = count(tally.active.iter().filter(|(_, pod)| is_ready(pod))).into();
+    status["startTime"] = json!(start);
+    status["completionTime"] = json!(conditions.is_true(SUCCESS.1).then_some(moment.now));
+    status["conditions"] = conditions.into_json();
+    job.set_status(status, plan);
+}
+
+/// Ends the pods of a Job whose result is stored. When all are counted and have stopped, the Job has ended.
+fn finish(owned: &[Held], tally: &Tally, conditions: &mut Conditions, plan: &mut Plan) {
+    let (target, last) = if conditions.is_true(FAILURE.0) { FAILURE } else { SUCCESS };
+    plan.delete_pods(tally.active.iter().map(|(pod, _)| *pod), "the job has its result");
+    if tally.is_settled() && pods::pods(owned).all(|(_, pod)| pod.is_terminal()) {
+        let target = conditions.get(target).clone();
+        conditions.set(last, "True", text(&target["reason"]), text(&target["message"]));
+        match last == SUCCESS.1 {
+            true => plan.events.push(("Completed", text(&target["message"]).to_owned())),
+            false => plan.warning = Some(("Failed", text(&target["message"]).to_owned())),
+        }
+    }
+}
+
+/// Deletes an ended Job after its `ttlSecondsAfterFinished`.
+fn clean_up(job: &Owner, ended: Time, moment: &Moment, plan: &mut Plan) {
+    for pod in job.children(moment.view, Kind::Pod).iter().filter(|pod| count::is_tracked(pod)) {
+        plan.change(pod, Change::RemoveFinalizer(TRACKING));
+    }
+    match job.spec()["ttlSecondsAfterFinished"].as_i64().map(|seconds| ended.plus_seconds(seconds)) {
+        Some(due) if !moment.is_past(due) => plan.wake_at(due),
+        Some(_) if !job.is_deleted() => {
+            plan.writes.push(Write::Delete(Target::unchanged(&job.object), Propagation::Foreground));
+        }
+        _ => {}
+    }
+}

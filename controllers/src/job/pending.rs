@@ -1,0 +1,139 @@
+//! Creates the pods for the work that a Job has left, and deletes those that it has too many.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_proto::{
+    Kind, Phase, Resource,
+    v1::{EnvVar, EnvVarSource, Object, ObjectFieldSelector, Pod, Time},
+};
+
+use super::count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, waits_for_stop};
+use crate::{
+    Change, Held, Moment, Plan,
+    owner::{Owner, at_most, count, created_ms, int, letters, name_with},
+    pods::{self, BURST},
+};
+
+/// The pause after a failure, and the longest pause. It doubles with each further failure, as in Kubernetes.
+const PAUSE_S: (i64, i64) = (10, 600);
+const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
+
+pub(super) fn adjust(job: &Owner, owned: &[Held], tally: &Tally, moment: &Moment, plan: &mut Plan) {
+    let spec = job.spec();
+    let (parallelism, active) =
+        (if spec["suspend"] == true { 0 } else { int(&spec["parallelism"]) }, count(&tally.active));
+    let wanted = parallelism.min(match spec["completions"].as_i64() {
+        Some(completions) => completions - tally.successes(),
+        // The pods share a queue. The first success says that it is empty.
+        None if tally.successes() > 0 => active,
+        None => parallelism,
+    });
+    let surplus = surplus(job, tally, wanted);
+    if !surplus.is_empty() {
+        // Without the finalizer they do not count as failed.
+        surplus.iter().for_each(|pod| plan.change(pod, Change::RemoveFinalizer(TRACKING)));
+        return plan.delete_pods(surplus, "the job needs fewer pods");
+    }
+    let room = at_most(wanted - active - if waits_for_stop(job) { tally.terminating } else { 0 }).min(BURST);
+    let Some(mut model) = pods::from_template(job, &spec["template"]).filter(|_| room > 0) else { return };
+    model.meta_mut().finalizers.push(TRACKING.to_owned());
+    let has_limit_per_index = !spec["backoffLimitPerIndex"].is_null();
+    if !has_limit_per_index && pauses(failures_in_a_row(owned, moment), moment, plan) {
+        return;
+    }
+    let is_free = |name: &String| moment.view.get(Kind::Pod, &job.key_of(name)).is_none();
+    // The names follow from the Job's state. So two controllers that briefly run together create the same pod.
+    let names = |index: Option<i64>, first: i64| {
+        let index = index.map(|index| format!("{index}-")).unwrap_or_default();
+        let end = move |serial: i64| format!("{index}{}", letters(&format!("{serial} {index}{}", job.meta().uid), 5));
+        (first..i64::MAX).map(move |serial| name_with(job.name(), &end(serial), 63)).filter(is_free)
+    };
+    let mut new = Vec::new();
+    if spec["completionMode"] != "Indexed" {
+        new.extend(names(None, tally.successes() + tally.failed.total()).take(room).map(|name| named(&model, name)));
+    } else {
+        let occupies = |pod: &Pod| !pod.is_terminal() && (!pod.is_terminating() || waits_for_stop(job));
+        let busy: BTreeSet<i64> =
+            pods::pods(owned).filter(|(_, pod)| occupies(pod)).filter_map(|(_, pod)| annotation(pod, INDEX)).collect();
+        let mut last_ends: BTreeMap<Option<i64>, &Pod> = BTreeMap::new();
+        last_ends.extend(
+            pods::pods(owned)
+                .filter(|(pod, _)| super::count::is_tracked(pod))
+                .map(|(_, pod)| (annotation(pod, INDEX), pod)),
+        );
+        let is_open = |index: &i64| {
+            [&busy, &tally.completed_indexes, &tally.failed_indexes].iter().all(|set| !set.contains(index))
+        };
+        for index in (0..int(&spec["completions"])).filter(is_open).take(room) {
+            let failures = tally.index_failures.get(&index).copied().unwrap_or(0);
+            if !pauses(last_ends.get(&Some(index)).map(|pod| (failures, ended(pod, moment))), moment, plan) {
+                let pod = names(Some(index), 0).next().map(|name| named(&model, name));
+                new.extend(pod.map(|pod| with_index(pod, job, index, has_limit_per_index.then_some(failures))));
+            }
+        }
+    }
+    plan.create_pods(new.into_iter().map(Object::from), "the job has work left");
+}
+
+/// The active pods that must go: those with a wrong or repeated index, and those beyond the `wanted` number.
+fn surplus<'a>(job: &Owner, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
+    let (mut active, mut seen) = (tally.active.clone(), BTreeSet::new());
+    pods::sort_for_deletion(&mut active);
+    let mut is_right = |pod: &Pod| {
+        job.spec()["completionMode"] != "Indexed"
+            || annotation(pod, INDEX).is_some_and(|index| index < int(&job.spec()["completions"]) && seen.insert(index))
+    };
+    let (right, wrong): (Vec<_>, Vec<_>) = active.into_iter().rev().partition(|(_, pod)| is_right(pod));
+    wrong.into_iter().chain(right.into_iter().skip(at_most(wanted))).map(|(pod, _)| pod).take(BURST).collect()
+}
+
+/// When a pod's last container has ended.
+fn ended(pod: &Pod, moment: &Moment) -> Time {
+    let complete = moment.view.get(Kind::Pod, &pod.key());
+    let status = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod).status();
+    let containers = status.container_statuses.iter().chain(&status.init_container_statuses);
+    let ends = containers.filter_map(|container| container.state.as_ref()?.terminated.as_ref()?.finished_at);
+    // The node's clock may be ahead, and must not delay the Job by more than a pause.
+    let ends = ends.filter(|end| moment.is_past(end.plus_seconds(-PAUSE_S.0)));
+    ends.chain(pod.meta().creation_timestamp).max_by_key(Time::unix_ms).unwrap_or_default()
+}
+
+/// The number of failed pods that were created after the last one that has succeeded, and the end of the last of them.
+fn failures_in_a_row(owned: &[Held], moment: &Moment) -> Option<(i64, Time)> {
+    let with = |phase: Phase| pods::pods(owned).filter(move |(_, pod)| pod.phase() == phase);
+    let since = with(Phase::Succeeded).map(|(pod, _)| created_ms(pod)).max();
+    let failed: Vec<_> = with(Phase::Failed).filter(|(pod, _)| Some(created_ms(pod)) > since).collect();
+    let (_, last) = failed.iter().max_by_key(|(pod, _)| created_ms(pod))?;
+    Some((count(&failed), ended(last, moment)))
+}
+
+/// Whether the pause after a number of failures still lasts. If so, the plan comes back at its end.
+fn pauses(failures: Option<(i64, Time)>, moment: &Moment, plan: &mut Plan) -> bool {
+    let failures = failures.filter(|(count, _)| *count > 0);
+    let due = failures.map(|(count, last)| last.plus_seconds((PAUSE_S.0 << (count - 1).min(10)).min(PAUSE_S.1)));
+    due.filter(|due| !moment.is_past(*due)).map(|due| plan.wake_at(due)).is_some()
+}
+
+fn named(model: &Pod, name: String) -> Pod {
+    let mut pod = model.clone();
+    pod.meta_mut().name = name;
+    pod
+}
+
+fn with_index(mut pod: Pod, job: &Owner, index: i64, failures: Option<i64>) -> Pod {
+    let meta = pod.meta_mut();
+    meta.labels.insert(INDEX.to_owned(), index.to_string());
+    meta.annotations.insert(INDEX.to_owned(), index.to_string());
+    meta.annotations.extend(failures.map(|failures| (INDEX_FAILURES.to_owned(), failures.to_string())));
+    let field = ObjectFieldSelector { field_path: format!("metadata.labels['{INDEX}']"), ..Default::default() };
+    let source = EnvVarSource { field_ref: Some(field), ..EnvVarSource::default() };
+    let variable = EnvVar { name: INDEX_VARIABLE.to_owned(), value_from: Some(source), ..EnvVar::default() };
+    let spec = pod.spec_mut();
+    spec.hostname = name_with(job.name(), &index.to_string(), 63);
+    for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
+        if container.env.iter().all(|other| other.name != INDEX_VARIABLE) {
+            container.env.push(variable.clone());
+        }
+    }
+    pod
+}

@@ -1,0 +1,39 @@
+//! Checks the times of Jobs, and their counts when writes get lost.
+
+use crate::fake::{Cluster, TEMPLATE};
+
+fn job(fields: &str) -> String {
+    format!("kind: Job\nmetadata: {{name: a}}\nspec: {{{fields}, {TEMPLATE}}}")
+}
+
+#[test]
+fn the_pause_after_a_failure_doubles() {
+    let mut cluster = Cluster::with(&job("backoffLimit: 3"));
+    for pause_s in [10, 20, 40] {
+        assert!(cluster.set_phase("", "Failed").pass(pause_s - 1).pending().is_empty(), "{pause_s}");
+        assert_eq!(cluster.pass(1).pending().len(), 1, "{pause_s}");
+    }
+    assert_eq!(cluster.set_phase("", "Failed").column("Job", "/status/conditions/1/reason"), "BackoffLimitExceeded");
+}
+
+#[test]
+fn each_pod_counts_once_whichever_writes_get_lost() {
+    for mode in ["NonIndexed", "Indexed", "Indexed, backoffLimitPerIndex: 2"] {
+        for every in 2..8 {
+            let mut cluster = Cluster::with(&job(&format!("completions: 6, parallelism: 2, completionMode: {mode}")));
+            cluster.loses_every = every;
+            let mut runs = 0;
+            while let Some(pod) = cluster.pass(100).pending().first() {
+                runs += 1;
+                cluster.set_phase(pod, if runs == 3 { "Failed" } else { "Succeeded" }).delete(&format!("Pod {pod}"));
+            }
+            let status =
+                ["succeeded", "failed", "conditions/1/type"].map(|it| cluster.column("Job", &format!("/status/{it}")));
+            assert_eq!(
+                (runs, status.join(" "), cluster.names("Pod")),
+                (7, "6 1 Complete".into(), String::new()),
+                "{mode} {every}"
+            );
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The controllers: they turn Deployments, Jobs and the other *workloads* into pods, and Services into endpoints.
+//!
+//! Each controller is a pure function. It reads one object and its dependents from a [`View`] of the cluster, and
+//! returns a [`Plan`] of writes. [`Triggers`] says which objects need a new plan after a change. The API server performs
+//! the plans (`apiserver/src/controllers`).
+//!
+//! A plan has only the next step. Its writes cause changes, and these cause the next plan. The API server makes that
+//! plan only when its cache shows the writes of the last one. So no controller has to remember what it has asked for.
+//!
+//! | module | what it decides |
+//! |---|---|
+//! | `replica_set`, `deployment`, `stateful_set`, `daemon_set`, `job`, [`cron_job`] | the pods and the status of these kinds |
+//! | `endpoints` | the EndpointSlices and Endpoints of a Service |
+//! | [`autoscaler`] | the number of replicas |
+//! | [`collector`] | which objects go because their owners are gone |
+//! | [`quota`], [`limits`] | whether a namespace admits a new object |
+//! | [`network`] | the Services and NetworkPolicies in the form that nodes need |
+#![forbid(unsafe_code)]
+
+pub mod autoscaler;
+pub mod collector;
+mod conditions;
+pub mod cron_job;
+mod daemon_set;
+mod deployment;
+mod endpoints;
+#[cfg(test)]
+mod fake;
+mod job;
+pub mod limits;
+pub mod network;
+mod owner;
+mod plan;
+mod pods;
+pub mod quota;
+mod replica_set;
+mod revisions;
+mod stateful_set;
+mod triggers;
+mod view;
+
+use minipod_proto::Kind;
+pub use plan::{Change, Plan, Propagation, Target, Write};
+pub use triggers::{Task, Triggers};
+pub use view::{Held, Moment, View};
+
+use owner::Owner;
+
+/// The next step for a task. An autoscaler needs measurements, so it has its own function: [`autoscaler::plan`].
+#[must_use]
+pub fn plan(task: &Task, moment: &Moment) -> Plan {
+    let (kind, key) = match task {
+        Task::Collect(kind, key) => return collector::plan(*kind, key, moment),
+        Task::Control(Kind::Service, key) => return endpoints::plan(key, moment),
+        Task::Control(kind, key) => (*kind, key),
+    };
+    let mut plan = Plan::default();
+    let Some(owner) = moment.view.get(kind, key).and_then(Owner::of) else { return plan };
+    let control = match kind {
+        Kind::ReplicaSet | Kind::ReplicationController => replica_set::plan,
+        Kind::Deployment => deployment::plan,
+        Kind::StatefulSet => stateful_set::plan,
+        Kind::DaemonSet => daemon_set::plan,
+        Kind::Job => job::plan,
+        Kind::CronJob => cron_job::plan,
+        Kind::ResourceQuota => quota::plan,
+        _ => return plan,
+    };
+    control(&owner, moment, &mut plan);
+    plan
+}

@@ -1,0 +1,145 @@
+//! Applies the LimitRanges of a namespace to a new pod or claim: first their defaults, then their bounds.
+
+use std::collections::BTreeMap;
+
+use minipod_kube_schema::{elements, text};
+use minipod_proto::{
+    quantity::Quantity,
+    resources,
+    v1::{Object, ResourceRequirements},
+};
+use serde_json::Value as Json;
+
+/// The amounts in a field of a LimitRange's item, by resource.
+fn amounts<'a>(item: &'a Json, field: &str) -> impl Iterator<Item = (&'a String, &'a str)> {
+    item[field].as_object().into_iter().flatten().map(|(resource, amount)| (resource, text(amount)))
+}
+
+/// Completes and checks an object that has its own defaults.
+///
+/// # Errors
+/// The message for the user when an amount is out of bounds.
+pub fn apply(object: &mut Object, ranges: &[Json]) -> Result<(), String> {
+    let items =
+        || ranges.iter().flat_map(|range| elements(&range["spec"]["limits"]).iter().map(move |item| (range, item)));
+    if let Some(spec) = object.as_pod_mut().map(|pod| pod.spec_mut()) {
+        for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
+            let given = container.resources.get_or_insert_default();
+            for (_, item) in items().filter(|(_, item)| item["type"] == "Container") {
+                let fill = |map: &mut BTreeMap<String, String>, fields: &[&str]| {
+                    for (resource, amount) in fields.iter().flat_map(|field| amounts(item, field)) {
+                        map.entry(resource.clone()).or_insert_with(|| amount.to_owned());
+                    }
+                };
+                fill(&mut given.limits, &["default", "max"]);
+                fill(&mut given.requests, &["defaultRequest", "default", "max", "min"]);
+            }
+        }
+    }
+    for (range, item) in items() {
+        for (subject, given) in subjects(object, text(&item["type"])) {
+            check(item, &given)
+                .map_err(|why| format!("{subject}: {why} (LimitRange {})", text(&range["metadata"]["name"])))?;
+        }
+    }
+    Ok(())
+}
+
+/// The parts of an object that an item of this type bounds.
+fn subjects(object: &Object, kind: &str) -> Vec<(String, ResourceRequirements)> {
+    match (kind, object.as_pod().map(|pod| pod.spec()), object.as_claim()) {
+        ("Container", Some(spec), _) => spec
+            .all_containers()
+            .map(|it| (format!("container {}", it.name), it.resources.clone().unwrap_or_default()))
+            .collect(),
+        ("Pod", Some(spec), _) => {
+            let [requests, limits] =
+                [resources::pod_requests, resources::pod_limits].map(|sum| sum(spec).unwrap_or_default().to_map());
+            vec![("the pod".to_owned(), ResourceRequirements { requests, limits })]
+        }
+        ("PersistentVolumeClaim", _, Some(claim)) => {
+            let requests = claim.spec.as_ref().and_then(|spec| spec.resources.clone()).unwrap_or_default().requests;
+            vec![("the claim".to_owned(), ResourceRequirements { limits: requests.clone(), requests })]
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn check(item: &Json, given: &ResourceRequirements) -> Result<(), String> {
+    let of = |map: &BTreeMap<String, String>, resource: &String| {
+        map.get(resource).and_then(|text| text.parse::<Quantity>().ok())
+    };
+    let shown = |amount: Option<Quantity>| amount.map_or("none".to_owned(), |amount| amount.to_string());
+    for field in ["min", "max", "maxLimitRequestRatio"] {
+        for (resource, bound) in
+            amounts(item, field).filter_map(|(name, bound)| Some((name, bound.parse::<Quantity>().ok()?)))
+        {
+            let (request, limit) = (of(&given.requests, resource), of(&given.limits, resource));
+            let milli = |amount: Quantity| i128::from(amount.milli_value_ceil());
+            let is_within_ratio = request
+                .zip(limit)
+                .is_some_and(|(request, limit)| milli(limit) * 1_000 <= milli(request) * milli(bound));
+            return Err(match field {
+                "min" if request.is_none_or(|request| request < bound) => {
+                    format!("requests.{resource}: found {}: want at least {bound}", shown(request))
+                }
+                "max" if limit.is_none_or(|limit| limit > bound) => {
+                    format!("limits.{resource}: found {}: want at most {bound}", shown(limit))
+                }
+                "maxLimitRequestRatio" if !is_within_ratio => {
+                    format!(
+                        "limits.{resource}: found {}: want at most {bound} times the request {}",
+                        shown(limit),
+                        shown(request)
+                    )
+                }
+                _ => continue,
+            });
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+
+    use super::*;
+
+    #[test]
+    fn defaults_and_bounds() {
+        for (item, given, want) in [
+            ("type: Container, default: {cpu: '2'}, defaultRequest: {cpu: '1'}", "", "1 2"),
+            ("type: Container, max: {cpu: '3'}", "", "3 3"),
+            ("type: Container, default: {cpu: '2'}", "requests: {cpu: 100m}", "100m 2"),
+            (
+                "type: Container, max: {cpu: '1'}",
+                "limits: {cpu: 2}",
+                "container c: limits.cpu: found 2: want at most 1",
+            ),
+            (
+                "type: Container, min: {cpu: '1'}",
+                "requests: {cpu: 5m}",
+                "container c: requests.cpu: found 5m: want at least 1",
+            ),
+            ("type: Pod, max: {cpu: '1'}", "", "the pod: limits.cpu: found none"),
+            ("type: Container, maxLimitRequestRatio: {cpu: '2'}", "requests: {cpu: 1}, limits: {cpu: 2}", "1 2"),
+            (
+                "type: Container, maxLimitRequestRatio: {cpu: '2'}",
+                "requests: {cpu: 1}, limits: {cpu: 3}",
+                "container c: limits.cpu: found 3",
+            ),
+        ] {
+            let pod = format!(
+                "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{containers: [{{name: c, image: i, resources: {{{given}}}}}]}}}}"
+            );
+            let mut pod = manifest::parse(&pod).expect("a pod").remove(0);
+            let range = manifest::parse_value(&format!("spec: {{limits: [{{{item}}}]}}")).expect("YAML");
+            let found = apply(&mut pod, &[range]).err().unwrap_or_else(|| {
+                let resources = &pod.to_json()["spec"]["containers"][0]["resources"];
+                format!("{} {}", text(&resources["requests"]["cpu"]), text(&resources["limits"]["cpu"]))
+            });
+            assert!(found.starts_with(want), "{item}, {given}: {found}");
+        }
+    }
+}

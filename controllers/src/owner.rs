@@ -1,0 +1,203 @@
+//! The object that a controller works for, and the ways in which it owns other objects.
+
+use minipod_kube_schema::rules::pod_selector;
+use minipod_proto::{
+    Kind,
+    v1::{Document, Object, ObjectMeta, OwnerReference, Time},
+};
+use serde_json::{Value as Json, json};
+
+use crate::{Change, Held, Plan, Target, View, Write};
+
+/// An object that is stored as JSON, with that JSON parsed.
+pub(crate) struct Owner {
+    pub kind: Kind,
+    pub object: Held,
+    /// The fields without the metadata.
+    pub json: Json,
+}
+
+impl Owner {
+    pub fn of(object: Held) -> Option<Owner> {
+        let json = Json::Object(object.as_document()?.fields().ok()?);
+        Some(Owner { kind: object.kind_of()?, object, json })
+    }
+
+    pub fn meta(&self) -> &ObjectMeta {
+        self.object.meta()
+    }
+
+    pub fn name(&self) -> &str {
+        &self.meta().name
+    }
+
+    pub fn spec(&self) -> &Json {
+        &self.json["spec"]
+    }
+
+    pub fn status(&self) -> &Json {
+        &self.json["status"]
+    }
+
+    pub fn is_deleted(&self) -> bool {
+        self.meta().deletion_timestamp.is_some()
+    }
+
+    /// The key of another object in the same namespace.
+    pub fn key_of(&self, name: &str) -> String {
+        format!("{}/{name}", self.meta().namespace)
+    }
+
+    /// The metadata for a new object that this one controls.
+    pub fn child(&self) -> ObjectMeta {
+        let (namespace, owner_references) = (self.meta().namespace.clone(), vec![reference_to(&self.object)]);
+        ObjectMeta { namespace, owner_references, ..ObjectMeta::default() }
+    }
+
+    /// The objects of a kind that this one controls.
+    pub fn children(&self, view: &dyn View, kind: Kind) -> Vec<Held> {
+        let mut children = view.dependents(&self.meta().uid);
+        children.retain(|child| {
+            child.kind_of() == Some(kind)
+                && child.meta().namespace == self.meta().namespace
+                && controller_of(child.meta()).is_some_and(|owner| owner.uid == self.meta().uid)
+        });
+        children
+    }
+
+    /// The children that match the selector and `is_ours`. If an orphan has to be adopted or a child has to be released
+    /// first, this plans only that and returns `None`.
+    pub fn claim(
+        &self,
+        (view, kind): (&dyn View, Kind),
+        is_ours: impl Fn(&Object) -> bool,
+        plan: &mut Plan,
+    ) -> Option<Vec<Held>> {
+        let selector = pod_selector(self.kind, self.spec()).ok().filter(|selector| !selector.is_everything())?;
+        let (matching, strays): (Vec<Held>, Vec<Held>) = self
+            .children(view, kind)
+            .into_iter()
+            .partition(|child| selector.matches(&child.meta().labels) && is_ours(child));
+        if self.is_deleted() {
+            return Some(matching);
+        }
+        let planned = plan.writes.len();
+        strays.iter().for_each(|stray| plan.change(stray, Change::RemoveOwner(self.meta().uid.clone())));
+        for orphan in view.select(kind, &self.meta().namespace, &selector) {
+            let has_ended = orphan.meta().deletion_timestamp.is_some()
+                || (self.kind != Kind::StatefulSet && orphan.as_pod().is_some_and(|pod| pod.is_terminal()));
+            if controller_of(orphan.meta()).is_none() && !has_ended && is_ours(&orphan) {
+                let adoption = Change::AddOwner(reference_to(&self.object));
+                plan.writes.push(Write::Change(Target::unchanged(&orphan), adoption));
+            }
+        }
+        (plan.writes.len() == planned).then_some(matching)
+    }
+
+    /// A copy of the object with other content.
+    pub fn with(&self, change: impl FnOnce(&mut Json)) -> Object {
+        let mut json = self.json.clone();
+        change(&mut json);
+        document(self.kind, self.meta().clone(), json)
+    }
+
+    /// Plans to write the status, unless it is stored already.
+    pub fn set_status(&self, status: Json, plan: &mut Plan) {
+        if !is_same(self.status(), &status) {
+            plan.writes.push(Write::Status(self.with(|json| json["status"] = status)));
+        }
+    }
+}
+
+/// An object of a kind that is stored as JSON.
+pub(crate) fn document(kind: Kind, meta: ObjectMeta, content: Json) -> Object {
+    let mut document = Document { metadata: Some(meta), ..Document::empty(kind) };
+    document.set_content(content);
+    document.into()
+}
+
+/// The owner that controls an object. There is at most one.
+pub(crate) fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
+    meta.owner_references.iter().find(|owner| owner.controller == Some(true))
+}
+
+/// The entry of `ownerReferences` that names a controller.
+pub(crate) fn reference_to(owner: &Object) -> OwnerReference {
+    let kind = owner.kind_of().unwrap_or(Kind::Custom);
+    OwnerReference {
+        api_version: kind.api_version().to_owned(),
+        kind: kind.name().to_owned(),
+        name: owner.meta().name.clone(),
+        uid: owner.meta().uid.clone(),
+        controller: Some(true),
+        block_owner_deletion: Some(true),
+    }
+}
+
+/// Whether two values are equal, if zeros and empty values count as absent. The server leaves most of them out.
+pub(crate) fn is_same(a: &Json, b: &Json) -> bool {
+    match (a, b) {
+        (Json::Object(left), Json::Object(right)) => {
+            left.keys().chain(right.keys()).all(|key| is_same(&a[key], &b[key]))
+        }
+        (Json::Array(a), Json::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b)),
+        (Json::Null, other) | (other, Json::Null) => match other {
+            Json::Object(fields) => fields.values().all(|value| is_same(&Json::Null, value)),
+            _ => [Json::Null, json!(0), json!(""), json!([])].contains(other),
+        },
+        _ => a == b,
+    }
+}
+
+/// The number in a JSON value; 0 for any other value.
+pub(crate) fn int(value: &Json) -> i64 {
+    value.as_i64().unwrap_or(0)
+}
+
+/// A length as the type of counts in JSON.
+pub(crate) fn count<T>(items: impl IntoIterator<Item = T>) -> i64 {
+    i64::try_from(items.into_iter().count()).unwrap_or(i64::MAX)
+}
+
+/// A count as a length. Negative counts are 0.
+pub(crate) fn at_most(count: i64) -> usize {
+    usize::try_from(count).unwrap_or(0)
+}
+
+pub(crate) fn time(value: &Json) -> Option<Time> {
+    value.as_str()?.parse().ok()
+}
+
+/// The time of an object's creation, for sorting.
+pub(crate) fn created_ms(object: &Object) -> i64 {
+    object.meta().creation_timestamp.map_or(0, |time| time.unix_ms())
+}
+
+/// A number, or a percentage of `total` such as `25%`.
+pub(crate) fn share(value: &Json, total: i64, rounds_up: bool) -> i64 {
+    match value.as_str().and_then(|text| text.strip_suffix('%')?.parse::<i32>().ok()) {
+        Some(percent) => (i64::from(percent) * total + if rounds_up { 99 } else { 0 }) / 100,
+        None => int(value),
+    }
+}
+
+/// A hash of `text` for names: up to 13 letters and digits without vowels, the same in all builds.
+pub(crate) fn letters(text: &str, length: usize) -> String {
+    const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+    // FNV-1a.
+    let mut hash = text
+        .bytes()
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
+    let mut next = || {
+        let letter = LETTERS[(hash % LETTERS.len() as u64) as usize];
+        hash /= LETTERS.len() as u64;
+        char::from(letter)
+    };
+    (0..length).map(|_| next()).collect()
+}
+
+/// `STEM-END`, with the stem cut so that the name has at most `limit` bytes. Names of objects are ASCII.
+pub(crate) fn name_with(stem: &str, end: &str, limit: usize) -> String {
+    let stem: String = stem.chars().take(limit.saturating_sub(end.len() + 1)).collect();
+    format!("{}-{end}", stem.trim_end_matches('.'))
+}

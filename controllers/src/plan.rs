@@ -1,0 +1,145 @@
+//! The output of a controller.
+
+use minipod_proto::{
+    Kind,
+    v1::{Object, ObjectMeta, OwnerReference, Time},
+};
+
+/// The object that a write concerns. The write fails if the name has another uid by then.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say what the fields are")]
+pub struct Target {
+    pub kind: Kind,
+    pub key: String,
+    pub uid: String,
+    /// If it is not empty, the write also fails when the object has changed.
+    pub resource_version: String,
+}
+
+impl Target {
+    /// The object, in whatever state it is.
+    pub(crate) fn of(object: &Object) -> Target {
+        let (kind, uid) = (object.kind_of().unwrap_or(Kind::Custom), object.meta().uid.clone());
+        Target { kind, key: object.key(), uid, resource_version: String::new() }
+    }
+
+    /// The object, as long as it does not change.
+    pub(crate) fn unchanged(object: &Object) -> Target {
+        Target { resource_version: object.meta().resource_version.clone(), ..Target::of(object) }
+    }
+}
+
+/// What happens to the dependents of a deleted object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Propagation {
+    /// They are deleted after it.
+    #[default]
+    Background,
+    /// They are deleted before it.
+    Foreground,
+    /// They stay.
+    Orphan,
+}
+
+/// A change of an object's metadata.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Change {
+    /// Adds an owner.
+    AddOwner(OwnerReference),
+    /// Removes the owner with this uid.
+    RemoveOwner(String),
+    /// Lets all owners go without waiting for this object.
+    UnblockOwners,
+    /// Removes a finalizer.
+    RemoveFinalizer(&'static str),
+}
+
+impl Change {
+    /// Makes the change.
+    pub fn apply(&self, meta: &mut ObjectMeta) {
+        match self {
+            Change::AddOwner(new) => {
+                meta.owner_references.retain(|owner| owner.uid != new.uid);
+                meta.owner_references.push(new.clone());
+            }
+            Change::RemoveOwner(uid) => meta.owner_references.retain(|owner| owner.uid != *uid),
+            Change::UnblockOwners => {
+                meta.owner_references.iter_mut().for_each(|owner| owner.block_owner_deletion = Some(false));
+            }
+            Change::RemoveFinalizer(name) => meta.finalizers.retain(|other| other != name),
+        }
+    }
+}
+
+/// One write.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Write {
+    /// Creates the object.
+    Create(Object),
+    /// Replaces all but the status, if the object still has this resourceVersion.
+    Update(Object),
+    /// Replaces the status and the annotations, if the object still has this resourceVersion.
+    Status(Object),
+    /// Changes the metadata.
+    Change(Target, Change),
+    /// Deletes the object.
+    Delete(Target, Propagation),
+}
+
+/// The next step of a controller.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// The writes. They may happen in any order, except that deletions come last, and only if no other write has
+    /// found its object changed.
+    pub writes: Vec<Write>,
+    /// The reasons of the writes, as events of the controlled object: a word, and a sentence.
+    pub events: Vec<(&'static str, String)>,
+    /// A problem that the user has to solve, in the same form.
+    pub warning: Option<(&'static str, String)>,
+    /// The time at which the task needs a new plan, even if nothing changes.
+    pub again_at: Option<Time>,
+}
+
+impl Plan {
+    pub(crate) fn wake_at(&mut self, time: Time) {
+        self.again_at = Some(self.again_at.filter(|known| known.unix_ms() < time.unix_ms()).unwrap_or(time));
+    }
+
+    pub(crate) fn change(&mut self, object: &Object, change: Change) {
+        self.writes.push(Write::Change(Target::of(object), change));
+    }
+
+    pub(crate) fn delete(&mut self, object: &Object) {
+        self.writes.push(Write::Delete(Target::of(object), Propagation::Background));
+    }
+
+    /// Creates pods, with one event for all of them. Many events would displace those of other objects.
+    pub(crate) fn create_pods(&mut self, pods: impl IntoIterator<Item = Object>, why: &str) {
+        let pods: Vec<Object> = pods.into_iter().collect();
+        self.tell("SuccessfulCreate", "created", pods.iter(), why);
+        self.writes.extend(pods.into_iter().map(Write::Create));
+    }
+
+    /// Deletes pods, with one event for all of them.
+    pub(crate) fn delete_pods<'a>(&mut self, pods: impl IntoIterator<Item = &'a Object>, why: &str) {
+        let pods: Vec<&Object> = pods.into_iter().filter(|pod| pod.meta().deletion_timestamp.is_none()).collect();
+        self.tell("SuccessfulDelete", "deleted", pods.iter().copied(), why);
+        pods.into_iter().for_each(|pod| self.delete(pod));
+    }
+
+    fn tell<'a>(
+        &mut self,
+        reason: &'static str,
+        verb: &str,
+        mut pods: impl ExactSizeIterator<Item = &'a Object>,
+        why: &str,
+    ) {
+        let what = match (pods.len(), pods.next().map(|pod| pod.meta().name.as_str())) {
+            (0, _) => return,
+            (1, Some("") | None) => "a pod".to_owned(),
+            (1, Some(name)) => format!("pod {name}"),
+            (count, _) => format!("{count} pods"),
+        };
+        self.events.push((reason, format!("{verb} {what}: {why}")));
+    }
+}

@@ -1,0 +1,104 @@
+//! Makes pods from templates, and answers the questions about pods that several controllers have.
+
+use std::{cmp::Reverse, collections::HashMap};
+
+use minipod_proto::{
+    Kind, Phase, Resource,
+    v1::{Object, Pod, Time},
+};
+use serde_json::Value as Json;
+
+use crate::{
+    Held, Moment, Plan,
+    owner::{Owner, created_ms},
+};
+
+/// Maximum number of pods that one plan creates or deletes. The next plan does the rest.
+pub(crate) const BURST: usize = 500;
+
+/// The pods among these objects.
+pub(crate) fn pods(objects: &[Held]) -> impl Iterator<Item = (&Object, &Pod)> {
+    objects.iter().filter_map(|object| Some((&**object, object.as_pod()?)))
+}
+
+/// A new pod of `owner`, without a name. `None` if the template cannot be read, which validation prevents.
+pub(crate) fn from_template(owner: &Owner, template: &Json) -> Option<Pod> {
+    let mut pod = Pod::try_from(minipod_proto::manifest::from_value(Kind::Pod, template.clone()).ok()?).ok()?;
+    let given = std::mem::replace(pod.meta_mut(), owner.child());
+    let meta = pod.meta_mut();
+    (meta.labels, meta.annotations, meta.finalizers) = (given.labels, given.annotations, given.finalizers);
+    meta.generate_name = format!("{}-", owner.name());
+    Some(pod)
+}
+
+/// Whether a pod has neither ended nor been deleted.
+pub(crate) fn is_active(pod: &Pod) -> bool {
+    !pod.is_terminal() && !pod.is_terminating()
+}
+
+pub(crate) fn is_ready(pod: &Pod) -> bool {
+    pod.condition_true("Ready")
+}
+
+fn ready_since(pod: &Pod) -> Option<Time> {
+    pod.condition("Ready").filter(|_| is_ready(pod)).map(|ready| ready.last_transition_time.unwrap_or_default())
+}
+
+/// Whether a pod has been ready for `min_ready_s`. If that is only a matter of time, the plan comes back then.
+pub(crate) fn is_available(pod: &Pod, min_ready_s: i64, moment: &Moment, plan: &mut Plan) -> bool {
+    let Some(due) = ready_since(pod).map(|since| since.plus_seconds(min_ready_s)) else { return false };
+    // The time comes from the node's clock, which may be ahead.
+    let is_due = min_ready_s == 0 || moment.is_past(due);
+    if !is_due {
+        plan.wake_at(due);
+    }
+    is_due
+}
+
+/// Sorts pods so that the first one is missed least.
+pub(crate) fn sort_for_deletion(pods: &mut [(&Object, &Pod)]) {
+    let mut on_node: HashMap<Option<&str>, usize> = HashMap::new();
+    // The second pod of a node goes before the first pod of any node, so that the rest stays spread.
+    pods.sort_by_key(|(object, pod)| (!is_ready(pod), ready_since(pod).map(|time| time.unix_ms()), created_ms(object)));
+    let ranks: HashMap<&str, usize> = pods
+        .iter()
+        .map(|(_, pod)| (pod.uid(), *on_node.entry(pod.node_name()).and_modify(|rank| *rank += 1).or_default()))
+        .collect();
+    pods.sort_by_cached_key(|(object, pod)| {
+        let cost = pod.meta().annotations.get("controller.kubernetes.io/pod-deletion-cost");
+        let cost: i32 = cost.and_then(|cost| cost.parse().ok()).unwrap_or(0);
+        let newer = Reverse((ranks[pod.uid()], ready_since(pod).map(|time| time.unix_ms()), created_ms(object)));
+        (pod.node_name().is_some(), pod.phase() == Phase::Running, is_ready(pod), cost, newer)
+    });
+}
+
+/// Whether new pods must wait, because the last ones have failed. Without a pause, a node that refuses the pods at
+/// once would get thousands of them. The pause doubles with each pod that was created in the last minutes and has failed.
+pub(crate) fn waits_after_failures(owned: &[Held], moment: &Moment, plan: &mut Plan) -> bool {
+    const RECENT_MS: i64 = 5 * 60_000;
+    const LONGEST_PAUSE_MS: i64 = 30_000;
+    let now_ms = moment.now.unix_ms();
+    let ended = pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating());
+    let recent: Vec<i64> =
+        ended.map(|(pod, _)| created_ms(pod)).filter(|ms| (now_ms - RECENT_MS..=now_ms).contains(ms)).collect();
+    let Some(last_ms) = recent.iter().max() else { return false };
+    let due = Time::from_unix_ms(last_ms + (50 << recent.len().min(10)).min(LONGEST_PAUSE_MS));
+    if !moment.is_past(due) {
+        plan.wake_at(due);
+    }
+    !moment.is_past(due)
+}
+
+/// Deletes the pods that have ended, so that new ones can take their places. Each stays until it is a few seconds old,
+/// which limits the rate if all new pods fail too.
+pub(crate) fn delete_ended(owned: &[Held], moment: &Moment, plan: &mut Plan) {
+    const LEAST_AGE_S: i64 = 3;
+    let mut old_enough = Vec::new();
+    for (object, _) in pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating()) {
+        match Time::from_unix_ms(created_ms(object)).plus_seconds(LEAST_AGE_S) {
+            due if moment.is_past(due) => old_enough.push(object),
+            due => plan.wake_at(due),
+        }
+    }
+    plan.delete_pods(old_enough, "an ended pod makes room for a new one");
+}

@@ -1,0 +1,182 @@
+//! Counts what the objects of a namespace use of a ResourceQuota, and decides whether a new one fits.
+//!
+//! A creation adds its share to the quota's `status.used` before the object is written. The controller counts again
+//! when objects go, and regularly, which gives back the shares of creations that have failed.
+
+use std::collections::BTreeMap;
+
+use minipod_kube_schema::{elements, text};
+use minipod_proto::{
+    Kind, claims,
+    quantity::Quantity,
+    resources::{self, CPU, MEMORY, QosClass, Resources},
+    v1::{Object, Pod, ResourceRequirements},
+};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    Moment, Plan, View,
+    owner::{Owner, count},
+};
+
+/// Pause between two counts.
+const RECOUNT_S: i64 = 10;
+
+/// Amounts by their names in `spec.hard`.
+type Usage = BTreeMap<String, Quantity>;
+
+/// Whether an object uses more than its name. A pod that has ended does not.
+pub(crate) fn is_counted(object: &Object) -> bool {
+    object.as_pod().is_none_or(|pod| !pod.is_terminal())
+}
+
+/// The name in `spec.hard` for the number of objects of a kind, such as `count/deployments.apps`.
+fn count_name(kind: Kind) -> String {
+    format!("count/{}.{}", kind.plural(), kind.group()).trim_end_matches('.').to_owned()
+}
+
+/// The kind whose objects use the amount with this name.
+fn kind_of(name: &str) -> Option<Kind> {
+    match name {
+        _ if name.starts_with("count/") => Kind::ALL.into_iter().find(|kind| count_name(*kind) == name),
+        _ if name == "requests.storage" || name.contains(".storageclass.storage.k8s.io/") => {
+            Some(Kind::PersistentVolumeClaim)
+        }
+        "services.nodeports" | "services.loadbalancers" => Some(Kind::Service),
+        _ => Kind::ALL.into_iter().find(|kind| kind.plural() == name).or(Some(Kind::Pod)),
+    }
+}
+
+fn usage(object: &Object, quota: &Json) -> Usage {
+    let (mut usage, one) = (Usage::new(), Quantity::from_units(1));
+    let Some(kind) = object.kind_of().filter(|_| is_in_scope(object, quota)) else { return usage };
+    usage.insert(count_name(kind), one);
+    usage.extend(is_counted(object).then(|| (kind.plural().to_owned(), one)));
+    if let Some(pod) = object.as_pod().filter(|_| is_counted(object)) {
+        let amounts = |all: Result<Resources, _>| {
+            all.unwrap_or_default().to_map().into_iter().filter(|(name, _)| name != resources::PODS)
+        };
+        let mut add = |name: String, amount: &str| usage.insert(name, amount.parse().unwrap_or(Quantity::ZERO));
+        for (name, amount) in amounts(resources::pod_requests(pod.spec())) {
+            add(format!("requests.{name}"), &amount);
+            add(name, &amount);
+        }
+        amounts(resources::pod_limits(pod.spec()))
+            .for_each(|(name, amount)| _ = add(format!("limits.{name}"), &amount));
+    } else if let Some(claim) = object.as_claim() {
+        let size = claims::size(claim).and_then(|size| size.parse().ok()).unwrap_or(Quantity::ZERO);
+        let of_class = |name: &str| format!("{}.storageclass.storage.k8s.io/{name}", claims::CLASS);
+        usage.extend([
+            ("requests.storage".to_owned(), size),
+            (of_class("requests.storage"), size),
+            (of_class(kind.plural()), one),
+        ]);
+    } else if kind == Kind::Service {
+        let spec = object.to_json()["spec"].take();
+        let node_ports = if matches!(text(&spec["type"]), "NodePort" | "LoadBalancer") {
+            count(elements(&spec["ports"]))
+        } else {
+            0
+        };
+        usage.insert("services.nodeports".to_owned(), Quantity::from_units(node_ports));
+        usage.extend((spec["type"] == "LoadBalancer").then(|| ("services.loadbalancers".to_owned(), one)));
+    }
+    usage
+}
+
+/// Whether an object meets all scopes of a quota. Only pods meet any.
+fn is_in_scope(object: &Object, quota: &Json) -> bool {
+    let meets = |pod: &Pod, scope: &str, rule: &Json| {
+        let (spec, is_best_effort) = (pod.spec(), resources::qos_class(pod.spec()) == Ok(QosClass::BestEffort));
+        let is_listed = elements(&rule["values"]).iter().any(|value| *value == spec.priority_class_name);
+        match (scope, text(&rule["operator"])) {
+            ("Terminating" | "NotTerminating", _) => spec.active_deadline_seconds.is_some() == (scope == "Terminating"),
+            ("BestEffort" | "NotBestEffort", _) => is_best_effort == (scope == "BestEffort"),
+            ("PriorityClass", "In") => is_listed,
+            ("PriorityClass", "NotIn") => !is_listed,
+            ("PriorityClass", operator) => spec.priority_class_name.is_empty() == (operator == "DoesNotExist"),
+            _ => false,
+        }
+    };
+    let plain = elements(&quota["scopes"]).iter().map(|scope| (text(scope), &Json::Null));
+    let rules =
+        elements(&quota["scopeSelector"]["matchExpressions"]).iter().map(|rule| (text(&rule["scopeName"]), rule));
+    plain.chain(rules).all(|(scope, rule)| object.as_pod().is_some_and(|pod| meets(pod, scope, rule)))
+}
+
+fn quantity(value: &Json) -> Quantity {
+    text(value).parse().unwrap_or(Quantity::ZERO)
+}
+
+/// The status of a quota by the objects that exist.
+fn counted(spec: &Json, namespace: &str, view: &dyn View) -> Json {
+    let names = spec["hard"].as_object().into_iter().flatten().map(|(name, _)| name);
+    let mut used: Usage =
+        names.filter(|name| kind_of(name).is_some()).map(|name| (name.clone(), Quantity::ZERO)).collect();
+    let kinds: std::collections::BTreeSet<Kind> = used.keys().filter_map(|name| kind_of(name)).collect();
+    for (kind, object) in
+        kinds.into_iter().flat_map(|kind| view.list(kind, namespace).into_iter().map(move |it| (kind, it)))
+    {
+        for (name, amount) in view.get(kind, &object.key()).map(|complete| usage(&complete, spec)).unwrap_or_default() {
+            used.entry(name).and_modify(|sum| *sum = amount.checked_add(*sum).unwrap_or(*sum));
+        }
+    }
+    json!({"hard": spec["hard"], "used": used.into_iter().map(|(name, sum)| (name, sum.to_string())).collect::<Json>()})
+}
+
+pub(crate) fn plan(quota: &Owner, moment: &Moment, plan: &mut Plan) {
+    quota.set_status(counted(quota.spec(), &quota.meta().namespace, moment.view), plan);
+    plan.wake_at(moment.now.plus_seconds(RECOUNT_S));
+}
+
+/// The status of a quota after the change of an object from `old` to `new`. `None` if the object needs no more of it.
+///
+/// # Errors
+/// The message for the user when the object does not fit.
+pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn View) -> Result<Option<Json>, String> {
+    let (mut json, name) = (quota.to_json(), &quota.meta().name);
+    let (mut status, spec) = (json["status"].take(), &json["spec"]);
+    if let Some(missing) =
+        new.as_pod().filter(|_| old.is_none() && is_in_scope(new, spec)).and_then(|pod| unstated(pod, spec))
+    {
+        return Err(format!("failed quota: {name}: {missing}"));
+    }
+    let (before, mut more) = (old.map(|old| usage(old, spec)).unwrap_or_default(), usage(new, spec));
+    more.retain(|name, amount| {
+        *amount = amount.checked_sub(before.get(name).copied().unwrap_or(Quantity::ZERO)).unwrap_or(*amount);
+        amount.sign() > 0 && !spec["hard"][name].is_null()
+    });
+    if more.is_empty() {
+        return Ok(None);
+    }
+    if status["hard"] != spec["hard"] {
+        status = counted(spec, &quota.meta().namespace, view);
+    }
+    for (resource, amount) in more {
+        let (used, hard) = (quantity(&status["used"][&resource]), quantity(&spec["hard"][&resource]));
+        let exceeded =
+            || format!("exceeded quota: {name}: {resource}: {used} of {hard} are used, and this needs {amount} more");
+        let sum = amount.checked_add(used).ok().filter(|sum| *sum <= hard).ok_or_else(exceeded)?;
+        status["used"][&resource] = sum.to_string().into();
+    }
+    Ok(Some(status))
+}
+
+/// A container that leaves out an amount which the quota limits could use any amount.
+fn unstated(pod: &Pod, quota: &Json) -> Option<String> {
+    let limited = |part: &str, resource: &str| {
+        !quota["hard"][format!("{part}.{resource}")].is_null()
+            || (part == "requests" && !quota["hard"][resource].is_null())
+    };
+    let pairs = [("requests", CPU), ("requests", MEMORY), ("limits", CPU), ("limits", MEMORY)];
+    pairs.into_iter().filter(|(part, resource)| limited(part, resource)).find_map(|(part, resource)| {
+        let states = |given: Option<&ResourceRequirements>| {
+            given.is_some_and(|it| if part == "limits" { &it.limits } else { &it.requests }.contains_key(resource))
+        };
+        let container = pod
+            .spec()
+            .all_containers()
+            .find(|it| !states(it.resources.as_ref()) && !states(pod.spec().resources.as_deref()))?;
+        Some(format!("container {} must state resources.{part}.{resource}", container.name))
+    })
+}

@@ -1,0 +1,89 @@
+//! Keeps the number of pods of a ReplicaSet or a ReplicationController.
+
+use std::cmp::Reverse;
+
+use minipod_proto::{Kind, Resource, v1::Object};
+use serde_json::json;
+
+use crate::{
+    Held, Moment, Plan,
+    conditions::Conditions,
+    owner::{Owner, at_most, count, created_ms, int},
+    pods::{self, BURST, is_active, is_available, is_ready},
+};
+
+/// Number of ended pods that stay, so that the user can see why they have failed.
+const ENDED_PODS_KEPT: usize = 20;
+
+pub(crate) fn plan(set: &Owner, moment: &Moment, plan: &mut Plan) {
+    let Some(owned) = set.claim((moment.view, Kind::Pod), |_| true, plan) else { return };
+    let mut active: Vec<_> = pods::pods(&owned).filter(|(_, pod)| is_active(pod)).collect();
+    let (spec, present) = (set.spec(), count(&active));
+    let wanted = if set.is_deleted() { present } else { int(&spec["replicas"]) };
+
+    let mut conditions = Conditions::of(set.status(), moment.now, None);
+    match moment.refusal {
+        Some(refusal) if present < wanted => conditions.set("ReplicaFailure", "True", "FailedCreate", refusal),
+        _ => conditions.remove("ReplicaFailure"),
+    }
+    let labels = spec["template"]["metadata"]["labels"].as_object().into_iter().flatten();
+    let has_all_labels = |pod: &Object| {
+        labels.clone().all(|(name, value)| pod.meta().labels.get(name).map(String::as_str) == value.as_str())
+    };
+    let min_ready_s = int(&spec["minReadySeconds"]);
+    let status = json!({
+        "replicas": present,
+        "fullyLabeledReplicas": count(active.iter().filter(|(pod, _)| has_all_labels(pod))),
+        "readyReplicas": count(active.iter().filter(|(_, pod)| is_ready(pod))),
+        "availableReplicas": count(active.iter().filter(|(_, pod)| is_available(pod, min_ready_s, moment, plan))),
+        "observedGeneration": set.meta().generation,
+        "conditions": conditions.into_json(),
+    });
+    set.set_status(status, plan);
+
+    let why = format!("{wanted} are wanted, and there were {present}");
+    if present < wanted && !pods::waits_after_failures(&owned, moment, plan) {
+        let pod = pods::from_template(set, &spec["template"]).map(Object::from);
+        plan.create_pods(pod.into_iter().cycle().take(at_most(wanted - present).min(BURST)), &why);
+    } else if present > wanted {
+        pods::sort_for_deletion(&mut active);
+        plan.delete_pods(active.iter().map(|(pod, _)| *pod).take(at_most(present - wanted).min(BURST)), &why);
+    }
+    forget_old_failures(&owned, plan);
+}
+
+fn forget_old_failures(owned: &[Held], plan: &mut Plan) {
+    let mut ended: Vec<_> = pods::pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating()).collect();
+    ended.sort_by_key(|(object, pod)| (Reverse(created_ms(object)), pod.name()));
+    ended.iter().skip(ENDED_PODS_KEPT).for_each(|(pod, _)| plan.delete(pod));
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fake::{Cluster, TEMPLATE};
+
+    fn cluster(replicas: u32) -> Cluster {
+        Cluster::with(&format!("kind: ReplicaSet\nmetadata: {{name: a}}\nspec: {{replicas: {replicas}, {TEMPLATE}}}"))
+    }
+
+    #[test]
+    fn the_pods_that_are_missed_least_go_first() {
+        let mut cluster = cluster(5);
+        for (pod, node) in [("a-1", "x"), ("a-2", "x"), ("a-3", "y"), ("a-4", "z")] {
+            cluster.pass(1).patch(&format!("Pod {pod}"), &format!("spec: {{nodeName: {node}}}"));
+            cluster.set_phase(pod, if pod == "a-4" { "Running" } else { "Ready" });
+        }
+        for (replicas, left) in [(4, "a-1 a-2 a-3 a-4"), (3, "a-1 a-2 a-3"), (2, "a-1 a-3"), (1, "a-1")] {
+            assert_eq!(cluster.patch("ReplicaSet a", &format!("spec: {{replicas: {replicas}}}")).names("Pod"), left);
+        }
+    }
+
+    #[test]
+    fn pods_that_fail_at_once_are_replaced_ever_more_slowly() {
+        let mut cluster = cluster(1);
+        for _ in 0..300 {
+            cluster.set_phase("", "Failed").pass(1);
+        }
+        assert!((12..=21).contains(&cluster.all("Pod").len()), "{}", cluster.names("Pod"));
+    }
+}

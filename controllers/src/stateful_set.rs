@@ -1,0 +1,251 @@
+//! Keeps the numbered pods of a StatefulSet, and their volume claims.
+//!
+//! A pod's name is its identity. A new pod can get the name only when the old one is gone, so no pod exists twice.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use minipod_kube_schema::{elements, text};
+use minipod_proto::{
+    Kind, Resource, manifest,
+    v1::{Object, ObjectMeta, PersistentVolumeClaimVolumeSource, Pod, Volume},
+};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    Change, Moment, Plan, Write,
+    owner::{Owner, count, int, reference_to},
+    pods::{self, BURST, is_active, is_available, is_ready},
+    revisions::{LABEL, Revisions},
+};
+
+/// A StatefulSet with its pods.
+struct Set<'a> {
+    owner: &'a Owner,
+    moment: &'a Moment<'a>,
+    /// The numbers that should have a pod.
+    wanted: Range<i64>,
+    pods: BTreeMap<i64, (&'a Object, &'a Pod)>,
+    revisions: &'a Revisions,
+    /// The revision that all pods had before the update.
+    current: &'a str,
+    /// Pods below this number keep the current revision.
+    partition: i64,
+}
+
+pub(crate) fn plan(owner: &Owner, moment: &Moment, plan: &mut Plan) {
+    let number = |pod: &Object| {
+        let digits = pod.meta().name.strip_prefix(owner.name())?.strip_prefix('-')?;
+        digits.parse::<u32>().ok().filter(|number| number.to_string() == digits).map(i64::from)
+    };
+    let Some(owned) = owner.claim((moment.view, Kind::Pod), |pod| number(pod).is_some(), plan) else { return };
+    let Some(revisions) = Revisions::of(owner, moment, plan) else { return };
+    let (spec, current) = (owner.spec(), text(&owner.status()["currentRevision"]));
+    let start = int(&spec["ordinals"]["start"]);
+    let set = Set {
+        owner,
+        moment,
+        wanted: start..start + int(&spec["replicas"]),
+        pods: pods::pods(&owned).filter_map(|pod| Some((number(pod.0)?, pod))).collect(),
+        revisions: &revisions,
+        current: if revisions.template(current).is_some() { current } else { revisions.newest() },
+        partition: start + int(&spec["updateStrategy"]["rollingUpdate"]["partition"]),
+    };
+    set.write_status(plan);
+    if owner.is_deleted() {
+        return;
+    }
+    revisions.trim(owner, (&owned, set.current), plan);
+    // A claim must have its right owner before its pod goes.
+    if set.own_claims(plan) {
+        pods::delete_ended(&owned, moment, plan);
+        let _ = set.grow(plan) && set.shrink(plan) && set.update(plan);
+    }
+}
+
+impl Set<'_> {
+    fn is_ordered(&self) -> bool {
+        self.owner.spec()["podManagementPolicy"] != "Parallel"
+    }
+
+    fn is_well(&self, pod: &Pod, plan: &mut Plan) -> bool {
+        is_active(pod) && is_available(pod, int(&self.owner.spec()["minReadySeconds"]), self.moment, plan)
+    }
+
+    fn write_status(&self, plan: &mut Plan) {
+        let all = || self.pods.values().map(|(_, pod)| *pod);
+        let with = |revision: &str| count(all().filter(|pod| !pod.is_terminating() && revision_of(pod) == revision));
+        let (newest, replicas) = (self.revisions.newest(), self.wanted.end - self.wanted.start);
+        let (ready, min_ready_s) =
+            (count(all().filter(|pod| is_ready(pod))), int(&self.owner.spec()["minReadySeconds"]));
+        let is_rolling = self.owner.spec()["updateStrategy"]["type"] != "OnDelete";
+        let is_done = is_rolling && [count(all()), ready, with(newest)].iter().all(|count| *count == replicas);
+        let current = if is_done { newest } else { self.current };
+        let status = json!({
+            "observedGeneration": self.owner.meta().generation,
+            "replicas": count(all()),
+            "readyReplicas": ready,
+            "availableReplicas": count(all().filter(|pod| is_available(pod, min_ready_s, self.moment, plan))),
+            "currentReplicas": with(current),
+            "updatedReplicas": with(newest),
+            "currentRevision": current,
+            "updateRevision": newest,
+            "collisionCount": 0,
+        });
+        self.owner.set_status(status, plan);
+    }
+
+    /// The name of each claim of a pod, with its template.
+    fn claims(&self, number: i64) -> impl Iterator<Item = (String, &Json)> {
+        let name = move |claim: &Json| format!("{}-{}-{number}", text(&claim["metadata"]["name"]), self.owner.name());
+        elements(&self.owner.spec()["volumeClaimTemplates"]).iter().map(move |claim| (name(claim), claim))
+    }
+
+    fn deletes_claims(&self, when: &str) -> bool {
+        self.owner.spec()["persistentVolumeClaimRetentionPolicy"][when] == "Delete"
+    }
+
+    /// Gives each claim the owner with which the garbage collector shall delete it. Returns whether all have it.
+    fn own_claims(&self, plan: &mut Plan) -> bool {
+        let planned = plan.writes.len();
+        for (number, (pod, _)) in &self.pods {
+            let goes_with_pod = !self.wanted.contains(number) && self.deletes_claims("whenScaled");
+            let owners =
+                [(*pod, goes_with_pod), (&*self.owner.object, !goes_with_pod && self.deletes_claims("whenDeleted"))];
+            for (name, _) in self.claims(*number) {
+                let Some(claim) = self.moment.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
+                    continue;
+                };
+                let has = |owner: &Object| claim.meta().owner_references.iter().any(|it| it.uid == owner.meta().uid);
+                // An object has only one controller, so the wrong one goes first.
+                if let Some((wrong, _)) = owners.iter().find(|(owner, is_wanted)| !is_wanted && has(owner)) {
+                    plan.change(&claim, Change::RemoveOwner(wrong.meta().uid.clone()));
+                } else if let Some((missing, _)) = owners.iter().find(|(owner, is_wanted)| *is_wanted && !has(owner))
+                    && crate::owner::controller_of(claim.meta()).is_none()
+                {
+                    plan.change(&claim, Change::AddOwner(reference_to(missing)));
+                }
+            }
+        }
+        plan.writes.len() == planned
+    }
+
+    /// Creates the missing pods. Returns whether the next steps may follow.
+    fn grow(&self, plan: &mut Plan) -> bool {
+        let (mut new, mut missing, mut may_follow) = (Vec::new(), 0, true);
+        for number in self.wanted.clone() {
+            let pod = self.pods.get(&number);
+            if pod.is_none() {
+                missing += 1;
+                new.extend(self.has_claims(number, plan).then(|| self.new_pod(number)).flatten());
+            }
+            if missing == BURST || (self.is_ordered() && !pod.is_some_and(|(_, pod)| self.is_well(pod, plan))) {
+                may_follow = false;
+                break;
+            }
+        }
+        plan.create_pods(new, "a number had no pod");
+        may_follow
+    }
+
+    /// Creates the missing claims of a pod. Returns whether the pod can use all of its claims now.
+    fn has_claims(&self, number: i64, plan: &mut Plan) -> bool {
+        let mut has_all = true;
+        for (name, template) in self.claims(number) {
+            let Some(claim) = self.moment.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
+                self.create_claim(name, template, plan);
+                has_all = false;
+                continue;
+            };
+            // The claim of an earlier pod with this number is about to go.
+            let is_stale = claim.meta().owner_references.iter().any(|owner| owner.kind == Kind::Pod.name());
+            if is_stale || claim.meta().deletion_timestamp.is_some() {
+                plan.wake_at(self.moment.now.plus_seconds(1));
+                has_all = false;
+            }
+        }
+        has_all
+    }
+
+    fn create_claim(&self, name: String, template: &Json, plan: &mut Plan) {
+        let json = json!({"metadata": template["metadata"], "spec": template["spec"]});
+        let mut claim = match manifest::from_value(Kind::PersistentVolumeClaim, json) {
+            Ok(claim) => claim,
+            Err(problems) => return plan.warning = Some(("FailedCreate", format!("claim {name}: {problems}"))),
+        };
+        let Some(meta) = claim.meta_mut() else { return };
+        let given = std::mem::replace(meta, ObjectMeta { name, ..self.owner.child() });
+        (meta.labels, meta.annotations) = (given.labels, given.annotations);
+        let selected = self.owner.spec()["selector"]["matchLabels"].as_object().into_iter().flatten();
+        meta.labels.extend(selected.map(|(name, value)| (name.clone(), text(value).to_owned())));
+        meta.owner_references.retain(|_| self.deletes_claims("whenDeleted"));
+        plan.writes.push(Write::Create(claim));
+        // A claim without an owner causes no new plan by itself.
+        plan.wake_at(self.moment.now);
+    }
+
+    fn new_pod(&self, number: i64) -> Option<Object> {
+        let revision = if number < self.partition { self.current } else { self.revisions.newest() };
+        let mut pod = pods::from_template(self.owner, &self.revisions.template(revision)?)?;
+        let name = format!("{}-{number}", self.owner.name());
+        let labels = [
+            (LABEL, revision.to_owned()),
+            ("statefulset.kubernetes.io/pod-name", name.clone()),
+            ("apps.kubernetes.io/pod-index", number.to_string()),
+        ];
+        pod.meta_mut().labels.extend(labels.map(|(label, value)| (label.to_owned(), value)));
+        pod.meta_mut().name.clone_from(&name);
+        let spec = pod.spec_mut();
+        (spec.hostname, spec.subdomain) = (name, text(&self.owner.spec()["serviceName"]).to_owned());
+        for (claim_name, template) in self.claims(number) {
+            let name = text(&template["metadata"]["name"]).to_owned();
+            let source = PersistentVolumeClaimVolumeSource { claim_name, ..Default::default() };
+            spec.volumes.retain(|volume| volume.name != name);
+            spec.volumes.push(Volume { name, persistent_volume_claim: Some(source), ..Volume::default() });
+        }
+        Some(pod.into())
+    }
+
+    /// Deletes the pods with unwanted numbers, the highest first. Returns whether the next step may follow.
+    fn shrink(&self, plan: &mut Plan) -> bool {
+        let surplus = self.pods.iter().rev().filter(|(number, _)| !self.wanted.contains(number));
+        let surplus: Vec<&Object> = surplus.map(|(_, (pod, _))| *pod).collect();
+        let at_once = if self.is_ordered() { 1 } else { usize::MAX };
+        plan.delete_pods(surplus.iter().copied().take(at_once), "the set has become smaller");
+        surplus.is_empty() || !self.is_ordered()
+    }
+
+    /// Deletes the highest pod with an old template, if all pods above it are well. Returns whether there is none.
+    fn update(&self, plan: &mut Plan) -> bool {
+        if self.owner.spec()["updateStrategy"]["type"] == "OnDelete" {
+            return true;
+        }
+        (self.partition.max(self.wanted.start)..self.wanted.end).rev().all(|number| {
+            let Some((object, pod)) = self.pods.get(&number) else { return false };
+            let is_old = revision_of(pod) != self.revisions.newest();
+            plan.delete_pods(is_old.then_some(*object), "the template has changed");
+            !is_old && self.is_well(pod, plan)
+        })
+    }
+}
+
+fn revision_of(pod: &Pod) -> &str {
+    pod.meta().labels.get(LABEL).map_or("", String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fake::{Cluster, TEMPLATE};
+
+    #[test]
+    fn a_pod_that_is_ending_holds_its_name_and_the_pods_below_it() {
+        let mut cluster =
+            Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{replicas: 3, {TEMPLATE}}}"));
+        for names in ["a-0", "a-0 a-1", "a-0 a-1 a-2"] {
+            assert_eq!(cluster.names("Pod"), names);
+            cluster.set_phase("", "Ready");
+        }
+        cluster.patch("Pod a-2", "metadata: {finalizers: [a/b]}").patch("StatefulSet a", "spec: {replicas: 1}");
+        assert_eq!(cluster.names("Pod"), "a-0 a-1 a-2");
+        assert_eq!(cluster.patch("Pod a-2", "metadata: {finalizers: null}").names("Pod"), "a-0");
+    }
+}

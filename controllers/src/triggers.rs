@@ -1,0 +1,174 @@
+//! Says which objects need a new plan after a change of an object.
+
+use std::collections::{BTreeMap, HashMap};
+
+use minipod_kube_schema::rules::pod_selector;
+use minipod_proto::{
+    Kind,
+    selector::LabelSelector,
+    v1::{Object, OwnerReference},
+};
+
+use crate::{
+    View,
+    collector::{self, FOREGROUND, ORPHAN},
+    endpoints::public_address,
+    job::TRACKING,
+    owner::controller_of,
+    quota,
+};
+
+/// The kinds that have a controller.
+const CONTROLLED: [Kind; 10] = [
+    Kind::ReplicaSet,
+    Kind::ReplicationController,
+    Kind::Deployment,
+    Kind::StatefulSet,
+    Kind::DaemonSet,
+    Kind::Job,
+    Kind::CronJob,
+    Kind::Service,
+    Kind::ResourceQuota,
+    Kind::HorizontalPodAutoscaler,
+];
+
+/// An object that needs a plan, by its kind and key.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Task {
+    /// A plan of the controller of its kind.
+    Control(Kind, String),
+    /// A plan of the garbage collector.
+    Collect(Kind, String),
+}
+
+/// The selectors of all workloads and Services, so that a change of a pod parses none.
+#[derive(Default)]
+pub struct Triggers {
+    /// By namespace, and then by kind and key.
+    selectors: HashMap<String, BTreeMap<(Kind, String), LabelSelector>>,
+}
+
+impl Triggers {
+    /// The tasks that follow from a change. A new object has no state `before`, and a removed one has none `after`.
+    pub fn after(&mut self, view: &dyn View, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
+        let Some((object, kind)) = after.or(before).and_then(|object| Some((object, object.kind_of()?))) else {
+            return Vec::new();
+        };
+        let mut tasks = Vec::new();
+        let has_new_spec = before.zip(after).is_none_or(|(old, new)| old.meta().generation != new.meta().generation);
+        // A creation raises the status of a quota before the object exists. A new count would undo that.
+        if CONTROLLED.contains(&kind)
+            && (has_new_spec || !matches!(kind, Kind::ResourceQuota | Kind::HorizontalPodAutoscaler))
+        {
+            tasks.push(Task::Control(kind, object.key()));
+            if has_new_spec {
+                self.keep_selector(kind, object, after.is_some());
+            }
+        }
+        let states = || before.into_iter().chain(after);
+        for state in states() {
+            self.controllers(kind, state, view, &mut tasks);
+        }
+        let all = |kind: Kind, namespace: &str| {
+            view.list(kind, namespace).into_iter().map(move |it| Task::Control(kind, it.key()))
+        };
+        match kind {
+            Kind::Endpoints => tasks.push(Task::Control(Kind::Service, object.key())),
+            Kind::Node => {
+                let (old, new) = (before.and_then(Object::as_node), after.and_then(Object::as_node));
+                if has_new_spec
+                    || before.map(|old| &old.meta().labels) != after.map(|new| &new.meta().labels)
+                    || old.map(|it| it.spec()) != new.map(|it| it.spec())
+                {
+                    tasks.extend(all(Kind::DaemonSet, ""));
+                }
+                if old.and_then(public_address) != new.and_then(public_address) {
+                    // Looking for the word is much faster than parsing each Service.
+                    let mut services = view.list(Kind::Service, "");
+                    services.retain(|it| it.as_document().is_some_and(|it| it.content.contains(r#""LoadBalancer""#)));
+                    tasks.extend(services.iter().map(|service| Task::Control(Kind::Service, service.key())));
+                }
+            }
+            _ => {}
+        }
+        if kind.namespaced()
+            && before.is_some_and(|old| quota::is_counted(old) && !after.is_some_and(quota::is_counted))
+        {
+            tasks.extend(all(Kind::ResourceQuota, &object.meta().namespace));
+        }
+        collect(view, kind, (before, after), &mut tasks);
+        tasks
+    }
+
+    fn keep_selector(&mut self, kind: Kind, object: &Object, exists: bool) {
+        let (namespace, key) = (&object.meta().namespace, (kind, object.key()));
+        let fields = object.as_document().filter(|_| exists).and_then(|document| document.fields().ok());
+        let selector = fields.and_then(|fields| pod_selector(kind, fields.get("spec")?).ok());
+        let known = self.selectors.entry(namespace.clone()).or_default();
+        match selector.filter(|selector| !selector.is_everything()) {
+            Some(selector) => known.insert(key, selector),
+            None => known.remove(&key),
+        };
+        if known.is_empty() {
+            self.selectors.remove(namespace);
+        }
+    }
+
+    /// Adds the controller of an object, those that may adopt it, and the Services that select it.
+    fn controllers(&self, kind: Kind, object: &Object, view: &dyn View, tasks: &mut Vec<Task>) {
+        let meta = object.meta();
+        let task_of = |owner: &OwnerReference| {
+            let kind = Kind::from_name(&owner.kind).filter(|kind| CONTROLLED.contains(kind))?;
+            Some((kind, format!("{}/{}", meta.namespace, owner.name)))
+        };
+        let controller = controller_of(meta);
+        if let Some((owner_kind, key)) = controller.and_then(task_of) {
+            // A Deployment with the strategy Recreate waits for the end of its old pods.
+            if owner_kind == Kind::ReplicaSet && meta.deletion_timestamp.is_some() {
+                let deployment = view.get(owner_kind, &key).and_then(|set| task_of(controller_of(set.meta())?));
+                tasks.extend(deployment.map(|(kind, key)| Task::Control(kind, key)));
+            }
+            tasks.push(Task::Control(owner_kind, key));
+        }
+        let cares = |selecting: Kind| match (selecting, kind) {
+            (Kind::Service, _) => object.as_pod().is_some_and(|pod| !pod.status().pod_ip.is_empty()),
+            (Kind::Deployment, _) => controller.is_none() && kind == Kind::ReplicaSet,
+            _ => controller.is_none() && matches!(kind, Kind::Pod | Kind::ControllerRevision),
+        };
+        if matches!(kind, Kind::Pod | Kind::ReplicaSet | Kind::ControllerRevision) {
+            let known = self.selectors.get(&meta.namespace).into_iter().flatten();
+            let selecting = known.filter(|((kind, _), selector)| cares(*kind) && selector.matches(&meta.labels));
+            tasks.extend(selecting.map(|((kind, key), _)| Task::Control(*kind, key.clone())));
+        }
+    }
+}
+
+/// Adds the tasks of the garbage collector.
+fn collect(view: &dyn View, kind: Kind, (before, after): (Option<&Object>, Option<&Object>), tasks: &mut Vec<Task>) {
+    let Some(object) = after.or(before) else { return };
+    fn owners(state: Option<&Object>) -> &[OwnerReference] {
+        state.map_or(&[], |state| &state.meta().owner_references)
+    }
+    let waits = |state: Option<&Object>| {
+        state.is_some_and(|it| collector::waits(it, FOREGROUND) || collector::waits(it, ORPHAN))
+    };
+    let has_new_owners = owners(before) != owners(after);
+    let is_tracked =
+        object.meta().deletion_timestamp.is_some() && object.meta().finalizers.iter().any(|name| name == TRACKING);
+    if after.is_some()
+        && (has_new_owners
+            || waits(after)
+            || is_tracked
+            || before.is_some_and(|old| old.meta().finalizers != object.meta().finalizers))
+    {
+        tasks.push(Task::Collect(kind, object.key()));
+    }
+    if after.is_none() || (waits(after) && !waits(before)) {
+        let dependents = view.dependents(&object.meta().uid);
+        tasks.extend(dependents.iter().filter_map(|it| Some(Task::Collect(it.kind_of()?, it.key()))));
+    }
+    if has_new_owners {
+        let former = owners(before).iter().filter_map(|owner| collector::locate(view, owner, &object.meta().namespace));
+        tasks.extend(former.map(|(kind, key)| Task::Collect(kind, key)));
+    }
+}

@@ -1,0 +1,60 @@
+//! The inputs of a controller.
+
+use std::{ops::Deref, sync::Arc};
+
+use minipod_proto::{
+    Kind,
+    selector::LabelSelector,
+    v1::{Object, Time},
+};
+
+/// An object that is shared with the view, so that reading copies nothing.
+#[derive(Clone)]
+pub struct Held(pub Arc<dyn AsRef<Object> + Send + Sync>);
+
+impl Deref for Held {
+    type Target = Object;
+
+    fn deref(&self) -> &Object {
+        (*self.0).as_ref()
+    }
+}
+
+/// The objects of the cluster. Each call may see a later state than the one before, but never an earlier one.
+///
+/// Pods in lists may lack the statuses and the resources of their containers. [`View::get`] returns a complete pod.
+pub trait View {
+    /// One object. `key` is `namespace/name` or `name`.
+    fn get(&self, kind: Kind, key: &str) -> Option<Held>;
+
+    /// The objects with these labels, in the order of their keys. The empty namespace stands for all namespaces.
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<Held>;
+
+    /// The objects that name this uid in their `ownerReferences`.
+    fn dependents(&self, uid: &str) -> Vec<Held>;
+
+    /// Whether the `ownerReferences` of the object with this uid count. Those that version 0.1.0 has stored do not.
+    fn obeys_owners(&self, uid: &str) -> bool;
+
+    /// All objects of a kind in a namespace.
+    fn list(&self, kind: Kind, namespace: &str) -> Vec<Held> {
+        self.select(kind, namespace, &LabelSelector::default())
+    }
+}
+
+/// All that a controller knows when it makes a plan.
+pub struct Moment<'a> {
+    /// The cluster.
+    pub view: &'a dyn View,
+    /// The wall clock.
+    pub now: Time,
+    /// Why the last plan of the same task could not create an object.
+    pub refusal: Option<&'a str>,
+}
+
+impl Moment<'_> {
+    /// Whether this time has come.
+    pub(crate) fn is_past(&self, time: Time) -> bool {
+        time.unix_ms() <= self.now.unix_ms()
+    }
+}

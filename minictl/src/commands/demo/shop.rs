@@ -1,0 +1,76 @@
+//! The demo's last chapter: a Deployment is updated while a customer sends requests to its Service.
+
+use minipod_client::DeleteOptions;
+use minipod_proto::Kind;
+
+use super::stage::{NAMESPACE, Stage};
+use crate::error::CliError;
+use crate::view::progress::{self, Progress};
+
+/// A pod that asks the shop all the time, and prints each answer.
+const CUSTOMER: &str = "
+apiVersion: v1
+kind: Pod
+metadata: {name: customer, namespace: default}
+spec:
+  terminationGracePeriodSeconds: 0
+  containers:
+  - name: ask
+    image: minipod.local/busybox
+    imagePullPolicy: IfNotPresent
+    command: [sh, -c, 'until wget -qO- http://shop/ 2>/dev/null; do sleep 0.1; done;
+      while true; do wget -qO- http://shop/ || echo FAILED; sleep 0.02; done']
+";
+
+pub async fn run(stage: &Stage) -> Result<(), CliError> {
+    let claim = "A Deployment of three pods behind the Service http://shop, with a database in a StatefulSet.\n\
+                 All pods are replaced while a customer asks, and no request fails.";
+    stage.chapter("shop: an update under load", claim).await;
+    let objects = stage.read("shop.yaml")?;
+    for object in &objects {
+        stage.client.create_object(object.clone(), false).await?;
+    }
+    until_rolled_out(stage).await?;
+    stage.create(CUSTOMER).await?;
+    stage.until_ready("customer").await?;
+    stage.until_logged("customer", "ask", &["version 1"]).await?;
+
+    let patch = r#"{"spec":{"template":{"metadata":{"labels":{"version":"2"}}}}}"#;
+    stage.say(&format!("minictl patch deployment shop -p '{patch}'"));
+    stage.client.patch_object(Kind::Deployment, NAMESPACE, "shop", patch).await?;
+    until_rolled_out(stage).await?;
+    let old = minipod_client::Query::namespace(NAMESPACE).with_labels("app=shop,version=1");
+    stage
+        .until_some("the old pods are gone", async || {
+            let left = stage.client.list_objects(Kind::Pod, &old).await?.items.len();
+            Ok(if left == 0 { Ok(()) } else { Err(format!("{left} are left")) })
+        })
+        .await?;
+    let answers = stage.until_logged("customer", "ask", &["version 2"]).await?;
+    let [old, new] = ["version 1", "version 2"].map(|version| answers.matches(version).count());
+    let claim = format!("no request has failed: {old} answers of version 1, and {new} of version 2");
+    stage.prove(&claim, !answers.contains("FAILED"), &answers)?;
+
+    stage.delete("customer").await?;
+    stage.say("minictl delete -f shop.yaml");
+    for (kind, object) in objects.iter().filter_map(|object| Some((object.kind_of()?, object))) {
+        stage.client.delete_object(kind, NAMESPACE, &object.meta().name, &DeleteOptions::default()).await?;
+    }
+    Ok(())
+}
+
+async fn until_rolled_out(stage: &Stage) -> Result<(), CliError> {
+    stage.say("minictl rollout status deployment/shop");
+    let mut shown = String::new();
+    let look = async || {
+        let shop = stage.client.get_object(Kind::Deployment, NAMESPACE, "shop").await?;
+        let (Progress::Going(state) | Progress::Stuck(state)) = progress::of(Kind::Deployment, &shop.to_json()) else {
+            return Ok(Ok(()));
+        };
+        if std::mem::replace(&mut shown, state.clone()) != state {
+            stage.quote(&state);
+        }
+        Ok(Err(state))
+    };
+    stage.until_some("the shop is rolled out", look).await
+}

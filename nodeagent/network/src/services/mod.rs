@@ -1,0 +1,106 @@
+//! Makes the packet rules for Services and NetworkPolicies, each in an nftables table of its own.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `frontends.rs` | decides which addresses lead to which endpoints on this node |
+//! | `table.rs` | writes the commands for nft that make or change the table of Services |
+//! | `policies.rs` | writes the table of NetworkPolicies |
+
+mod frontends;
+mod policies;
+mod table;
+
+use std::io;
+
+use frontends::Frontends;
+use minipod_proto::v1::{PodPolicy, ServiceRoute};
+use table::Table;
+
+use crate::{Cidr, NetError, Network, Protocol, conntrack, firewall, network::delete_connections};
+
+/// The rules that this agent has given to the kernel. The kernel keeps them when the agent ends.
+#[derive(Debug)]
+pub struct ServiceRules {
+    bridge: String,
+    node: String,
+    /// `None`: the kernel's table is not known, and has to be replaced.
+    services: Option<Table>,
+    /// The same for the text of the policies' table.
+    policies: Option<String>,
+}
+
+/// The names and ranges that the rules contain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Place {
+    bridge: String,
+    pods: Cidr,
+    cluster: Cidr,
+}
+
+impl ServiceRules {
+    /// Changes nothing in the kernel yet.
+    #[must_use]
+    pub fn new(bridge: &str, node: &str) -> Self {
+        Self { bridge: bridge.to_owned(), node: node.to_owned(), services: None, policies: None }
+    }
+
+    /// Makes the kernel's rules match these objects, in one transaction. It runs nft only if something has changed.
+    ///
+    /// # Errors
+    /// An error of nft. The old rules stay, and the next call replaces them all.
+    pub fn apply<'a>(
+        &mut self,
+        network: &Network,
+        services: impl Iterator<Item = &'a ServiceRoute>,
+        policies: impl Iterator<Item = &'a PodPolicy>,
+    ) -> Result<(), NetError> {
+        let (pods, cluster) = network.ranges();
+        let place = Place { bridge: self.bridge.clone(), pods, cluster: cluster.unwrap_or(pods) };
+        let (old, old_policies) = (self.services.take(), self.policies.take());
+        let policies = policies::table(&place, policies);
+        let (table, mut commands) =
+            Table::after(old.as_ref(), place, Frontends::of(services, &self.node, frontends::own_ports));
+        if old_policies.as_ref() != Some(&policies) {
+            commands.push_str(&policies);
+        }
+        if !commands.is_empty() {
+            firewall::nft(&commands).map_err(NetError::Rules)?;
+        }
+        old.iter().for_each(|old| cut_connections(&old.frontends, &table.frontends));
+        (self.services, self.policies) = (Some(table), Some(policies));
+        Ok(())
+    }
+
+    /// Checks whether another program has deleted the rules. Then the next [`ServiceRules::apply`] makes them again.
+    ///
+    /// # Errors
+    /// An error of nft.
+    pub fn check(&mut self) -> io::Result<()> {
+        let is_gone =
+            |end: &str| firewall::table_exists(&(firewall::table_name(&self.bridge) + end)).map(|exists| !exists);
+        if let Some(table) = self.services.as_mut().filter(|table| !table.frontends.is_empty())
+            && is_gone(firewall::SERVICES)?
+        {
+            table.frontends = Frontends::default();
+        }
+        if self.policies.as_ref().is_some_and(|text| text.contains("chain")) && is_gone(firewall::POLICIES)? {
+            self.policies = None;
+        }
+        Ok(())
+    }
+}
+
+/// Makes the kernel decide again for the UDP and SCTP senders of a port that has lost an endpoint, or has got its first.
+/// They would go on sending to the old place, because their connections have no end.
+fn cut_connections(old: &Frontends, new: &Frontends) {
+    let has_moved = |frontend: &&frontends::Frontend| match (old.targets.get(frontend), new.targets.get(frontend)) {
+        (Some(old), Some(new)) => old.backends.iter().any(|backend| new.backends.binary_search(backend).is_err()),
+        _ => true,
+    };
+    let all = old.targets.keys().chain(new.targets.keys()).filter(|frontend| frontend.protocol != Protocol::Tcp);
+    let number = |protocol| if protocol == Protocol::Udp { conntrack::UDP } else { conntrack::SCTP };
+    let moved: Vec<_> = all.filter(has_moved).map(|it| (it.address, number(it.protocol), it.port)).collect();
+    if !moved.is_empty() {
+        delete_connections(|it| [Some(it.to), None].into_iter().any(|to| moved.contains(&(to, it.protocol, it.port))));
+    }
+}

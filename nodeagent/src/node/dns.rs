@@ -1,0 +1,136 @@
+//! Starts the node's DNS server as a process that outlives the agent, and is the main function of that process.
+//!
+//! The process holds a lock on a file for as long as it lives. The file has its process id and its command line.
+
+use std::ffi::OsString;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use minipod_nodeagent_dns::{Server, Settings};
+use minipod_podshim::process::Pidfd;
+
+use crate::net::{DNS_PORT, files};
+use crate::paths::Paths;
+
+/// The first argument with which the agent's program is the DNS server.
+pub const FLAG: &str = "--serve-dns";
+/// The line that the server prints when it listens.
+const READY: &str = "ready";
+/// The agent's program, also if an upgrade has replaced its file.
+const OWN_PROGRAM: &str = "/proc/self/exe";
+
+/// The DNS server of this node.
+#[derive(Debug)]
+pub struct DnsProcess {
+    paths: Paths,
+    resolv_conf: PathBuf,
+    /// The server, if this agent has started it.
+    child: Option<Child>,
+}
+
+impl DnsProcess {
+    /// Starts nothing yet. `resolv_conf` names the machine's nameservers.
+    #[must_use]
+    pub fn new(paths: Paths, resolv_conf: PathBuf) -> Self {
+        Self { paths, resolv_conf, child: None }
+    }
+
+    /// Starts the server at this address, unless it runs there. It replaces the server of another version.
+    ///
+    /// # Errors
+    /// When the server cannot be started, or cannot listen.
+    pub fn ensure(&mut self, address: Ipv4Addr) -> io::Result<()> {
+        let path = self.paths.dns_lock();
+        let arguments: [OsString; 4] = [
+            address.to_string().into(),
+            self.paths.network_rules().into(),
+            self.resolv_conf.clone().into(),
+            path.clone().into(),
+        ];
+        let program = fs::metadata(OWN_PROGRAM)?;
+        let wanted = format!("{} {} {arguments:?}", program.ino(), program.mtime());
+        if running(&path).is_some_and(|(_, how)| how == wanted) {
+            return Ok(());
+        }
+        let mut lock = stop(&path)?;
+        // The old server has ended, so this does not wait.
+        self.child.take().map(|mut old| old.wait()).transpose()?;
+        let mut command = Command::new(OWN_PROGRAM);
+        command.arg0("minipod-nodeagent").arg(FLAG).args(arguments).env_clear().process_group(0);
+        let child =
+            self.child.insert(command.stdin(lock.try_clone()?).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?);
+        lock.set_len(0)?;
+        write!(lock, "{} {wanted}", child.id())?;
+        let mut line = String::new();
+        child.stdout.take().map(|output| BufReader::new(output).read_line(&mut line)).transpose()?;
+        if line.trim() == READY {
+            Ok(())
+        } else {
+            Err(io::Error::other(format!("the DNS server has ended: {}", line.trim())))
+        }
+    }
+}
+
+/// The process id and the command line of the server, if it runs.
+fn running(lock: &Path) -> Option<(u32, String)> {
+    File::open(lock).ok()?.try_lock().err()?;
+    let text = fs::read_to_string(lock).ok()?;
+    text.split_once(' ').and_then(|(pid, how)| Some((pid.parse().ok()?, how.to_owned())))
+}
+
+/// Ends the server if it runs, and returns its file with the lock.
+///
+/// # Errors
+/// When the file cannot be opened, or stays locked.
+pub fn stop(lock: &Path) -> io::Result<File> {
+    if let Some((pid, _)) = running(lock) {
+        // An error means that the process has ended already.
+        let _ = Pidfd::open(pid).and_then(|server| server.signal(libc::SIGKILL));
+    }
+    let file = OpenOptions::new().create(true).truncate(false).write(true).open(lock)?;
+    for _ in 0..500 {
+        if file.try_lock().is_ok() {
+            return Ok(file);
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    // A server whose process id is not known ends when its file is gone.
+    fs::remove_file(lock)?;
+    Err(io::Error::other("the former DNS server does not end"))
+}
+
+/// The DNS server's process. It ends when its lock file is removed. `arguments` follow [`FLAG`].
+///
+/// # Errors
+/// When it cannot listen.
+pub fn serve(arguments: &[OsString]) -> Result<(), String> {
+    let [address, services, resolv_conf, lock] = arguments else { return Err(format!("only the agent uses {FLAG}")) };
+    let address: Ipv4Addr = address.to_string_lossy().parse().map_err(|error| format!("{FLAG}: {error}"))?;
+    // The name is no reason to fail.
+    let _ = nix::sys::prctl::set_name(c"minipod-dns");
+    let (resolv_conf, inode) = (resolv_conf.clone(), || fs::metadata(lock).ok().map(|file| file.ino()));
+    let upstream = move || {
+        let servers = files::nameservers(&fs::read_to_string(&resolv_conf).unwrap_or_default());
+        servers.into_iter().map(|server| SocketAddr::new(server, 53)).collect()
+    };
+    let settings =
+        Settings { address: (address, DNS_PORT).into(), services: services.into(), upstream: Box::new(upstream) };
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+    let (server, own) = (runtime.block_on(Server::bind(settings)), inode());
+    // The agent may have ended meanwhile.
+    let _ = writeln!(io::stdout(), "{}", server.as_ref().map_or_else(ToString::to_string, |_| READY.to_owned()));
+    runtime.spawn(server.map_err(|error| error.to_string())?.run());
+    runtime.block_on(async {
+        while own.is_some() && inode() == own {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    });
+    Ok(())
+}

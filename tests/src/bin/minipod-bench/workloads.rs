@@ -1,0 +1,187 @@
+//! The benchmark `workloads`: a large Deployment beside Kubernetes, and then Services and DNS on real nodes.
+
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, TcpStream, UdpSocket};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use minictl::local::Store;
+use minipod_proto::Kind;
+use minipod_proto::v1::{Document, Node, Object};
+use minipod_tests::cluster::{Cluster, pod};
+use minipod_tests::plane::{Plane, Port};
+use minipod_tests::rest::{JSON, Rest};
+use minipod_tests::{kernel, wait};
+use serde_json::{Value as Json, json};
+
+use super::kubernetes_api::{create_all, node, until_bound};
+use super::{figure, millis, percentile};
+
+const PODS: usize = 500;
+/// Number of Deployments at each control plane. The two take turns.
+const ROUNDS: usize = 5;
+const SERVICES: usize = 1_000;
+const ENDPOINTS_PER_SERVICE: usize = 10;
+const CHANGES: usize = 200;
+const NODE_PORT: u16 = 30_001;
+const NODES: [(&str, &str); 2] = [("a", "1Gi"), ("b", "1Gi")];
+/// The time in which daemons come to rest, and give back the memory of their start.
+const SETTLE: Duration = Duration::from_secs(20);
+
+pub async fn run() -> Result<(), String> {
+    deployments().await?;
+    let mut cluster = Cluster::start(&NODES).await;
+    tokio::time::sleep(SETTLE).await;
+    memory(&mut cluster, "idle")?;
+    services(&cluster).await?;
+    memory(&mut cluster, "loaded")?;
+    cluster.local.stop().map_err(|error| error.to_string())
+}
+
+/// From the creation of a Deployment until all its pods are bound. The nodes are only objects.
+async fn deployments() -> Result<(), String> {
+    let ours = Plane::start_with(Store::Embedded, Port::Secure, Path::new("."), &["--node-grace=1h"])?;
+    let (mut peer, _) = Plane::start_kubernetes(Path::new("."), &[]).await?;
+    peer.start_client("kube-scheduler", &[])?;
+    peer.start_client("kube-controller-manager", &[Plane::WITHOUT_NODE_CONTROLLER])?;
+    let mut sides = [(Rest::to(ours.admin())?, Vec::new()), (Rest::to(peer.admin())?, Vec::new())];
+    for (rest, _) in &sides {
+        rest.until_ready().await;
+        create_all(rest, "/api/v1/nodes", 100, node).await?;
+    }
+    tokio::time::sleep(SETTLE).await;
+    for round in 0..ROUNDS {
+        let (name, labels) = (format!("round-{round}"), json!({"app": "load"}));
+        let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "minipod.local/busybox"}]}});
+        let spec = json!({"replicas": PODS, "selector": {"matchLabels": labels}, "template": template});
+        let deployment =
+            json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "load"}, "spec": spec});
+        let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
+        for (rest, times) in &mut sides {
+            rest.send("POST", "/api/v1/namespaces", JSON, namespace.to_string()).await?;
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            let start = Instant::now();
+            match rest
+                .send("POST", &format!("/apis/apps/v1/namespaces/{name}/deployments"), JSON, deployment.to_string())
+                .await?
+            {
+                (201, _) => until_bound(rest, &format!("/api/v1/namespaces/{name}/pods"), PODS).await?,
+                other => return Err(format!("create the Deployment: {other:?}")),
+            }
+            times.push(millis(start.elapsed()));
+        }
+    }
+    let [ours, peers] = sides.map(|(_, mut times)| percentile(&mut times, 50));
+    figure("deployment_500_ms", ours);
+    figure("peer_deployment_500_ms", peers);
+    figure("deployment_500_ratio", peers / ours);
+    Ok(())
+}
+
+/// The resident memory of the API server and of one agent, and what that agent's DNS server adds.
+fn memory(cluster: &mut Cluster, state: &str) -> Result<(), String> {
+    let lock = cluster.local.names().map_err(|error| error.to_string())?.node_run_dir(0).join("dns.lock");
+    let dns = kernel::processes_with_argument(&lock.to_string_lossy())
+        .first()
+        .and_then(|process| kernel::pss_kb(process.pid));
+    figure(&format!("dns_{state}_pss_mb"), dns.ok_or("no DNS server runs")? as f64 / 1024.0);
+    for (name, daemon) in cluster.local.daemons().filter(|(name, _)| *name == "a" || name.starts_with("apiserver")) {
+        let kb = kernel::rss_kb(daemon.pid()).ok_or("a daemon has ended")?;
+        figure(&format!("{}_{state}_mb", if name == "a" { "agent" } else { "apiserver" }), kb as f64 / 1024.0);
+    }
+    Ok(())
+}
+
+fn service(name: &str, node_port: Option<u16>, addresses: &[String]) -> [Object; 2] {
+    let meta = json!({"namespace": "default", "name": name, "labels": {"kubernetes.io/service-name": name}});
+    let spec = json!({"type": node_port.map(|_| "NodePort"), "ports": [{"port": 80, "nodePort": node_port}]});
+    let endpoints: Json = addresses.iter().map(|address| json!({"addresses": [address]})).collect();
+    let slice = json!({"kind": "EndpointSlice", "metadata": meta, "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": endpoints});
+    [json!({"kind": "Service", "metadata": meta, "spec": spec}), slice]
+        .map(|json| Document::from_json(json).expect("an object").into())
+}
+
+/// From the change of an EndpointSlice until both nodes send a new connection to the new endpoint.
+async fn services(cluster: &Cluster) -> Result<(), String> {
+    let mut backends = Vec::new();
+    for name in ["left", "right"] {
+        let container = format!(
+            "{{name: c, image: minipod.local/busybox, imagePullPolicy: Never, command: [sh, -c, 'echo {name} >/tmp/index.html; httpd -f -h /tmp']}}"
+        );
+        cluster.create(pod(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, namespace: default}}\nspec: {{containers: [{container}]}}"))).await;
+        backends.push((name, cluster.until_phase(name, "Running").await.status().pod_ip.clone()));
+    }
+    let addresses = |number: usize| {
+        (0..ENDPOINTS_PER_SERVICE)
+            .map(|last| format!("198.{}.{}.{last}", 18 + number / 250, number % 250))
+            .collect::<Vec<_>>()
+    };
+    let others = (1..SERVICES).flat_map(|number| service(&format!("other-{number}"), None, &addresses(number)));
+    let all = others.chain(service("probe", Some(NODE_PORT), &[backends[1].1.clone()])).collect();
+    cluster
+        .client()
+        .create_many(all, false)
+        .await
+        .into_iter()
+        .try_for_each(|created| created.map(drop).map_err(|error| error.to_string()))?;
+    let slot = cluster.local.names().map_err(|error| error.to_string())?;
+    let all_say = |wanted: &str| {
+        (0..NODES.len()).all(|index| fetch(slot.node_ip(index)).is_ok_and(|answer| answer.contains(wanted)))
+    };
+    wait::until_true("the first answers", || all_say("right")).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let mut times = Vec::new();
+    for (name, address) in backends.iter().cycle().take(CHANGES) {
+        let (patch, start) = (json!({"endpoints": [{"addresses": [address]}]}).to_string(), Instant::now());
+        cluster
+            .client()
+            .patch_object(Kind::EndpointSlice, "default", "probe", &patch)
+            .await
+            .map_err(|error| error.to_string())?;
+        while !all_say(name) {
+            if start.elapsed() > wait::PATIENCE {
+                return Err("the nodes do not follow a change".to_owned());
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        times.push(millis(start.elapsed()));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    figure("service_change_p50_ms", percentile(&mut times, 50));
+    figure("service_change_p99_ms", percentile(&mut times, 99));
+
+    let first: Node = cluster.client().get("", NODES[0].0).await.map_err(|error| error.to_string())?;
+    let gateway = first.spec().pod_cidr.replace(".0/24", ".1");
+    let mut ask = Command::new("ip");
+    ask.args(["netns", "exec", &slot.netns(0)]).arg(std::env::current_exe().map_err(|error| error.to_string())?);
+    let status = ask.args(["dns", &gateway]).status().map_err(|error| error.to_string())?;
+    status.success().then_some(()).ok_or(format!("the DNS client has ended with {status}"))
+}
+
+fn fetch(node: Ipv4Addr) -> io::Result<String> {
+    let (mut stream, mut answer) =
+        (TcpStream::connect_timeout(&(node, NODE_PORT).into(), Duration::from_secs(1))?, String::new());
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
+    stream.read_to_string(&mut answer).map(|_| answer)
+}
+
+/// Asks for the address of a Service many times, each time from a new port as the C library does.
+pub fn ask_dns(server: Ipv4Addr) -> io::Result<()> {
+    const QUESTION: &[u8] =
+        b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x05probe\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01";
+    let (mut times, mut answer) = (Vec::new(), [0; 512]);
+    for _ in 0..2_000 {
+        let socket = UdpSocket::bind("0.0.0.0:0")?;
+        socket.set_read_timeout(Some(Duration::from_secs(5)))?;
+        let start = Instant::now();
+        socket.send_to(QUESTION, (server, 53))?;
+        if socket.recv(&mut answer)? <= QUESTION.len() {
+            return Err(io::Error::other("an answer has no address"));
+        }
+        times.push(millis(start.elapsed()));
+    }
+    figure("dns_p50_ms", percentile(&mut times, 50));
+    figure("dns_p99_ms", percentile(&mut times, 99));
+    Ok(())
+}

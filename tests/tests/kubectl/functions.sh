@@ -1,0 +1,61 @@
+# Functions for the commands of the stories.
+
+# Repeats a command until it succeeds, and prints only its last output.
+eventually() {
+    local output end=$((SECONDS + 100))
+    until output=$("$@" 2>&1); do
+        ((SECONDS < end)) || { echo "$output"; return 1; }
+        sleep 0.2
+    done
+    echo "$output"
+}
+
+# says TEXT COMMAND...: succeeds if the command's output has the text.
+says() {
+    local output
+    output=$("${@:2}" 2>&1)
+    echo "$output"
+    [[ $output == *"$1"* ]]
+}
+
+# count NUMBER KIND OPTIONS...: succeeds if there are so many objects.
+count() {
+    [ "$(minictl get "${@:2}" -o name 2>/dev/null | wc -l)" = "$1" ]
+}
+
+# workload KIND NAME [FIELDS [POD_FIELDS [SCRIPT]]]: applies a workload. Its pods serve their name and their caller's
+# address on port 8080, or run the script.
+workload() {
+    local group=apps selector="selector: {matchLabels: {app: $2}},"
+    [ "$1" = Job ] && group=batch selector=
+    local serve='trap exit TERM; mkdir /tmp/cgi-bin; hostname >/tmp/index.html;
+        printf "#!/bin/sh\necho; env" >/tmp/cgi-bin/env; chmod +x /tmp/cgi-bin/env; httpd -f -p 8080 -h /tmp & wait'
+    minictl apply -f - <<END
+apiVersion: $group/v1
+kind: $1
+metadata: {name: $2}
+spec: {$selector ${3:+$3,} template: {metadata: {labels: {app: $2}}, spec: {${4:+$4,} containers: [{name: c,
+  image: minipod.local/busybox, imagePullPolicy: Never, command: [sh, -c, '${5:-$serve}'], $([ "$5" ] || echo "$PROBE,")
+  ports: [{name: http, containerPort: 8080}], resources: {requests: {cpu: 10m}}}]}}}
+END
+}
+PROBE='readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}'
+
+# object API_VERSION KIND NAME FIELDS: applies any object.
+object() {
+    printf 'apiVersion: %s\nkind: %s\nmetadata: {name: %s}\n%b\n' "$@" | minictl apply -f -
+}
+
+# inside APP SCRIPT: runs a script in a pod with this label.
+inside() {
+    minictl exec "$(minictl get pods -l "app=$1" -o name | head -n 1)" -- sh -c "$2"
+}
+
+address_of() {
+    minictl get node "$1" -o 'jsonpath={.status.addresses[?(@.type=="InternalIP")].address}'
+}
+
+# fetch URL: asks from outside of the cluster.
+fetch() {
+    timeout 3 busybox wget -Y off -qO- "$1"
+}
