@@ -113,6 +113,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::HorizontalPodAutoscaler => (
             &[
                 ("REFERENCE", Text(".spec.scaleTargetRef.name")),
+                ("TARGETS", With(targets)),
                 ("MINPODS", Count(".spec.minReplicas")),
                 ("MAXPODS", Count(".spec.maxReplicas")),
                 ("REPLICAS", Count(".status.currentReplicas")),
@@ -124,7 +125,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             &[
                 ("TYPE", Text(".spec.type")),
                 ("CLUSTER-IP", Any(".spec.clusterIP")),
-                ("EXTERNAL-IP", Any(".spec['externalIPs', 'externalName']")),
+                ("EXTERNAL-IP", With(external_addresses)),
                 ("PORT(S)", With(ports)),
                 AGE,
             ],
@@ -149,6 +150,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             ],
             &[],
         ),
+        Kind::ResourceQuota => (&[("USED", With(used)), AGE], &[]),
         Kind::IngressClass => (&[("CONTROLLER", Text(".spec.controller")), AGE], &[]),
         Kind::NetworkPolicy => (&[("POD-SELECTOR", Selector(".spec.podSelector")), AGE], &[]),
         Kind::StorageClass => {
@@ -159,6 +161,42 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         }
         _ => (&[AGE], &[]),
     }
+}
+
+fn external_addresses(service: &Json) -> String {
+    let balanced = elements(&service["status"]["loadBalancer"]["ingress"]).flat_map(|it| [&it["ip"], &it["hostname"]]);
+    let all = balanced.chain(elements(&service["spec"]["externalIPs"])).chain([&service["spec"]["externalName"]]);
+    or_none(&all.filter_map(Json::as_str).collect::<Vec<_>>().join(","))
+}
+
+/// The present and the wanted value of each metric of an autoscaler: `cpu: 35%/80%`.
+fn targets(scaler: &Json) -> String {
+    fn source(metric: &Json) -> &Json {
+        metric.get("resource").unwrap_or(&metric["containerResource"])
+    }
+    let amount = |of: &Json| match of.get("averageUtilization") {
+        Some(percent) => format!("{percent}%"),
+        None => of["averageValue"].as_str().unwrap_or("<unknown>").to_owned(),
+    };
+    let one = |wanted: &Json| {
+        let is_same = |it: &&Json| it["name"] == wanted["name"] && it["container"] == wanted["container"];
+        let present = elements(&scaler["status"]["currentMetrics"]).map(source).find(is_same).unwrap_or(&Json::Null);
+        format!(
+            "{}: {}/{}",
+            wanted["name"].as_str().unwrap_or("other"),
+            amount(&present["current"]),
+            amount(&wanted["target"])
+        )
+    };
+    elements(&scaler["spec"]["metrics"]).map(source).map(one).collect::<Vec<_>>().join(", ")
+}
+
+/// The used and the allowed amounts of a quota: `pods: 2/10`.
+fn used(quota: &Json) -> String {
+    let one = |(name, hard): (&String, &Json)| {
+        format!("{name}: {}/{}", quota["status"]["used"][name].as_str().unwrap_or("?"), hard.as_str().unwrap_or("?"))
+    };
+    quota["spec"]["hard"].as_object().into_iter().flatten().map(one).collect::<Vec<_>>().join(", ")
 }
 
 fn shown(kind: Kind, is_wide: bool) -> impl Iterator<Item = &'static Column> {
@@ -218,8 +256,10 @@ fn subjects(binding: &Json, kind: &str) -> String {
 }
 
 fn ports(service: &Json) -> String {
-    let ports =
-        elements(&service["spec"]["ports"]).map(|port| jsonpath::join(&[&port["port"], &port["protocol"]], "/"));
+    let numbers =
+        |port: &Json| port.get("nodePort").map_or(port["port"].to_string(), |node| format!("{}:{node}", port["port"]));
+    let ports = elements(&service["spec"]["ports"])
+        .map(|port| format!("{}/{}", numbers(port), port["protocol"].as_str().unwrap_or("TCP")));
     or_none(&ports.collect::<Vec<_>>().join(","))
 }
 

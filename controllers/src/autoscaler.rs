@@ -173,7 +173,8 @@ fn wish(metric: &Json, pods: &[&Pod], usage: &[ContainerUsage], present: i64) ->
         "averageValue": resources::amount_text(resource, (used / measured as f64) as i64),
         "averageUtilization": target.get("averageUtilization").map(|_| (used * 100.0 / requested) as i32),
     });
-    let status = json!({"type": metric["type"], field: {"name": resource, "container": source["container"], "current": current}});
+    let mut status = json!({"type": metric["type"], field: {"name": resource, "current": current}});
+    source.get("container").into_iter().for_each(|container| status[field]["container"] = container.clone());
     // Pods without figures count against the change: as idle if it goes up, and as on target if it goes down.
     let goes_up = used > aim;
     let assumed: Vec<f64> = missing.into_iter().chain(unready.into_iter().filter(|_| goes_up)).collect();

@@ -118,7 +118,10 @@ impl Triggers {
     fn controllers(&self, kind: Kind, object: &Object, view: &dyn View, tasks: &mut Vec<Task>) {
         let meta = object.meta();
         let task_of = |owner: &OwnerReference| {
-            let kind = Kind::from_name(&owner.kind).filter(|kind| CONTROLLED.contains(kind))?;
+            // A Service and its Endpoints have the same name.
+            let kind =
+                Kind::from_name(&owner.kind).map(|kind| if kind == Kind::Endpoints { Kind::Service } else { kind });
+            let kind = kind.filter(|kind| CONTROLLED.contains(kind))?;
             Some((kind, format!("{}/{}", meta.namespace, owner.name)))
         };
         let controller = controller_of(meta);

@@ -28,6 +28,7 @@ pub(crate) fn plan(key: &str, moment: &Moment) -> Plan {
     let mut plan = Plan::default();
     let stored = moment.view.get(Kind::Endpoints, key).and_then(Owner::of);
     let Some(service) = moment.view.get(Kind::Service, key).and_then(Owner::of) else {
+        stored.iter().for_each(|stored| slices::delete(stored, moment, &mut plan));
         stored.iter().filter(|stored| legacy::is_ours(stored)).for_each(|stored| plan.delete(&stored.object));
         return plan;
     };
@@ -47,13 +48,16 @@ pub(crate) fn plan(key: &str, moment: &Moment) -> Plan {
                 groups.entry(ports(spec, pod).to_string()).or_default().push(endpoint(&service, pod));
             }
             legacy::write(&service, stored.as_ref(), &groups, &mut plan);
-            slices::write(&service, Some(groups), slices::OF_PODS, moment, &mut plan);
-            slices::write(&service, None, slices::OF_ENDPOINTS, moment, &mut plan);
+            slices::write(&service, &service, groups, moment, &mut plan);
+            stored.iter().for_each(|stored| slices::delete(stored, moment, &mut plan));
         }
         None => {
-            let groups = stored.filter(|_| spec["type"] != "ExternalName").as_ref().and_then(legacy::read);
-            slices::write(&service, None, slices::OF_PODS, moment, &mut plan);
-            slices::write(&service, groups, slices::OF_ENDPOINTS, moment, &mut plan);
+            slices::delete(&service, moment, &mut plan);
+            let Some(stored) = stored.filter(|stored| !stored.is_deleted()) else { return plan };
+            match legacy::read(&stored).filter(|_| spec["type"] != "ExternalName") {
+                Some(groups) => slices::write(&service, &stored, groups, moment, &mut plan),
+                None => slices::delete(&stored, moment, &mut plan),
+            }
         }
     }
     plan

@@ -15,9 +15,6 @@ use crate::{
 /// The label of a slice that names its Service.
 pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-/// The values of [`MANAGED_BY`] for the two sources of endpoints. They are those of Kubernetes' controllers.
-pub(super) const OF_PODS: &str = "endpointslice-controller.k8s.io";
-pub(super) const OF_ENDPOINTS: &str = "endpointslicemirroring-controller.k8s.io";
 const ENDPOINTS_PER_SLICE: usize = 100;
 
 /// The labels of a Service's slices and of its Endpoints.
@@ -29,14 +26,31 @@ pub(super) fn labels(service: &Owner) -> BTreeMap<String, String> {
     labels
 }
 
-/// Makes the slices of one source have exactly these endpoints. For `None` it deletes them.
-pub(super) fn write(service: &Owner, groups: Option<Groups>, source: &str, moment: &Moment, plan: &mut Plan) {
-    let mut stored = service.children(moment.view, Kind::EndpointSlice);
-    stored.retain(|slice| slice.meta().labels.get(MANAGED_BY).is_some_and(|its| its == source));
-    let mut stored: Vec<Owner> = stored.into_iter().filter_map(Owner::of).filter(|slice| !slice.is_deleted()).collect();
+/// The value of [`MANAGED_BY`] for the slices of a Service or of an Endpoints object, as in Kubernetes.
+fn manager(owner: &Owner) -> &'static str {
+    if owner.kind == Kind::Service {
+        "endpointslice-controller.k8s.io"
+    } else {
+        "endpointslicemirroring-controller.k8s.io"
+    }
+}
+
+/// The slices that this controller has made for an owner.
+fn stored(owner: &Owner, moment: &Moment) -> Vec<Owner> {
+    let mut stored = owner.children(moment.view, Kind::EndpointSlice);
+    stored.retain(|slice| slice.meta().labels.get(MANAGED_BY).is_some_and(|its| its == manager(owner)));
+    stored.into_iter().filter_map(Owner::of).filter(|slice| !slice.is_deleted()).collect()
+}
+
+pub(super) fn delete(owner: &Owner, moment: &Moment, plan: &mut Plan) {
+    stored(owner, moment).iter().for_each(|slice| plan.delete(&slice.object));
+}
+
+/// Makes the slices of `owner` have exactly these endpoints. The owner is the Service, or its Endpoints object.
+pub(super) fn write(service: &Owner, owner: &Owner, groups: Groups, moment: &Moment, plan: &mut Plan) {
+    let mut stored = stored(owner, moment);
     let mut wanted: Vec<(Option<Owner>, Json, Vec<Json>)> = Vec::new();
-    let keeps_one = groups.is_some() && source == OF_PODS;
-    for (ports, endpoints) in groups.unwrap_or_default() {
+    for (ports, endpoints) in groups {
         let (ports, first): (Json, _) = (serde_json::from_str(&ports).unwrap_or_default(), wanted.len());
         let mut homeless: BTreeMap<String, Json> = endpoints.into_iter().map(|one| (identity(&one), one)).collect();
         for slice in stored.extract_if(.., |slice| is_same(&slice.json["ports"], &ports)) {
@@ -54,11 +68,11 @@ pub(super) fn write(service: &Owner, groups: Option<Groups>, source: &str, momen
     }
     stored.extend(wanted.extract_if(.., |(.., endpoints)| endpoints.is_empty()).filter_map(|(slice, ..)| slice));
     // An empty slice tells readers that the Service has no endpoints, and not that the controller is late.
-    if keeps_one && wanted.is_empty() {
+    if owner.kind == Kind::Service && wanted.is_empty() {
         wanted.push((None, Json::Null, Vec::new()));
     }
     let mut labels = labels(service);
-    labels.extend([(SERVICE_NAME.into(), service.name().into()), (MANAGED_BY.into(), source.into())]);
+    labels.extend([(SERVICE_NAME.into(), service.name().into()), (MANAGED_BY.into(), manager(owner).into())]);
     for (slice, ports, endpoints) in wanted {
         let (content, labels) =
             (json!({"addressType": "IPv4", "ports": ports, "endpoints": endpoints}), labels.clone());
@@ -71,7 +85,7 @@ pub(super) fn write(service: &Owner, groups: Option<Groups>, source: &str, momen
             None => {
                 let generate_name = format!("{}-", service.name());
                 plan.writes
-                    .push(Write::Create(slice_of(ObjectMeta { generate_name, labels, ..service.child() }, content)));
+                    .push(Write::Create(slice_of(ObjectMeta { generate_name, labels, ..owner.child() }, content)));
             }
         }
     }

@@ -125,7 +125,7 @@ impl<'a> Tally<'a> {
             } else if has_succeeded && !is_listed && !pod.is_terminal() {
                 true
             } else if is_failed || is_listed || has_failed {
-                let is_ignored = tally.note_failure(job, pod, index, moment);
+                let is_ignored = tally.note_failure(job, pod, index.filter(|_| !has_failed), moment);
                 // Only this pod knows the failures of its index, until its successor has them in an annotation.
                 let is_needed = index.is_some_and(|index| {
                     let is_decided = stored_completed.contains(&index) || stored_failed.contains(&index);

@@ -92,12 +92,14 @@ impl NodeServices {
         *lock(&self.nameserver)
     }
 
-    /// Whether nodes send connections of a Service to this address.
+    /// Whether this address is an endpoint of a Service. With `counts_ending` it may be one that is about to stop.
     #[must_use]
-    pub fn is_endpoint(&self, ip: &str) -> bool {
+    pub fn is_endpoint(&self, ip: &str, counts_ending: bool) -> bool {
         let known = lock(&self.known).clone().unwrap_or_default();
-        let mut balanced = known.services.values().filter(|service| service.cluster_ip != "None");
-        balanced.any(|service| service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip)).is_ok())
+        known.services.values().filter(|service| service.cluster_ip != "None").any(|service| {
+            let found = service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip));
+            found.is_ok_and(|at| counts_ending || !service.endpoints[at].is_ending)
+        })
     }
 
     /// Makes the node follow each change, and repairs what others have changed. Never returns.

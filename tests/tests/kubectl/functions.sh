@@ -2,7 +2,7 @@
 
 # Repeats a command until it succeeds, and prints only its last output.
 eventually() {
-    local output end=$((SECONDS + 100))
+    local output end=$((SECONDS + ${PATIENCE_S:-100}))
     until output=$("$@" 2>&1); do
         ((SECONDS < end)) || { echo "$output"; return 1; }
         sleep 0.2
@@ -24,7 +24,7 @@ count() {
 }
 
 # workload KIND NAME [FIELDS [POD_FIELDS [SCRIPT]]]: applies a workload. Its pods serve their name and their caller's
-# address on port 8080, or run the script.
+# address on port 8080, or run the script. The variable IMAGE may name another image than busybox.
 workload() {
     local group=apps selector="selector: {matchLabels: {app: $2}},"
     [ "$1" = Job ] && group=batch selector=
@@ -35,7 +35,7 @@ apiVersion: $group/v1
 kind: $1
 metadata: {name: $2}
 spec: {$selector ${3:+$3,} template: {metadata: {labels: {app: $2}}, spec: {${4:+$4,} containers: [{name: c,
-  image: minipod.local/busybox, imagePullPolicy: Never, command: [sh, -c, '${5:-$serve}'], $([ "$5" ] || echo "$PROBE,")
+  image: minipod.local/${IMAGE:-busybox}, imagePullPolicy: Never, command: [sh, -c, '${5:-$serve}'], $([ "$5" ] || echo "$PROBE,")
   ports: [{name: http, containerPort: 8080}], resources: {requests: {cpu: 10m}}}]}}}
 END
 }

@@ -18,6 +18,8 @@ use crate::security::sysctls;
 
 /// The programs of a deleted endpoint get TERM only after this time, in which all nodes stop sending it connections.
 const DRAIN_MS: u64 = 2_000;
+/// The time grows up to this if the cluster is slow to take the endpoint out.
+const LONGEST_DRAIN_MS: u64 = 10_000;
 
 impl Worker {
     /// Reads the newest desired pod, and updates the planner's input `self.spec` from it.
@@ -42,7 +44,7 @@ impl Worker {
             self.observed.resize_error.clear();
         }
         let deletion = deletion_of(&self.pod, desired.is_deleted, now_ms).map(|mut deletion| {
-            if old.deletion.is_none() && self.host.services.is_endpoint(&self.pod.status().pod_ip) {
+            if old.deletion.is_none() && self.host.services.is_endpoint(&self.pod.status().pod_ip, true) {
                 deletion.drain_ms = DRAIN_MS.min(deletion.grace_ms / 2);
             }
             deletion
@@ -68,6 +70,18 @@ impl Worker {
                 self.warn("keep the pod's spec", &error);
             }
         }
+    }
+
+    /// Delays TERM further while this node still has the deleted pod as a ready endpoint, because the others do too.
+    /// Returns the time of the next check.
+    pub(super) fn keep_draining(&mut self, now_ms: u64) -> Option<u64> {
+        let deletion = self.spec.deletion.as_mut().filter(|deletion| deletion.drain_ms > 0)?;
+        let passed_ms = now_ms.saturating_sub(deletion.since_ms);
+        if !self.host.services.is_endpoint(&self.pod.status().pod_ip, false) {
+            return None;
+        }
+        deletion.drain_ms = (passed_ms + DRAIN_MS).min(LONGEST_DRAIN_MS).min(deletion.grace_ms / 2);
+        (passed_ms < deletion.drain_ms).then_some(now_ms + DRAIN_MS / 2)
     }
 
     /// Records the event about the machine's shutdown. Returns the end of the containers' grace period: the pod's own

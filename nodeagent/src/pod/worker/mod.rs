@@ -276,7 +276,9 @@ impl Worker {
     }
 
     fn plan(&mut self, now_ms: u64) -> Plan {
+        let check_ms = self.keep_draining(now_ms);
         let mut planned = plan(&self.spec, &self.observed, now_ms);
+        planned.wake_at_ms = planned.wake_at_ms.into_iter().chain(check_ms).min();
         if planned.begins_round {
             if let Some(cause) = sandbox_restart::cause(&self.spec, &self.observed) {
                 self.pod_event(Severity::Normal, sandbox_restart::RESTARTING, sandbox_restart::message(cause));
