@@ -205,8 +205,8 @@ async fn bad_input_is_refused_by_name_and_stores_nothing() {
     assert!(status.message().starts_with("items[0].node: "), "{status}");
     let after = objects.list(list("Pod")).await.expect("the server is alive").into_inner();
     // Ignore the writes that the server makes by itself at its start: the records of its cryptographic keys, the
-    // default roles, and the default objects of each namespace.
-    let own = ["/ca", "/encryption", "/tokenkey", "/kube-root-ca.crt"];
+    // default roles, the records for the controllers, and the default objects of each namespace.
+    let own = ["/ca", "/encryption", "/tokenkey", "/old-dependents", "/addresses/10.43.0.1", "/kube-root-ca.crt"];
     let is_own = |key: &str| key.starts_with("/minipod/documents/") || own.iter().any(|end| key.ends_with(end));
     let later = cluster.history().await.into_iter().filter(|(revision, _)| *revision > before);
     let keys = later.flat_map(|(_, events)| events).map(|event| String::from_utf8_lossy(&event.key).into_owned());
@@ -683,4 +683,71 @@ async fn a_namespace_refuses_pods_that_its_standard_forbids() {
     assert_eq!(refused.code(), Grpc::PermissionDenied);
     assert!(refused.message().starts_with("pods \"a\" is forbidden: violates PodSecurity \"baseline"), "{refused}");
     objects.create(create(in_namespace("b", false))).await.expect("this pod keeps to the standard");
+}
+
+/// Version 0.1.0 stored `ownerReferences` without effect, and had no list of the objects with owners.
+#[tokio::test]
+async fn an_upgrade_ends_no_pod_whose_owner_is_missing() {
+    let exported = |name: &str| {
+        let mut pod = pod(name, "1", "1Gi");
+        let [api_version, kind, name, uid] = ["apps/v1", "ReplicaSet", "elsewhere", "u"].map(str::to_owned);
+        let owner = minipod_proto::v1::OwnerReference {
+            api_version,
+            kind,
+            name,
+            uid,
+            controller: Some(true),
+            ..Default::default()
+        };
+        pod.metadata.get_or_insert_default().owner_references.push(owner);
+        pod
+    };
+    let Cluster { etcd, server } = Cluster::with(|config| config.has_controllers = false).await;
+    create_pod(&server, exported("old")).await;
+    server.stop().await;
+    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
+    storage.put(vec![Write::Delete(minipod_apiserver::keys::old_dependents())]).await.expect("deleted");
+    // The first start makes the list, and the second one reads it.
+    for name in ["new", "newer"] {
+        let server = Server::start(config(&etcd)).await;
+        create_pod(&server, exported(name)).await;
+        until_gone(&server, "Pod", "default", name).await;
+        server.objects().await.get(get("Pod", "default", "old")).await.expect("the old pod stays");
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn two_servers_give_each_address_to_one_service() {
+    use minipod_apiserver::registry::addresses::ServiceRange;
+    // 13 addresses remain beside that of the API.
+    let small = |config: &mut minipod_apiserver::serve::Config| {
+        config.service_range = ServiceRange { bits: 28, ..Default::default() }
+    };
+    let cluster = Cluster::with(small).await;
+    let mut second = config(&cluster.etcd);
+    small(&mut second);
+    let second = Server::start(second).await;
+    let clients = [cluster.server.objects().await, second.objects().await];
+    let address_for = async |number: usize| {
+        let meta = serde_json::json!({"namespace": "default", "name": format!("s{number}")});
+        let json = serde_json::json!({"kind": "Service", "metadata": meta, "spec": {"ports": [{"port": 80}]}});
+        let service = minipod_proto::v1::Document::from_json(json).expect("an object");
+        let created = clients[number % 2].clone().create(create(service)).await?;
+        Ok::<_, Status>(created.into_inner().to_json()["spec"]["clusterIP"].to_string())
+    };
+    let results = futures_util::future::join_all((0..16).map(address_for)).await;
+    let given: std::collections::BTreeSet<&String> = results.iter().flatten().collect();
+    assert_eq!((given.len(), results.iter().flatten().count()), (13, 13), "{results:?}");
+    assert!(
+        results
+            .iter()
+            .filter_map(|it| it.as_ref().err())
+            .all(|it| it.message().contains("--service-cidr has nothing free"))
+    );
+
+    let (holder, address) =
+        results.iter().enumerate().find_map(|(number, it)| Some((number, it.as_ref().ok()?))).expect("one");
+    clients[0].clone().delete(delete("Service", "default", &format!("s{holder}"))).await.expect("deleted");
+    assert_eq!(&address_for(99).await.expect("the address is free again"), address);
 }

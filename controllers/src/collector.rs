@@ -74,7 +74,10 @@ pub(crate) fn plan(kind: Kind, key: &str, moment: &Moment) -> Plan {
     };
     // No Job will count this pod any more.
     let job = || controller_of(meta).filter(|job| job.kind == Kind::Job.name());
-    if has_finalizer(&object, TRACKING) && job().is_none_or(|job| state(view, job, &meta.namespace) == State::Gone) {
+    if has_finalizer(&object, TRACKING)
+        && view.obeys_owners(&meta.uid)
+        && job().is_none_or(|job| state(view, job, &meta.namespace) == State::Gone)
+    {
         plan.change(&object, Change::RemoveFinalizer(TRACKING));
     } else if waits(&object, ORPHAN) {
         dependents().iter().for_each(|dependent| plan.change(dependent, Change::RemoveOwner(meta.uid.clone())));

@@ -91,6 +91,12 @@ impl Owner {
                 plan.writes.push(Write::Change(Target::unchanged(&orphan), adoption));
             }
         }
+        // The garbage collector may have freed these orphans just now, because this owner is being deleted.
+        let is_unchanged = || view.get(self.kind, &self.object.key()).is_some_and(|now| now.meta() == self.meta());
+        if plan.writes.len() > planned && !is_unchanged() {
+            plan.writes.truncate(planned);
+            return None;
+        }
         (plan.writes.len() == planned).then_some(matching)
     }
 

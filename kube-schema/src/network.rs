@@ -24,6 +24,17 @@ pub(crate) fn service(trail: &mut Trail, spec: &Json) {
         &spec["clusterIP"],
         "an address for this type",
     );
+    // Ignoring this field would open a port to everybody.
+    let sources = &spec["loadBalancerSourceRanges"];
+    let is_open = elements(sources).is_empty()
+        || elements(sources).contains(&"0.0.0.0/0".into())
+        || !spec["loadBalancerClass"].is_null();
+    trail.expect(
+        is_open,
+        "loadBalancerSourceRanges",
+        sources,
+        "none, because minipod does not limit the clients of a LoadBalancer",
+    );
     for (index, address) in elements(&spec["externalIPs"]).iter().enumerate() {
         let is_usable = text(address).parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback() && !ip.is_unspecified());
         trail.expect(is_usable, &format!("externalIPs[{index}]"), address, "an IP address that other machines can use");

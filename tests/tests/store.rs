@@ -200,8 +200,11 @@ fn members_are_told_apart_removed_and_added() {
     for is_added in [false, true] {
         let message = a.stdout_of(&member("remove", "c"));
         assert!(message.starts_with("member c removed\n"), "{message}");
-        let list = b.stdout_of(&["store", "member", "list"]);
-        assert_eq!(list.lines().count(), 3, "{list}");
+        // The other member applies the change a moment later.
+        minipod_tests::wait::blocking("a list without c", || {
+            let list = b.stdout_of(&["store", "member", "list"]);
+            if list.lines().count() == 3 { Ok(()) } else { Err(list) }
+        });
         if is_added {
             let message = b.stdout_of(&member("add", "c"));
             assert!(message.starts_with("member c added\n") && message.lines().count() == 5, "{message}");

@@ -34,7 +34,7 @@ fn manifests(dir: &Path) -> String {
     [
         workload("Deployment", "web", "replicas: 6, minReadySeconds: 1", spread, "hostname >/tmp/index.html; httpd -f -p 80 -h /tmp & wait"),
         workload("StatefulSet", "db", "replicas: 1", "nodeName: c", "echo start >>/v/db; sleep 1000 & wait"),
-        workload("StatefulSet", "client", "replicas: 1", "nodeName: a", "while true; do wget -T 1 -qO- web >>/v/answers || echo FAILED >>/v/answers; sleep 0.1; done"),
+        workload("StatefulSet", "client", "replicas: 1", "nodeName: a", "while true; do timeout 5 wget -qO- web >>/v/answers 2>&1 || echo FAILED >>/v/answers; sleep 0.1; done"),
         workload("Job", "parts", &indexed, "restartPolicy: Never", "echo $JOB_COMPLETION_INDEX >>/v/parts; sleep 1"),
         "apiVersion: v1\nkind: Service\nmetadata: {name: web, namespace: default}\nspec: {selector: {app: web}, ports: [{port: 80}]}".to_owned(),
     ]
@@ -70,11 +70,20 @@ async fn until_updated(cluster: &Cluster, version: &str) -> Vec<Pod> {
 }
 
 /// Checks that the client's next 30 requests all get an answer.
-async fn assert_served(answers: &Path) {
-    std::fs::write(answers, "").expect("emptied");
+async fn assert_served(answers: &Path, when: &str) {
     let read = || std::fs::read_to_string(answers).expect("the answers");
-    wait::until_true("30 answers", || read().lines().count() >= 30).await;
-    assert!(read().lines().all(|line| line.starts_with("web-")), "{}", read());
+    // The request that is under way began earlier. It writes at most two lines.
+    let earlier = read().lines().count() + 2;
+    wait::until_true("30 answers", || read().lines().count() > earlier + 30).await;
+    let failed: Vec<_> = read()
+        .lines()
+        .skip(earlier)
+        .take(30)
+        .enumerate()
+        .filter(|(_, line)| !line.starts_with("web-"))
+        .map(|(at, line)| format!("{at}: {line}"))
+        .collect();
+    assert!(failed.is_empty(), "{when}: {failed:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,12 +128,14 @@ async fn workloads_outlast_their_api_servers_and_a_node() {
     let new = until_updated(&cluster, "last").await;
     assert!(new.iter().all(|pod| pod.node_name() != Some("c")), "{new:#?}");
     assert_eq!((pods(&cluster, "db").await[0].uid(), lines("db").len()), (db.uid(), 1));
-    assert_served(&dir.path().join("answers")).await;
+    assert_served(&dir.path().join("answers"), "after the loss of a node").await;
 
     // The agent starts a DNS server again that has died.
     let lock = cluster.local.names().expect("it is up").node_run_dir(0).join("dns.lock");
     let servers = || {
-        kernel::processes_with_argument(&lock.to_string_lossy()).iter().map(|process| process.pid).collect::<Vec<_>>()
+        let all = kernel::processes_with_argument(&lock.to_string_lossy()).into_iter();
+        // The machines of other tests have the same paths.
+        all.filter(|process| process.inner_pid == process.pid).map(|process| process.pid).collect::<Vec<_>>()
     };
     let [killed] = servers()[..] else { panic!("DNS servers: {:?}", servers()) };
     kernel::kill(killed);
@@ -133,6 +144,6 @@ async fn workloads_outlast_their_api_servers_and_a_node() {
 
     // The name and the address of the Service need neither an agent nor an API server.
     cluster.local.daemons().for_each(|(_, daemon)| daemon.kill());
-    assert_served(&dir.path().join("answers")).await;
+    assert_served(&dir.path().join("answers"), "without daemons").await;
     cluster.local.stop().expect("taken down");
 }

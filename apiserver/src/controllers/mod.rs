@@ -24,7 +24,7 @@ use minipod_daemon::shutdown::Shutdown;
 use minipod_identity::{User, user::MASTERS};
 use minipod_proto::{
     Kind,
-    v1::{UsageRequest, usage_server::Usage},
+    v1::{Time, UsageRequest, usage_server::Usage},
 };
 use queue::{Outcome, Queue};
 use tokio::task::JoinSet;
@@ -48,6 +48,7 @@ pub struct Controllers {
     usage: UsageApi,
     user: Arc<User>,
     leader: Leader,
+    started: Time,
     /// By the key of the autoscaler.
     histories: Mutex<HashMap<String, autoscaler::History>>,
 }
@@ -57,7 +58,14 @@ impl Controllers {
     pub fn new(writes: Arc<Writes>, usage: UsageApi, server: &Identity, node_grace: Duration) -> Arc<Controllers> {
         let leader = Leader::new(Arc::clone(&writes.registry), server, node_grace);
         let user = Arc::new(User::new(USER, [MASTERS.to_owned()]));
-        Arc::new(Controllers { writes, usage, user, leader, histories: Mutex::default() })
+        Arc::new(Controllers {
+            started: writes.registry.now(),
+            writes,
+            usage,
+            user,
+            leader,
+            histories: Mutex::default(),
+        })
     }
 
     fn cache(&self) -> &Cache {
@@ -67,7 +75,7 @@ impl Controllers {
     /// Prepares the cluster. If `is_on`, it then runs the controllers until the shutdown.
     pub async fn run(self: Arc<Self>, is_on: bool, shutdown: Shutdown) {
         let work = async {
-            setup::run(&self.writes.registry).await;
+            setup::run(&self.writes.registry, self.started).await;
             if is_on {
                 self.work().await;
             }
@@ -137,7 +145,7 @@ impl Controllers {
                 &Moment { view: self.cache(), now: registry.now(), refusal: refusal.as_deref() },
             ),
         };
-        let wait_ms = |at: minipod_proto::v1::Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
+        let wait_ms = |at: Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
         let again_at = plan.again_at.map(|at| Instant::now() + Duration::from_millis(wait_ms(at).min(3_600_000) + 1));
         if plan.writes.is_empty() && plan.events.is_empty() && plan.warning.is_none() {
             return Outcome::Done { again_at };

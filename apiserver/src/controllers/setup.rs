@@ -5,7 +5,7 @@ use std::time::Duration;
 use minipod_daemon::backoff::Backoff;
 use minipod_proto::{
     Kind, claims,
-    v1::{Document, Object},
+    v1::{Document, Object, ObjectMeta, Time},
 };
 use serde_json::json;
 
@@ -17,10 +17,10 @@ use crate::{
     storage::{Guard, Write},
 };
 
-/// Tries until it has succeeded.
-pub(super) async fn run(registry: &Registry) {
+/// Tries until it has succeeded. `started` is a time before this server took its first request.
+pub(super) async fn run(registry: &Registry, started: Time) {
     let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
-    while let Err(error) = note_old_dependents(registry).await {
+    while let Err(error) = note_old_dependents(registry, started).await {
         tracing::debug!(%error, "the controllers wait for the store");
         tokio::time::sleep(pauses.next_wait()).await;
     }
@@ -41,7 +41,7 @@ pub(super) async fn run(registry: &Registry) {
 
 /// Version 0.1.0 stored `ownerReferences` without effect, for example those of a pod that was exported from Kubernetes.
 /// An upgrade must not end such a pod. So the first server with a garbage collector lists all objects that have owners.
-async fn note_old_dependents(registry: &Registry) -> Result<(), ApiError> {
+async fn note_old_dependents(registry: &Registry, started: Time) -> Result<(), ApiError> {
     loop {
         registry.catch_up().await?;
         if let (Some(list), _) = registry.storage.get(keys::old_dependents()).await? {
@@ -49,8 +49,9 @@ async fn note_old_dependents(registry: &Registry) -> Result<(), ApiError> {
             return Ok(());
         }
         let all = registry.cache.in_namespace("").into_iter().flat_map(|(_, entries)| entries);
-        // An object that the cache has seen arrive is newer than this server.
-        let old = all.filter(|entry| entry.committed_us == 0 && !entry.object.meta().owner_references.is_empty());
+        let own_time = started.unix_ms()..=registry.now().unix_ms();
+        let is_new = |meta: &ObjectMeta| meta.creation_timestamp.is_some_and(|time| own_time.contains(&time.unix_ms()));
+        let old = all.filter(|entry| !is_new(entry.object.meta()) && !entry.object.meta().owner_references.is_empty());
         let list = old.flat_map(|entry| uid_digest(&entry.object.meta().uid)).collect();
         let (guard, write) = (Guard::new(keys::old_dependents(), 0), Write::Put(keys::old_dependents(), list));
         registry.storage.txn(vec![guard], vec![write]).await?;

@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use minipod_controllers::View as _;
 use minipod_proto::{
     Kind, Resource,
     node_loss::{self, MOVE_AFTER_GRACE},
@@ -100,7 +101,7 @@ impl<'a> Remover<'a> {
             Some(job) if kind == Kind::Job => job.object.to_json()["spec"]["podReplacementPolicy"] != "Failed",
             Some(_) => true,
             // The pod goes with its deleted owner.
-            None => pod.is_terminating(),
+            None => pod.is_terminating() && self.registry.cache.obeys_owners(pod.uid()),
         }
     }
 

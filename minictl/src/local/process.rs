@@ -168,12 +168,15 @@ pub(crate) fn start_ticks(pid: u32) -> Option<u64> {
     fields.get(19)?.parse().ok()
 }
 
-/// All PIDs with their command lines. Blanks separate the arguments.
+/// All PIDs with their command lines. Blanks separate the arguments. The processes of containers are left out, because
+/// a cluster in a container has the same paths as one of this machine.
 pub(super) fn all() -> Vec<(u32, String)> {
+    let own_namespace = fs::read_link("/proc/self/ns/pid").ok();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let process = |entry: fs::DirEntry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
-        let arguments = fs::read(entry.path().join("cmdline")).ok()?;
+        let is_here = fs::read_link(entry.path().join("ns/pid")).ok() == own_namespace;
+        let arguments = fs::read(entry.path().join("cmdline")).ok().filter(|_| is_here)?;
         Some((pid, String::from_utf8_lossy(&arguments).replace('\0', " ")))
     };
     entries.filter_map(process).collect()

@@ -17,7 +17,9 @@ const IPV6: &str = "/proc/net/if_inet6";
 /// The directories of `nft` and `iptables`. The `PATH` that a minimal init process sets may lack them.
 const PROGRAM_DIRS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 
-/// The port of the node's DNS server. Pods ask port 53 of the bridge's address, which a program of the machine may have.
+/// The nameserver in the pods' resolv.conf. No interface has this link-local address: a rule leads it to [`DNS_PORT`].
+pub const NAMESERVER: Ipv4Addr = Ipv4Addr::new(169, 254, 76, 53);
+/// The port of the node's DNS server, at the bridge's address. A program of the machine may have port 53 there.
 pub const DNS_PORT: u16 = 7653;
 /// The ends of the names of the tables for Services and NetworkPolicies.
 pub(super) const SERVICES: &str = "_services";
@@ -244,7 +246,7 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
         )
     };
     let gateway = pods.gateway();
-    let to_dns = format!("ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport");
+    let to_port = "meta l4proto { tcp, udp } th dport";
     let port = config.tunnel_port;
     let guard = |who: &str| {
         format!(
@@ -281,15 +283,15 @@ table ip {table} {{
     }}
     chain dns_prerouting {{
         type nat hook prerouting priority -101; policy accept;
-        {to_dns} 53 dnat to {gateway}:{DNS_PORT}
+        ip daddr {NAMESERVER} {to_port} 53 dnat to {gateway}:{DNS_PORT}
     }}
     chain dns_output {{
         type nat hook output priority -101; policy accept;
-        {to_dns} 53 dnat to {gateway}:{DNS_PORT}
+        ip daddr {NAMESERVER} {to_port} 53 dnat to {gateway}:{DNS_PORT}
     }}
     chain dns_input {{
         type filter hook input priority filter; policy accept;
-        {to_dns} {DNS_PORT} iifname != {{ "{bridge}", "lo" }} drop
+        ip daddr {gateway} {to_port} {DNS_PORT} iifname != {{ "{bridge}", "lo" }} drop
     }}
 {api}{forwarding}{tunnel}    chain postrouting {{
         type nat hook postrouting priority srcnat; policy accept;

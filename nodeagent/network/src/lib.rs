@@ -43,7 +43,7 @@ mod services;
 pub use changes::Changes;
 pub use cidr::{Cidr, mac_of};
 pub use error::NetError;
-pub use firewall::{ApiForward, DNS_PORT};
+pub use firewall::{ApiForward, DNS_PORT, NAMESERVER};
 pub use inspect::Attachment;
 pub use netns::Netns;
 pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, remove_from_machine};

@@ -672,7 +672,7 @@ fn ports_of_the_node_lead_to_pods() {
         assert_eq!(localnet().trim(), "0");
         assert!(connect(gateway, 80).is_err(), "gone with the pod");
         let rules = Command::new("nft").args(["list", "ruleset"]).output().expect("run nft");
-        assert!(!String::from_utf8_lossy(&rules.stdout).contains("dnat"));
+        assert!(!String::from_utf8_lossy(&rules.stdout).contains("chain ports"));
         network.shutdown().expect("shutdown");
     });
 }

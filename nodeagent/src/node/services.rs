@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use tokio::sync::Notify;
 use super::dns::DnsProcess;
 use super::lock;
 use super::network::NodeNetwork;
-use crate::net::{Network, ServiceRules};
+use crate::net::{NAMESERVER, Network, ServiceRules};
 use crate::report::chain;
 
 /// How often the agent checks that the DNS server runs, and on which ports programs of the machine listen.
@@ -50,8 +51,8 @@ pub struct NodeServices {
     /// `None`: no API server has sent Services, as none of version 0.1.0 does.
     known: Mutex<Option<Arc<Known>>>,
     followers: Mutex<Followers>,
-    /// The address at which the DNS server answers.
-    nameserver: Mutex<Option<Ipv4Addr>>,
+    /// Whether this agent has seen the DNS server run.
+    has_dns: AtomicBool,
     changed: Notify,
 }
 
@@ -67,7 +68,7 @@ impl NodeServices {
             file,
             known: Mutex::default(),
             followers,
-            nameserver: Mutex::default(),
+            has_dns: AtomicBool::new(false),
             changed: Notify::new(),
         };
         copy.filter(|copy| copy.is_complete).into_iter().for_each(|copy| services.take(copy));
@@ -89,7 +90,7 @@ impl NodeServices {
     /// The nameserver for new pods; `None` if the node has none.
     #[must_use]
     pub fn nameserver(&self) -> Option<Ipv4Addr> {
-        *lock(&self.nameserver)
+        self.has_dns.load(Ordering::Relaxed).then_some(NAMESERVER)
     }
 
     /// Whether this address is an endpoint of a Service. With `counts_ending` it may be one that is about to stop.
@@ -137,14 +138,16 @@ impl NodeServices {
         let (services, policies) = (known.services.values().map(|it| &**it), known.policies.values().map(|it| &**it));
         // Without packet rules, pods cannot reach the DNS server either.
         followers.rules.apply(network, services, policies).map_err(io::Error::other)?;
+        let mut saved = Ok(());
         if !followers.saved.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, &known)) {
-            save(&known, &self.file)?;
-            followers.saved = Some(known);
+            saved = save(&known, &self.file).map(|()| followers.saved = Some(known));
         }
-        let address = network.ranges().0.gateway();
-        followers.dns.ensure(address)?;
-        *lock(&self.nameserver) = Some(address);
-        Ok(())
+        // On a full disk, the names of an older copy are better than none.
+        if self.file.exists() {
+            followers.dns.ensure(network.ranges().0.gateway())?;
+            self.has_dns.store(true, Ordering::Relaxed);
+        }
+        saved
     }
 }
 
