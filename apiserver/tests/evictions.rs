@@ -6,12 +6,13 @@ mod support;
 use minipod_proto::{
     Resource,
     v1::{
-        EvictRequest, LabelSelector, Object, Pod, PodDisruptionBudget, PodDisruptionBudgetSpec, PreemptRequest,
-        ReportUnschedulableRequest, UpdateRequest, object,
+        DeleteRequest, Document, EvictRequest, LabelSelector, Object, OwnerReference, Pod, PodDisruptionBudget,
+        PodDisruptionBudgetSpec, PreemptRequest, ReportUnschedulableRequest, UpdateRequest, object,
         preempt_request::{Nominee, Victim},
         report_unschedulable_request,
     },
 };
+use serde_json::json;
 use support::*;
 use tonic::Code;
 
@@ -127,6 +128,44 @@ async fn evictions_at_once_never_overdraw_a_budget() {
     // A pod that is already ending may be evicted again. This must not count against the budget again.
     server.objects().await.evict(evict(&ending)).await.expect("it goes anyway");
     second.stop().await;
+}
+
+/// No controller runs here, so an evicted pod stays missing.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_budget_counts_the_replicas_of_a_deployment() {
+    let cluster = Cluster::with(|config| config.has_controllers = false).await;
+    let (server, mut objects) = (&cluster.server, cluster.server.objects().await);
+    register(server, node("n", "4", "4Gi", "100")).await;
+    let mut workload = async |kind: &str, name: &str, replicas: i32, owners: &[OwnerReference]| {
+        let (labels, containers) = (json!({"app": "web"}), json!([{"name": "c", "image": "minipod.local/busybox"}]));
+        let template = json!({"metadata": {"labels": labels}, "spec": {"containers": containers}});
+        let spec = json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": template});
+        let json = json!({"kind": kind, "metadata": {"namespace": "default", "name": name}, "spec": spec});
+        let mut document = Document::from_json(json).expect("an object");
+        document.meta_mut().owner_references = owners.to_vec();
+        let uid = objects.create(create(document)).await.expect("created").into_inner().meta().uid.clone();
+        let (api_version, controller) = ("apps/v1".to_owned(), Some(true));
+        [OwnerReference { api_version, kind: kind.into(), name: name.into(), uid, controller, ..Default::default() }]
+    };
+    let deployment = workload("Deployment", "web", 3, &[]).await;
+    let old = workload("ReplicaSet", "old", 2, &deployment).await;
+    let new = workload("ReplicaSet", "new", 2, &deployment).await;
+    for (name, owners) in [("a", &old), ("b", &old), ("c", &new)] {
+        let mut pod = running(server, name).await;
+        pod.meta_mut().owner_references = owners.to_vec();
+        objects.update(UpdateRequest { object: Some(pod.into()), dry_run: false }).await.expect("adopted");
+    }
+    let mut one_at_a_time = budget("web", 0);
+    (one_at_a_time.spec_mut().min_available, one_at_a_time.spec_mut().max_unavailable) = (None, Some(1.into()));
+    objects.create(create(one_at_a_time)).await.expect("created");
+    assert_eq!(allowed(server, "web", 1).await.status.expect("a status").expected_pods, 3);
+
+    objects.evict(evict("a")).await.expect("one may go");
+    let at_once = DeleteRequest { grace_period_seconds: Some(0), ..delete("Pod", "default", "a") };
+    objects.delete(at_once).await.expect("deleted");
+    until_gone(server, "Pod", "default", "a").await;
+    let refused = objects.evict(evict("b")).await.expect_err("the first one is not replaced yet");
+    assert!(refused.message().contains("needs 2 healthy pods and has 2 currently"), "{}", refused.message());
 }
 
 #[tokio::test(flavor = "multi_thread")]

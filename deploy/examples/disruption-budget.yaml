@@ -6,8 +6,8 @@
 #   minictl evict web-2            # refused: the budget needs 2 healthy pods and has 2 currently
 #   minictl drain node-a           # evicts what it may, and waits for the rest
 #
-# There are no workload controllers: nobody makes an evicted pod anew. `minAvailable` as a number holds all the same; a percentage, and
-# `maxUnavailable`, are counted from the pods that there are.
+# These pods have no controller, so nothing replaces an evicted one. For such pods, give `minAvailable` as a number. A percentage and
+# `maxUnavailable` would count from the pods that are left.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

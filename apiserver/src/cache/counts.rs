@@ -4,9 +4,13 @@
 use std::collections::{BTreeMap, HashMap};
 
 use minipod_proto::{
-    disruption::{Counted, Scope},
-    v1::{Pod, PodDisruptionBudget},
+    Kind, Resource,
+    disruption::{Amount, Counted, Scope},
+    v1::{Object, ObjectMeta, OwnerReference, Pod, PodDisruptionBudget},
 };
+
+/// The kinds of controllers whose `spec.replicas` says how many pods there should be.
+const SCALED: [Kind; 4] = [Kind::ReplicaSet, Kind::Deployment, Kind::StatefulSet, Kind::ReplicationController];
 
 /// The counts of all budgets, by namespace and key.
 #[derive(Debug, Default)]
@@ -18,29 +22,98 @@ pub struct Counts {
 struct Count {
     scope: Scope,
     pods: Counted,
+    /// How many of the expected pods each controller has. `None` for a `minAvailable` that is a number, which does not
+    /// depend on the replicas.
+    controllers: Option<BTreeMap<Controller, i32>>,
+}
+
+/// A controller of a kind in [`SCALED`].
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Controller {
+    kind: Kind,
+    key: String,
+    uid: String,
+}
+
+impl Controller {
+    fn of(meta: &ObjectMeta) -> Option<Controller> {
+        let OwnerReference { kind, name, uid, .. } =
+            meta.owner_references.iter().find(|owner| owner.controller == Some(true))?;
+        let kind = SCALED.into_iter().find(|scaled| scaled.name() == kind)?;
+        Some(Controller { kind, key: format!("{}/{name}", meta.namespace), uid: uid.clone() })
+    }
+
+    fn find<'a>(&self, get: &impl Fn(Kind, &str) -> Option<&'a Object>) -> Option<&'a Object> {
+        get(self.kind, &self.key).filter(|object| object.meta().uid == self.uid)
+    }
+}
+
+impl Count {
+    /// Adds a selected pod with the `sign` 1, and subtracts it with -1.
+    fn change(&mut self, pod: &Pod, sign: i32) {
+        let one = Counted::one(pod);
+        self.pods = if sign > 0 { self.pods.plus(&one) } else { self.pods.minus(&one) };
+        if let Some(controllers) = &mut self.controllers
+            && let Some(controller) = Controller::of(pod.meta())
+        {
+            match controllers.remove(&controller).unwrap_or(0) + sign * one.expected {
+                0 => {}
+                pods => drop(controllers.insert(controller, pods)),
+            }
+        }
+    }
+
+    /// The counts, with the replicas of each controller in place of the pods that it has at present. Otherwise a budget
+    /// would allow another eviction between the end of one pod and the creation of the next.
+    fn with_replicas<'a>(&self, get: impl Fn(Kind, &str) -> Option<&'a Object>) -> Counted {
+        let (mut counted, mut workloads) = (self.pods, HashMap::new());
+        for (controller, pods) in self.controllers.iter().flatten() {
+            let Some(direct) = controller.find(&get) else { continue };
+            // During an update, several ReplicaSets share the replicas of their Deployment.
+            let workload = Controller::of(direct.meta()).and_then(|above| above.find(&get)).unwrap_or(direct);
+            workloads.insert(&workload.meta().uid, workload);
+            counted.expected -= pods;
+        }
+        let replicas = |workload: &Object| {
+            let fields = workload.as_document()?.fields().ok()?;
+            i32::try_from(fields.get("spec")?["replicas"].as_i64()?).ok()
+        };
+        counted.expected = workloads.into_values().filter_map(replicas).fold(counted.expected, i32::saturating_add);
+        counted
+    }
 }
 
 impl Counts {
     /// The counts of a budget's pods; `None` if there is no such budget or its selector is invalid, which validation
-    /// refuses.
-    pub fn of(&self, namespace: &str, key: &str) -> Option<Counted> {
-        Some(self.budgets.get(namespace)?.get(key)?.pods)
+    /// refuses. `get` finds an object by its kind and key.
+    pub fn of<'a>(
+        &self,
+        namespace: &str,
+        key: &str,
+        get: impl Fn(Kind, &str) -> Option<&'a Object>,
+    ) -> Option<Counted> {
+        Some(self.budgets.get(namespace)?.get(key)?.with_replicas(get))
     }
 
     /// Updates the counts after a pod was created, changed or deleted.
     pub fn pod(&mut self, namespace: &str, before: Option<&Pod>, after: Option<&Pod>) {
         for count in self.budgets.get_mut(namespace).into_iter().flat_map(BTreeMap::values_mut) {
-            let one = |pod: Option<&Pod>| pod.filter(|pod| count.scope.has(pod)).map(Counted::one).unwrap_or_default();
-            count.pods = count.pods.minus(&one(before)).plus(&one(after));
+            for (pod, sign) in [(before, -1), (after, 1)] {
+                if let Some(pod) = pod.filter(|pod| count.scope.has(pod)) {
+                    count.change(pod, sign);
+                }
+            }
         }
     }
 
     /// Counts the pods of a new or changed budget. `pods` are all pods of its namespace.
     pub fn budget<'a>(&mut self, key: &str, budget: &PodDisruptionBudget, pods: impl Iterator<Item = &'a Pod>) {
-        let Ok(scope) = Scope::of(budget) else { return self.forget(minipod_proto::Resource::namespace(budget), key) };
-        let pods = Counted::of(pods.filter(|pod| scope.has(pod)));
-        let namespace = scope.namespace().to_owned();
-        self.budgets.entry(namespace).or_default().insert(key.to_owned(), Count { scope, pods });
+        let Ok(scope) = Scope::of(budget) else { return self.forget(budget.namespace(), key) };
+        let is_fixed = matches!(budget.spec().min_available.as_ref().map(Amount::read), Some(Ok(Amount::Count(_))));
+        let mut count =
+            Count { scope: scope.clone(), pods: Counted::default(), controllers: (!is_fixed).then(BTreeMap::new) };
+        pods.filter(|pod| scope.has(pod)).for_each(|pod| count.change(pod, 1));
+        self.budgets.entry(budget.namespace().to_owned()).or_default().insert(key.to_owned(), count);
     }
 
     /// Removes a deleted budget.

@@ -281,7 +281,7 @@ impl Cache {
 
     /// The counts of a disruption budget's pods; `None` if the cache has no such budget.
     pub fn counted(&self, budget: &Entry) -> Option<Counted> {
-        self.read().counts.of(budget.namespace(), &budget.key)
+        self.read().counted(budget.namespace(), &budget.key)
     }
 
     /// The disruption budgets of a namespace, each with the counts of its pods, and one complete pod. All are of
@@ -290,7 +290,7 @@ impl Cache {
         let (state, prefix) = (self.read(), format!("{namespace}/"));
         let budgets = state.kind(Kind::PodDisruptionBudget).objects.range(prefix.clone()..);
         let budgets = budgets.take_while(|(key, _)| key.starts_with(&prefix));
-        let counted = budgets.filter_map(|(key, entry)| Some((Arc::clone(entry), state.counts.of(namespace, key)?)));
+        let counted = budgets.filter_map(|(key, entry)| Some((Arc::clone(entry), state.counted(namespace, key)?)));
         (counted.collect(), state.kind(Kind::Pod).objects.get(pod).cloned().map(Entry::complete))
     }
 

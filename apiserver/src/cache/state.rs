@@ -9,6 +9,7 @@ use std::{
 
 use minipod_proto::{
     Kind,
+    disruption::Counted,
     v1::{Object, Pod, object, watch_event::Type},
 };
 use prost::Message;
@@ -602,6 +603,11 @@ impl State {
         self.count(before.as_deref(), Some(&entry));
         // `before` and `after` may be different objects of the same name. Their uids tell them apart.
         Some(Change { revision, before, after: Some(entry), gone: None })
+    }
+
+    /// The counts of a disruption budget's pods.
+    pub fn counted(&self, namespace: &str, key: &str) -> Option<Counted> {
+        self.counts.of(namespace, key, |kind, key| Some(&self.kind(kind).objects.get(key)?.object))
     }
 
     /// Updates the counts of the disruption budgets.

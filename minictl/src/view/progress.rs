@@ -42,7 +42,7 @@ pub fn of(kind: Kind, workload: &Json) -> Progress {
         let pause = if spec["paused"] == true { "; the update is paused" } else { "" };
         Progress::Going(format!("{updated} of {} pods have the present template{pause}", wanted - held_back))
     } else if all > wanted {
-        Progress::Going(format!("{} pods still have to go", all - wanted))
+        Progress::Going(format!("{} of {all} pods must still end", all - wanted))
     } else if available < wanted {
         Progress::Going(format!("{available} of {wanted} pods are available"))
     } else {
