@@ -8,6 +8,7 @@
 //! | `strikes.rs` | the ways to break a cluster, with `network.rs` and `syncs.rs` |
 //! | `faults/` | the 36 faults: strikes, and what must follow |
 //! | `mix.rs` | random strikes that overlap |
+//! | `workloads.rs` | the same strikes, during updates of workloads |
 //! | `planted.rs` | deliberate bugs that these tests must find |
 //! | `load/` | clients that work all the time, and judge the answers that they get |
 //! | `invariants.rs` | the checks after each round |
@@ -26,3 +27,4 @@ mod registry;
 mod run;
 mod strikes;
 mod syncs;
+mod workloads;

@@ -50,21 +50,45 @@ fn strike_at(rng: &mut Rng, daemon: &str) -> Strike {
     rng.choice(choices).expect("a strike")
 }
 
+/// The rounds of a test. They go on for `MINIPOD_CHAOS_MINUTES`.
+pub struct Rounds {
+    rng: Rng,
+    end: Instant,
+    number: u32,
+}
+
+impl Rounds {
+    pub fn of(run: &mut Run) -> Rounds {
+        let length = Duration::from_secs(60 * number_in("MINIPOD_CHAOS_MINUTES", 1));
+        Rounds { rng: run.rng.fork(), end: Instant::now() + length, number: 0 }
+    }
+
+    /// Begins a round and returns its number; `None` when the time is over.
+    pub fn next(&mut self, run: &Run) -> Option<u32> {
+        self.number += 1;
+        let round = Some(self.number).filter(|_| Instant::now() < self.end);
+        round.inspect(|round| run.journal.note(format_args!("round {round}")))
+    }
+
+    /// Performs the strikes of a round.
+    pub async fn strike(&mut self, run: &mut Run) {
+        let struck = Instant::now();
+        for (strike, pause) in plan(&mut self.rng, &run.nodes, &run.servers, &run.schedulers) {
+            run.strike(&strike);
+            tokio::time::sleep(pause).await;
+        }
+        if struck.elapsed() > SHORT {
+            run.allow_lost_leases();
+        }
+    }
+}
+
 #[test]
 fn mix() {
-    let length = Duration::from_secs(60 * number_in("MINIPOD_CHAOS_MINUTES", 1));
     case::passes("mix", &Setup::USUAL, async |run: &mut Run| {
-        let (began, mut rng) = (Instant::now(), run.rng.fork());
-        for round in (1..).take_while(|_| began.elapsed() < length) {
-            run.journal.note(format_args!("round {round}"));
-            let struck = Instant::now();
-            for (strike, pause) in plan(&mut rng, &run.nodes, &run.servers, &run.schedulers) {
-                run.strike(&strike);
-                tokio::time::sleep(pause).await;
-            }
-            if struck.elapsed() > SHORT {
-                run.allow_lost_leases();
-            }
+        let mut rounds = Rounds::of(run);
+        while rounds.next(run).is_some() {
+            rounds.strike(run).await;
             run.settle().await;
         }
     });
