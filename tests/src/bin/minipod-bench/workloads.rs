@@ -7,8 +7,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use minictl::local::Store;
-use minipod_proto::Kind;
-use minipod_proto::v1::{Document, Node, Object};
+use minipod_proto::v1::{Document, Object};
+use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, pod};
 use minipod_tests::plane::{Plane, Port};
 use minipod_tests::rest::{JSON, Rest};
@@ -151,11 +151,15 @@ async fn services(cluster: &Cluster) -> Result<(), String> {
     figure("service_change_p50_ms", percentile(&mut times, 50));
     figure("service_change_p99_ms", percentile(&mut times, 99));
 
-    let first: Node = cluster.client().get("", NODES[0].0).await.map_err(|error| error.to_string())?;
-    let gateway = first.spec().pod_cidr.replace(".0/24", ".1");
-    let mut ask = Command::new("ip");
-    ask.args(["netns", "exec", &slot.netns(0)]).arg(std::env::current_exe().map_err(|error| error.to_string())?);
-    let status = ask.args(["dns", &gateway]).status().map_err(|error| error.to_string())?;
+    // The client runs in the network of a pod, and asks that pod's nameserver.
+    let asker = cluster.until_phase(backends[0].0, "Running").await;
+    let pid = kernel::containers(asker.uid()).get("c").ok_or("the pod has no process")?.pid;
+    let resolver = std::fs::read_to_string(format!("/proc/{pid}/root/etc/resolv.conf")).map_err(|e| e.to_string())?;
+    let server =
+        resolver.lines().find_map(|line| line.strip_prefix("nameserver ")).ok_or("the pod has no nameserver")?;
+    let mut ask = Command::new("nsenter");
+    ask.arg(format!("--net=/proc/{pid}/ns/net")).arg(std::env::current_exe().map_err(|error| error.to_string())?);
+    let status = ask.args(["dns", server]).status().map_err(|error| error.to_string())?;
     status.success().then_some(()).ok_or(format!("the DNS client has ended with {status}"))
 }
 
