@@ -115,7 +115,7 @@ fn addresses(selected: &[Held]) -> impl Iterator<Item = String> {
     pods::pods(selected).map(|(_, pod)| pod.status().pod_ip.clone())
 }
 
-/// What one rule allows. `receivers` are the pods in which a port's name is looked up; `None`: the peers.
+/// The connections that one rule allows. `receivers` are the pods in which a port's name is looked up; `None`: the peers.
 fn permits(
     view: &dyn View,
     namespace: &str,

@@ -29,7 +29,7 @@ impl Target {
     }
 }
 
-/// What happens to the dependents of a deleted object.
+/// The policy for the dependents of a deleted object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Propagation {
     /// They are deleted after it.

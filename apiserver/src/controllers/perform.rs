@@ -35,7 +35,7 @@ impl Controllers {
         let mut has_trial = false;
         for write in plan.writes {
             match write {
-                // The other creations wait for one trial. What refuses one pod usually refuses all.
+                // The other creations wait for one trial. A reason to refuse one pod usually holds for all.
                 Write::Create(_) if std::mem::replace(&mut has_trial, true) => creations.push(write),
                 Write::Delete(..) => deletions.push(write),
                 _ => first.push(write),

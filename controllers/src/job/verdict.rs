@@ -13,7 +13,7 @@ use crate::{
     owner::{Owner, count, int},
 };
 
-/// What follows from the failure of a pod.
+/// The consequence of a failed pod.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Count,

@@ -32,7 +32,7 @@ const AT_ONCE: usize = 256;
 /// A TCP connection ends when it is silent for this long.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// What the server works with.
+/// The settings of the server.
 pub struct Settings {
     /// The address for UDP and TCP.
     pub address: SocketAddr,
