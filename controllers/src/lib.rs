@@ -40,6 +40,7 @@ mod triggers;
 mod view;
 
 use minipod_proto::Kind;
+pub use owner::controller_of;
 pub use plan::{Change, Plan, Propagation, Target, Write};
 pub use triggers::{Task, Triggers};
 pub use view::{Held, Moment, View};

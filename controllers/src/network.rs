@@ -115,7 +115,8 @@ fn addresses(selected: &[Held]) -> impl Iterator<Item = String> {
     pods::pods(selected).map(|(_, pod)| pod.status().pod_ip.clone())
 }
 
-/// The connections that one rule allows. `receivers` are the pods in which a port's name is looked up; `None`: the peers.
+/// The connections that one rule allows. A named port gets its number from the pods in `receivers`, or from the
+/// peers if that is `None`.
 fn permits(
     view: &dyn View,
     namespace: &str,

@@ -123,7 +123,8 @@ pub(crate) fn document(kind: Kind, meta: ObjectMeta, content: Json) -> Object {
 }
 
 /// The owner that controls an object. There is at most one.
-pub(crate) fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
+#[must_use]
+pub fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
     meta.owner_references.iter().find(|owner| owner.controller == Some(true))
 }
 

@@ -3,14 +3,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use minipod_controllers::controller_of;
 use minipod_proto::{
     Kind, Resource,
     disruption::{Amount, Counted, Scope},
     v1::{Object, ObjectMeta, OwnerReference, Pod, PodDisruptionBudget},
 };
-
-/// The kinds of controllers whose `spec.replicas` says how many pods there should be.
-const SCALED: [Kind; 4] = [Kind::ReplicaSet, Kind::Deployment, Kind::StatefulSet, Kind::ReplicationController];
 
 /// The counts of all budgets, by namespace and key.
 #[derive(Debug, Default)]
@@ -27,7 +25,7 @@ struct Count {
     controllers: Option<BTreeMap<Controller, i32>>,
 }
 
-/// A controller of a kind in [`SCALED`].
+/// A controller whose `spec.replicas` says how many pods there should be.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Controller {
     kind: Kind,
@@ -37,9 +35,8 @@ struct Controller {
 
 impl Controller {
     fn of(meta: &ObjectMeta) -> Option<Controller> {
-        let OwnerReference { kind, name, uid, .. } =
-            meta.owner_references.iter().find(|owner| owner.controller == Some(true))?;
-        let kind = SCALED.into_iter().find(|scaled| scaled.name() == kind)?;
+        let OwnerReference { kind, name, uid, .. } = controller_of(meta)?;
+        let kind = Kind::ALL.into_iter().find(|known| known.has_scale() && known.name() == kind)?;
         Some(Controller { kind, key: format!("{}/{name}", meta.namespace), uid: uid.clone() })
     }
 

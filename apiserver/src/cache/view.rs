@@ -30,22 +30,18 @@ pub(super) struct Dependents(HashMap<String, BTreeSet<(Kind, String)>>);
 
 impl Dependents {
     pub fn change(&mut self, kind: Kind, before: Option<&Entry>, after: Option<&Entry>) {
-        let owners = |entry: Option<&Entry>| -> Vec<String> {
-            entry
-                .iter()
-                .flat_map(|entry| &entry.object.meta().owner_references)
-                .map(|owner| owner.uid.clone())
-                .collect()
-        };
-        let (old, new) = (owners(before), owners(after));
-        let Some(key) = before.or(after).filter(|_| old != new).map(|entry| (kind, entry.key.clone())) else { return };
-        for uid in old {
-            if self.0.get_mut(&uid).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
-                self.0.remove(&uid);
+        fn owners(entry: Option<&Entry>) -> impl Iterator<Item = &String> {
+            entry.into_iter().flat_map(|entry| &entry.object.meta().owner_references).map(|owner| &owner.uid)
+        }
+        let Some(entry) = before.or(after).filter(|_| !owners(before).eq(owners(after))) else { return };
+        let key = (kind, entry.key.clone());
+        for uid in owners(before) {
+            if self.0.get_mut(uid).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
+                self.0.remove(uid);
             }
         }
-        for uid in new {
-            self.0.entry(uid).or_default().insert(key.clone());
+        for uid in owners(after) {
+            self.0.entry(uid.clone()).or_default().insert(key.clone());
         }
     }
 }

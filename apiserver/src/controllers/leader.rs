@@ -3,8 +3,11 @@
 //! A server that has something to write puts its name under one key of the store, and renews that while it has more.
 //! The others wait until they have seen no renewal for a while, by their own clocks. So an idle cluster writes nothing.
 //!
-//! A server that is frozen in the middle of a plan may still finish it later. That does no lasting harm: changes compare
-//! the object's revision or uid, pods of Jobs and StatefulSets have fixed names, and surplus pods of other kinds are deleted.
+//! A server that freezes in the middle of a plan may finish it later. This does no lasting harm:
+//!
+//! - Each change compares the object's revision or uid.
+//! - Pods of Jobs and StatefulSets have fixed names, so a second creation fails.
+//! - The other controllers delete their surplus pods.
 
 use std::{
     sync::{Arc, OnceLock},

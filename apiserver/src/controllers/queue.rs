@@ -1,4 +1,5 @@
-//! The order and the times of the controllers' tasks. A task is in the queue at most once, and never runs twice at a time.
+//! The work queue of the controllers, with delays and retries. It has each task at most once. A task starts again only
+//! after its last run has ended.
 
 use std::{
     collections::{BTreeSet, HashMap},

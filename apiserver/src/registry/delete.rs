@@ -27,7 +27,7 @@ pub struct Deletion {
     pub resource_version: String,
     /// Whether nothing may change.
     pub dry_run: bool,
-    /// What the garbage collector does with the objects that it owns.
+    /// Tells the garbage collector how to treat the object's dependents.
     pub propagation: Propagation,
 }
 
