@@ -116,21 +116,35 @@ impl<K: Resource + Send + Sync + 'static> Reflector<K> {
     /// Starts the list-watch without a subscriber.
     #[must_use]
     pub fn start(self) -> Cache<K> {
-        self.launch(None)
+        self.launch(Table::default(), None)
     }
 
     /// Starts the list-watch with a subscriber. The subscriber gets every change from the first list on, and must keep
     /// reading.
     #[must_use]
     pub fn start_with_deltas(self) -> (Cache<K>, Deltas<K>) {
+        self.launch_with_deltas(Table::default())
+    }
+
+    /// As [`Reflector::start_with_deltas`], for a subscriber that keeps its own summary of each object. The reflector
+    /// keeps no copies, which saves some kilobytes for each pod.
+    ///
+    /// So two kinds of objects have only a namespace, a name, a uid and a resourceVersion: `old` in [`Delta::Modified`],
+    /// and a deleted object whose deletion the watch has missed.
+    #[must_use]
+    pub fn start_deltas_only(self) -> Deltas<K> {
+        self.launch_with_deltas(Table { keeps_copies: false, ..Table::default() }).1
+    }
+
+    fn launch_with_deltas(self, table: Table<K>) -> (Cache<K>, Deltas<K>) {
         let (sender, receiver) = mpsc::channel(SUBSCRIBER_QUEUE);
-        let cache = self.launch(Some(sender));
+        let cache = self.launch(table, Some(sender));
         let deltas = Deltas { receiver, _task: Arc::clone(&cache._task) };
         (cache, deltas)
     }
 
-    fn launch(self, subscriber: Option<mpsc::Sender<Delta<K>>>) -> Cache<K> {
-        let table = Arc::new(RwLock::new(Table::default()));
+    fn launch(self, table: Table<K>, subscriber: Option<mpsc::Sender<Delta<K>>>) -> Cache<K> {
+        let table = Arc::new(RwLock::new(table));
         let (sender, status) = watch::channel(Status::default());
         let driver = Driver {
             client: self.client,
@@ -151,13 +165,13 @@ impl<K> Cache<K> {
     /// The object with that key (`namespace/name`, or the name alone).
     #[must_use]
     pub fn get(&self, key: &str) -> Option<Arc<K>> {
-        self.read(|table| table.objects.get(key).cloned())
+        self.read(|table| table.objects.get(key)?.copy())
     }
 
     /// All objects, in no order.
     #[must_use]
     pub fn list(&self) -> Vec<Arc<K>> {
-        self.read(|table| table.objects.values().cloned().collect())
+        self.read(|table| table.objects.values().filter_map(Kept::copy).collect())
     }
 
     /// Number of objects.
@@ -218,13 +232,59 @@ impl<K> Deltas<K> {
 /// The objects by key.
 #[derive(Debug)]
 struct Table<K> {
-    objects: HashMap<String, Arc<K>>,
+    objects: HashMap<String, Kept<K>>,
     revision: i64,
+    /// Whether the objects are [`Kept::Copy`]. Otherwise they are [`Kept::Version`].
+    keeps_copies: bool,
 }
 
 impl<K> Default for Table<K> {
     fn default() -> Table<K> {
-        Table { objects: HashMap::new(), revision: 0 }
+        Table { objects: HashMap::new(), revision: 0, keeps_copies: true }
+    }
+}
+
+/// The part of an object that the table keeps.
+#[derive(Debug)]
+enum Kept<K> {
+    Copy(Arc<K>),
+    /// Enough to find out, after a new list, whether the object has changed.
+    Version {
+        uid: Box<str>,
+        revision: i64,
+    },
+}
+
+impl<K> Kept<K> {
+    fn copy(&self) -> Option<Arc<K>> {
+        match self {
+            Kept::Copy(object) => Some(Arc::clone(object)),
+            Kept::Version { .. } => None,
+        }
+    }
+}
+
+impl<K: Resource> Kept<K> {
+    fn is_state_of(&self, object: &K) -> bool {
+        let (uid, revision) = match self {
+            Kept::Copy(kept) => (kept.uid(), kept.revision()),
+            Kept::Version { uid, revision } => (&**uid, *revision),
+        };
+        (uid, revision) == (object.uid(), object.revision()) && revision != 0
+    }
+
+    /// The object with all fields that are known of it.
+    fn into_object(self, key: &str) -> Arc<K> {
+        match self {
+            Kept::Copy(object) => object,
+            Kept::Version { uid, revision } => {
+                let (mut object, (namespace, name)) = (K::default(), key.split_once('/').unwrap_or(("", key)));
+                let meta = object.meta_mut();
+                (meta.namespace, meta.name) = (namespace.to_owned(), name.to_owned());
+                (meta.uid, meta.resource_version) = (uid.into(), revision.to_string());
+                Arc::new(object)
+            }
+        }
     }
 }
 
@@ -252,8 +312,23 @@ impl<K: Resource> Table<K> {
 
     fn upsert(&mut self, object: K) -> Vec<Delta<K>> {
         let new = Arc::new(object);
-        let old = self.objects.insert(new.key(), Arc::clone(&new));
+        let (key, kept) = (new.key(), self.part_to_keep(&new));
+        let old = match self.objects.get_mut(&key) {
+            Some(old) => Some(std::mem::replace(old, kept).into_object(&key)),
+            None => {
+                self.objects.insert(key, kept);
+                None
+            }
+        };
         compare(old, new)
+    }
+
+    fn part_to_keep(&self, object: &Arc<K>) -> Kept<K> {
+        if self.keeps_copies {
+            Kept::Copy(Arc::clone(object))
+        } else {
+            Kept::Version { uid: object.uid().into(), revision: object.revision() }
+        }
     }
 
     /// Replaces the whole table by the objects of a list. Returns the differences, which a watch without a gap would
@@ -264,13 +339,13 @@ impl<K: Resource> Table<K> {
         for item in items {
             let key = item.key();
             match self.objects.remove(&key) {
-                Some(old) if same_state(old.as_ref(), &item) => {
+                Some(old) if old.is_state_of(&item) => {
                     objects.insert(key, old);
                 }
                 old => {
                     let new = Arc::new(item);
-                    objects.insert(key.clone(), Arc::clone(&new));
-                    for change in compare(old, new) {
+                    objects.insert(key.clone(), self.part_to_keep(&new));
+                    for change in compare(old.map(|old| old.into_object(&key)), new) {
                         match change {
                             Delta::Deleted(old) => gone.push((key.clone(), old)),
                             change => changes.push(change),
@@ -279,7 +354,8 @@ impl<K: Resource> Table<K> {
                 }
             }
         }
-        gone.extend(std::mem::replace(&mut self.objects, objects));
+        let missing = std::mem::replace(&mut self.objects, objects);
+        gone.extend(missing.into_iter().map(|(key, kept)| (key.clone(), kept.into_object(&key))));
         self.revision = revision;
         gone.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         // Deletions come first. A subscriber that adds up the resources of pods must release those of deleted pods
@@ -287,10 +363,6 @@ impl<K: Resource> Table<K> {
         let gone = gone.into_iter().map(|(_, object)| Delta::Deleted(object));
         gone.chain(changes).chain([Delta::Synced { revision }]).collect()
     }
-}
-
-fn same_state<K: Resource>(old: &K, new: &K) -> bool {
-    old.uid() == new.uid() && old.meta().resource_version == new.meta().resource_version && old.revision() != 0
 }
 
 fn compare<K: Resource>(old: Option<Arc<K>>, new: Arc<K>) -> Vec<Delta<K>> {
@@ -442,15 +514,17 @@ mod tests {
 
     #[test]
     fn a_relist_tells_what_the_watch_missed() {
-        let mut table = Table::default();
-        let changes = table.apply(reset(vec![pod("a", "1", 2), pod("b", "2", 3), pod("c", "3", 4)], 5));
-        assert_eq!(shown(&changes), "+a/1 +b/2 +c/3 synced 5");
-        // The object a is the same, b is gone, c is a new object with the old name, and d is new.
-        let changes = table.apply(reset(vec![pod("a", "1", 2), pod("c", "9", 8), pod("d", "4", 9)], 10));
-        assert_eq!(shown(&changes), "-b/2 -c/3 +c/9 +d/4 synced 10");
-        let changes = table.apply(reset(vec![pod("a", "1", 11)], 12));
-        assert_eq!(shown(&changes), "-c/9 -d/4 ~a@2->11 synced 12");
-        assert_eq!((table.objects.len(), table.revision), (1, 12));
+        for keeps_copies in [true, false] {
+            let mut table = Table { keeps_copies, ..Table::default() };
+            let changes = table.apply(reset(vec![pod("a", "1", 2), pod("b", "2", 3), pod("c", "3", 4)], 5));
+            assert_eq!(shown(&changes), "+a/1 +b/2 +c/3 synced 5");
+            // The object a is the same, b is gone, c is a new object with the old name, and d is new.
+            let changes = table.apply(reset(vec![pod("a", "1", 2), pod("c", "9", 8), pod("d", "4", 9)], 10));
+            assert_eq!(shown(&changes), "-b/2 -c/3 +c/9 +d/4 synced 10");
+            let changes = table.apply(reset(vec![pod("a", "1", 11)], 12));
+            assert_eq!(shown(&changes), "-c/9 -d/4 ~a@2->11 synced 12");
+            assert_eq!((table.objects.len(), table.revision), (1, 12));
+        }
     }
 
     #[test]

@@ -24,6 +24,8 @@ pub struct Claims {
     /// The pods that are bound with each claim and have not ended. The keys are the claim's `namespace/name` and the
     /// pod's uid, and the value is the pod's name.
     users: BTreeMap<String, BTreeMap<String, String>>,
+    /// The claims of each pod in `users`, by the pod's uid. The last state of a deleted pod may lack its volumes.
+    claims_of_users: HashMap<String, Vec<String>>,
     /// The waiting pods with claims, by uid.
     pods: HashMap<String, Waiting>,
 }
@@ -92,8 +94,12 @@ impl Claims {
     /// given back.
     pub fn record_user(&mut self, pod: &Pod, is_gone: bool) -> Vec<Arc<Pod>> {
         let is_user = pod.node_name().is_some() && !pod.is_terminal() && !is_gone;
+        let keys = self.claims_of_users.remove(pod.uid()).unwrap_or_else(|| keys(pod));
+        if is_user && !keys.is_empty() {
+            self.claims_of_users.insert(pod.uid().to_owned(), keys.clone());
+        }
         let mut changed = Vec::new();
-        for key in keys(pod) {
+        for key in keys {
             let users = self.users.entry(key.clone()).or_default();
             let has_changed = match is_user {
                 true => users.insert(pod.uid().to_owned(), pod.name().to_owned()).is_none(),
@@ -319,6 +325,9 @@ mod tests {
         let claim_problem = claims.for_planner(&next).claim_problem.expect("told");
         assert!(claim_problem.contains("\"a\" is used by pod \"db-0\""), "{claim_problem}");
         assert_eq!(claims.waiting_reason("u"), claim_problem);
+        let without_spec = Pod { metadata: user.metadata.clone(), ..Pod::default() };
+        assert_eq!(claims.record_user(&without_spec, true).len(), 1, "the watch has missed the deletion");
+        claims.record_user(&user, false);
         user.status_mut().phase = "Succeeded".to_owned();
         assert_eq!(claims.record_user(&user, false).len(), 1);
         assert!(claims.for_planner(&next).pod.spec().scheduling_gates.is_empty());

@@ -172,8 +172,8 @@ pub async fn run(
     loop_health: Arc<LoopHealth>,
     shutdown: Shutdown,
 ) {
-    let (_pods, mut pods) = Reflector::<Pod>::new(&client, Query::all()).start_with_deltas();
-    let (_nodes, mut nodes) = Reflector::<Node>::new(&client, Query::all()).start_with_deltas();
+    let mut pods = Reflector::<Pod>::new(&client, Query::all()).start_deltas_only();
+    let mut nodes = Reflector::<Node>::new(&client, Query::all()).start_deltas_only();
     let (known_budgets, mut budgets) = Reflector::<PodDisruptionBudget>::new(&client, Query::all()).start_with_deltas();
     let (_namespaces, mut namespaces) = Reflector::<Namespace>::new(&client, Query::all()).start_with_deltas();
     let (_claims, mut claims) = Reflector::<PersistentVolumeClaim>::new(&client, Query::all()).start_with_deltas();
@@ -294,10 +294,10 @@ impl Loop {
                 self.observe_pod(&new);
                 self.observe_claims_of(&new, false);
             }
-            Delta::Modified { old, new } => {
+            Delta::Modified { new, .. } => {
                 let core = self.planner.core();
-                let known = core.pod_id(new.uid()).and_then(|pod| core.pod(pod)).map(|info| &info.needs);
-                let info = known.map_or_else(|| PodInfo::new(&new), |known| PodInfo::changed(&old, &new, known));
+                let known = core.pod_id(new.uid()).and_then(|pod| core.pod(pod));
+                let info = known.map_or_else(|| PodInfo::new(&new), |known| known.next_state(&new));
                 self.pass_to_planner(&new, info);
             }
             Delta::Deleted(pod) => {

@@ -144,6 +144,9 @@ pub struct PodInfo {
     pub open_claims: Vec<String>,
     /// The pod's needs. Pods of one class share them.
     pub needs: Arc<Needs>,
+    /// metadata.generation, if the needs follow from the spec and the labels alone. `None` if the status has a part in
+    /// them, as during a resize.
+    pub needs_generation: Option<i64>,
 }
 
 /// A node as the scheduler sees it.
@@ -203,9 +206,13 @@ impl PodInfo {
     ///
     /// # Errors
     /// As [`PodInfo::new`].
-    pub fn changed(old: &Pod, new: &Pod, known: &Arc<Needs>) -> Result<PodInfo, NeedsError> {
-        let needs = if same_needs(old, new) { Arc::clone(known) } else { Arc::new(Needs::new(new)?) };
-        PodInfo::with_needs(new, needs)
+    pub fn next_state(&self, new: &Pod) -> Result<PodInfo, NeedsError> {
+        let has_same_spec = self.needs_generation.is_some() && self.needs_generation == needs_generation(new);
+        if has_same_spec && self.needs.labels == new.meta().labels {
+            PodInfo::with_needs(new, Arc::clone(&self.needs))
+        } else {
+            PodInfo::new(new)
+        }
     }
 
     fn with_needs(pod: &Pod, needs: Arc<Needs>) -> Result<PodInfo, NeedsError> {
@@ -229,6 +236,7 @@ impl PodInfo {
             group: group(pod)?,
             open_claims: Vec::new(),
             needs,
+            needs_generation: needs_generation(pod),
         })
     }
 
@@ -243,18 +251,13 @@ impl PodInfo {
     }
 }
 
-/// Whether two states of a pod have the same needs. Needs come from the labels, from the spec (a change of it raises
-/// the generation), and from the status of a resize.
-fn same_needs(old: &Pod, new: &Pod) -> bool {
-    let has_no_resize_status = |pod: &Pod| {
-        let status = pod.status();
-        let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
-        minipod_proto::resize::pending(pod).is_none() && containers.all(|one| one.allocated_resources.is_empty())
-    };
-    old.meta().generation == new.meta().generation
-        && old.meta().labels == new.meta().labels
-        && has_no_resize_status(old)
-        && has_no_resize_status(new)
+/// See [`PodInfo::needs_generation`].
+fn needs_generation(pod: &Pod) -> Option<i64> {
+    let status = pod.status();
+    let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
+    let has_no_resize_status =
+        minipod_proto::resize::pending(pod).is_none() && containers.all(|one| one.allocated_resources.is_empty());
+    has_no_resize_status.then_some(pod.meta().generation)
 }
 
 fn group(pod: &Pod) -> Result<Option<Group>, NeedsError> {
