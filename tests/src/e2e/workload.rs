@@ -121,7 +121,7 @@ impl Shape {
         let rules = self.rules(&label);
         format!(
             "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, labels: {{color: {label}}}}}\nspec:\n  \
-             schedulerName: {scheduler}{priority}{rules}\n  containers:\n  - name: pause\n    image: k8s.gcr.io/pause:3.2\n    \
+             schedulerName: {scheduler}{priority}{rules}\n  containers:\n  - name: pause\n    image: minipod.local/pause:3.2\n    \
              ports: [{{containerPort: 80}}]\n    resources: {{limits: {{cpu: \"{cpu}\", memory: 500Mi}}, \
              requests: {{cpu: \"{cpu}\", memory: 500Mi}}}}\n"
         )
