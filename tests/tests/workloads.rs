@@ -34,7 +34,7 @@ fn manifests(dir: &Path) -> String {
     [
         workload("Deployment", "web", "replicas: 6, minReadySeconds: 1", spread, "hostname >/tmp/index.html; httpd -f -p 80 -h /tmp & wait"),
         workload("StatefulSet", "db", "replicas: 1", "nodeName: c", "echo start >>/v/db; sleep 1000 & wait"),
-        workload("StatefulSet", "client", "replicas: 1", "nodeName: a", "while true; do timeout 5 wget -qO- web >>/v/answers 2>&1 || echo FAILED >>/v/answers; sleep 0.1; done"),
+        workload("StatefulSet", "client", "replicas: 1", "nodeName: a", "while true; do timeout 25 wget -qO- web >>/v/answers 2>&1 || echo FAILED >>/v/answers; sleep 0.1; done"),
         workload("Job", "parts", &indexed, "restartPolicy: Never", "echo $JOB_COMPLETION_INDEX >>/v/parts; sleep 1"),
         "apiVersion: v1\nkind: Service\nmetadata: {name: web, namespace: default}\nspec: {selector: {app: web}, ports: [{port: 80}]}".to_owned(),
     ]
@@ -69,21 +69,19 @@ async fn until_updated(cluster: &Cluster, version: &str) -> Vec<Pod> {
     .await
 }
 
-/// Checks that the client's next 30 requests all get an answer.
-async fn assert_served(answers: &Path, when: &str) {
+/// Checks that the client gets an answer to each request that it begins during `work`, and to 30 more.
+async fn assert_served<T>(answers: &Path, when: &str, work: impl Future<Output = T>) -> T {
     let read = || std::fs::read_to_string(answers).expect("the answers");
     // The request that is under way began earlier. It writes at most two lines.
     let earlier = read().lines().count() + 2;
-    wait::until_true("30 answers", || read().lines().count() > earlier + 30).await;
-    let failed: Vec<_> = read()
-        .lines()
-        .skip(earlier)
-        .take(30)
-        .enumerate()
-        .filter(|(_, line)| !line.starts_with("web-"))
-        .map(|(at, line)| format!("{at}: {line}"))
-        .collect();
+    let result = work.await;
+    let wanted = read().lines().count() + 32;
+    wait::until_true("30 answers", || read().lines().count() > wanted).await;
+    let text = read();
+    let lines = text.lines().enumerate().take(wanted).skip(earlier);
+    let failed: Vec<_> = lines.filter(|(_, line)| !line.starts_with("web-")).collect();
     assert!(failed.is_empty(), "{when}: {failed:?}");
+    result
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -120,15 +118,15 @@ async fn workloads_outlast_their_api_servers_and_a_node() {
     parts.sort_unstable();
     assert_eq!(parts, (0..PARTS).collect::<Vec<_>>(), "each part has run once");
 
-    // A node dies during an update. Its pods of the Deployment are replaced, but not that of the StatefulSet.
+    // A node dies during an update. Its pods of the Deployment are replaced, but not that of the StatefulSet. They stay
+    // endpoints for some seconds, and yet no new request is lost.
     assert!(old.iter().any(|pod| pod.node_name() == Some("c")), "{old:#?}");
     let db = pods(&cluster, "db").await.remove(0);
-    cluster.local.power_off("c").expect("switched off");
     update(&cluster, "last").await;
-    let new = until_updated(&cluster, "last").await;
+    cluster.local.power_off("c").expect("switched off");
+    let new = assert_served(&dir.path().join("answers"), "while a node is lost", until_updated(&cluster, "last")).await;
     assert!(new.iter().all(|pod| pod.node_name() != Some("c")), "{new:#?}");
     assert_eq!((pods(&cluster, "db").await[0].uid(), lines("db").len()), (db.uid(), 1));
-    assert_served(&dir.path().join("answers"), "after the loss of a node").await;
 
     // The agent starts a DNS server again that has died.
     let lock = cluster.local.names().expect("it is up").node_run_dir(0).join("dns.lock");
@@ -144,6 +142,6 @@ async fn workloads_outlast_their_api_servers_and_a_node() {
 
     // The name and the address of the Service need neither an agent nor an API server.
     cluster.local.daemons().for_each(|(_, daemon)| daemon.kill());
-    assert_served(&dir.path().join("answers"), "without daemons").await;
+    assert_served(&dir.path().join("answers"), "without daemons", async {}).await;
     cluster.local.stop().expect("taken down");
 }

@@ -59,12 +59,17 @@ impl ServiceRules {
         let (old, old_policies) = (self.services.take(), self.policies.take());
         let policies = policies::table(&place, policies);
         let (table, mut commands) =
-            Table::after(old.as_ref(), place, Frontends::of(services, &self.node, frontends::own_ports));
+            Table::after(old.as_ref(), place.clone(), Frontends::of(services, &self.node, frontends::own_ports));
         if old_policies.as_ref() != Some(&policies) {
             commands.push_str(&policies);
         }
         if !commands.is_empty() {
             firewall::nft(&commands).map_err(NetError::Rules)?;
+        }
+        if table.is_new
+            && let Err(error) = firewall::nft(&table::failover(&place))
+        {
+            tracing::warn!(%error, "new connections to Services may fail in the seconds after a node has died");
         }
         old.iter().for_each(|old| cut_connections(&old.frontends, &table.frontends));
         (self.services, self.policies) = (Some(table), Some(policies));

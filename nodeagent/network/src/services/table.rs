@@ -27,6 +27,8 @@ pub(super) struct Table {
     place: Place,
     chains: BTreeSet<Chain>,
     pub frontends: Frontends,
+    /// Whether the last commands have created the table, and not only changed its elements.
+    pub is_new: bool,
 }
 
 /// The elements that are added to and deleted from each map and set.
@@ -71,7 +73,9 @@ impl Table {
             old.place == place && old.frontends.is_empty() == frontends.is_empty() && old.chains.is_superset(&needed)
         };
         let (none, mut commands) = (Frontends::default(), String::new());
-        let (before, chains) = match old.filter(fits) {
+        let old = old.filter(fits);
+        let is_new = old.is_none() && !frontends.is_empty();
+        let (before, chains) = match old {
             Some(old) => (&old.frontends, old.chains.clone()),
             None => {
                 let around = |(has_address, is_sticky, count): Chain| {
@@ -80,7 +84,7 @@ impl Table {
                 };
                 let chains = needed.into_iter().chain([(true, false, 1), (false, false, 1)]).flat_map(around).collect();
                 commands = firewall::delete_table(&name);
-                commands.extend((!frontends.is_empty()).then(|| rules(&name, &place, &chains)));
+                commands.extend(is_new.then(|| rules(&name, &place, &chains)));
                 (&none, chains)
             }
         };
@@ -92,7 +96,7 @@ impl Table {
                 elements.join(", ")
             );
         }
-        (Table { place, chains, frontends }, commands)
+        (Table { place, chains, frontends, is_new }, commands)
     }
 }
 
@@ -193,6 +197,30 @@ fn rules(name: &str, Place { bridge, pods, cluster }: &Place, chains: &BTreeSet<
     )
 }
 
+/// The commands that make a new TCP connection try another backend if its backend does not answer, as on a node that
+/// has just died. They add to a new table, and fail on a kernel without `CONFIG_NF_CONNTRACK_TIMEOUT`.
+///
+/// The kernel forgets its choice of a backend after a second without an answer. So it chooses again when the client
+/// repeats its SYN. The client would give up at the error "host unreachable", so the node does not send that error.
+pub(super) fn failover(Place { bridge, pods, cluster }: &Place) -> String {
+    let name = firewall::table_name(bridge) + firewall::SERVICES;
+    format!(
+        r#"table ip {name} {{
+    ct timeout unanswered {{ protocol tcp; l3proto ip; policy = {{ syn_sent: 1 }}; }}
+    chain choose_again {{
+        type nat hook postrouting priority 98; policy accept;
+        meta mark & {MARK} != 0 meta l4proto tcp ip daddr {cluster} ct timeout set "unanswered"
+    }}
+    chain keep_trying {{
+        type filter hook output priority filter; policy accept;
+        icmp type destination-unreachable icmp code host-unreachable ct status dnat ct protocol tcp \
+            ct reply ip saddr {cluster} ct reply ip saddr != {pods} drop
+    }}
+}}
+"#
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::{Ipv4Addr, SocketAddrV4};
@@ -246,6 +274,9 @@ mod tests {
                 changes += usize::from(!commands.contains("delete table"));
                 assert_eq!(Table::after(Some(&table), place.clone(), frontends()).1, "", "nothing has changed");
                 firewall::nft(&fresh.1).expect(&fresh.1);
+                if fresh.0.is_new {
+                    firewall::nft(&failover(&place)).expect("the rules for a dead backend");
+                }
                 assert_eq!(changed, elements(), "seed {seed}");
                 old = Some(fresh.0);
             }
