@@ -5,7 +5,7 @@ use minipod_proto::v1::Time;
 use serde_json::{Value as Json, json};
 
 /// The conditions of one object.
-pub(crate) struct Conditions {
+pub struct Conditions {
     list: Vec<Json>,
     now: Time,
     /// The kind's field for the time of the last `set`, such as `lastUpdateTime`.
@@ -13,6 +13,7 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
+    /// The conditions in a status. Changed ones get the time `now`.
     pub fn of(status: &Json, now: Time, touched: Option<&'static str>) -> Conditions {
         Conditions { list: elements(&status["conditions"]).to_vec(), now, touched }
     }
@@ -22,10 +23,12 @@ impl Conditions {
         self.list.iter().find(|one| one["type"] == kind).unwrap_or(&Json::Null)
     }
 
+    /// The reason of a condition; empty if it is absent.
     pub fn reason(&self, kind: &str) -> &str {
         text(&self.get(kind)["reason"])
     }
 
+    /// Whether a condition has the status `True`.
     pub fn is_true(&self, kind: &str) -> bool {
         self.get(kind)["status"] == "True"
     }
@@ -51,10 +54,12 @@ impl Conditions {
         }
     }
 
+    /// Removes a condition.
     pub fn remove(&mut self, kind: &str) {
         self.list.retain(|one| one["type"] != kind);
     }
 
+    /// The value for `status.conditions`.
     pub fn into_json(self) -> Json {
         self.list.into()
     }

@@ -39,6 +39,7 @@ mod stateful_set;
 mod triggers;
 mod view;
 
+pub use conditions::Conditions;
 use minipod_proto::Kind;
 pub use owner::controller_of;
 pub use plan::{Change, Plan, Propagation, Target, Write};

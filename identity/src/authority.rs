@@ -7,7 +7,10 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SerialNumber,
 };
 
-use ring::rand::{SecureRandom, SystemRandom};
+use ring::{
+    hmac,
+    rand::{SecureRandom, SystemRandom},
+};
 use rustls::pki_types::{CertificateSigningRequestDer, pem::PemObject};
 use x509_parser::{certification_request::X509CertificationRequest, prelude::FromDer};
 
@@ -21,6 +24,9 @@ pub const MONTH: Duration = Duration::from_secs(30 * 86_400);
 const AUTHORITY_DAYS: u32 = 36_500;
 /// A certificate is valid from this long before its issue, because the clocks of machines differ.
 const CLOCK_SKEW: Duration = Duration::from_secs(2 * 86_400);
+
+/// An Ed25519 private key in PKCS #8 consists of this prefix, followed by 32 secret bytes (RFC 8410).
+const ED25519_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
 /// Why a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
@@ -81,8 +87,16 @@ impl Authority {
         Authority::with_key(name, key, now)
     }
 
+    /// Makes an authority whose key follows from its name and from `cluster_key`, the PEM key of the cluster's CA.
+    pub(crate) fn derived(cluster_key: &str, name: &str, now: SystemTime) -> Result<Authority, AuthorityError> {
+        let secret = KeyPair::from_pem(cluster_key).map_err(AuthorityError::Files)?.serialize_der();
+        let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), name.as_bytes());
+        let key = KeyPair::try_from([&ED25519_PREFIX, seed.as_ref()].concat()).map_err(AuthorityError::Files)?;
+        Authority::with_key(name, key, now)
+    }
+
     /// Makes an authority with this name and key.
-    pub(crate) fn with_key(name: &str, key: KeyPair, now: SystemTime) -> Result<Authority, AuthorityError> {
+    fn with_key(name: &str, key: KeyPair, now: SystemTime) -> Result<Authority, AuthorityError> {
         let failed = |source| AuthorityError::Make { whom: name.to_owned(), source };
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();

@@ -7,6 +7,7 @@
 //! - [`reload`]: certificates in files that an operator may replace at any time.
 //! - [`cluster_keys`]: the keys that all API servers of a cluster share.
 //! - [`members`]: the certificates of API servers as members of the embedded store.
+//! - [`front_proxy`]: the certificates of API servers as clients of the servers of APIServices.
 //! - [`private_file`]: writes files with keys or logins.
 //! - [`credentials`]: what a client needs to log in. [`connect`] makes gRPC channels with them.
 //! - [`join`]: tokens with which new machines join a cluster.
@@ -21,6 +22,7 @@ pub mod certificate;
 pub mod cluster_keys;
 pub mod connect;
 pub mod credentials;
+pub mod front_proxy;
 pub mod join;
 pub mod kubeconfig;
 pub mod members;

@@ -6,15 +6,10 @@
 
 use std::time::SystemTime;
 
-use rcgen::KeyPair;
-use ring::hmac;
-
 use crate::authority::{Authority, AuthorityError, KeyAndCertificate, Subject, YEAR};
 
 /// The name of the members' authority, and the label of the derivation. Servers of all versions must agree on it.
 const AUTHORITY: &str = "minipod joined members";
-/// A private key of Ed25519 in PKCS #8 is these bytes and 32 secret ones (RFC 8410).
-const ED25519_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 /// A member makes its certificate when its process starts, and never saves or renews it.
 const LIFETIME_YEARS: u32 = 20;
 
@@ -31,10 +26,7 @@ pub struct MemberCertificates {
 /// # Errors
 /// When the key or the host is invalid.
 pub fn issue(cluster_key: &str, host: &str, now: SystemTime) -> Result<MemberCertificates, AuthorityError> {
-    let secret = KeyPair::from_pem(cluster_key).map_err(AuthorityError::Files)?.serialize_der();
-    let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), AUTHORITY.as_bytes());
-    let key = KeyPair::try_from([&ED25519_PREFIX, seed.as_ref()].concat()).map_err(AuthorityError::Files)?;
-    let authority = Authority::with_key(AUTHORITY, key, now)?;
+    let authority = Authority::derived(cluster_key, AUTHORITY, now)?;
     let (name, hosts) = (host.to_owned(), vec![host.to_owned()]);
     let own = authority.issue(&Subject { name, group: String::new(), hosts, lifetime: YEAR * LIFETIME_YEARS }, now)?;
     Ok(MemberCertificates { own, authority: authority.certificate().to_owned() })

@@ -54,6 +54,7 @@ pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
                 trail.expect(least.as_i64() > Some(0), "spec.minReplicas", least, "1 or more");
                 trail.expect(most.as_i64() >= least.as_i64(), "spec.maxReplicas", most, "at least minReplicas");
             }
+            Kind::APIService => api_service(&mut trail, name, spec),
             Kind::NetworkPolicy => trail.field("spec", |trail| network::policy(trail, spec)),
             Kind::Service => trail.field("spec", |trail| network::service(trail, spec)),
             Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => {
@@ -65,6 +66,25 @@ pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
         }
     }
     trail.problems
+}
+
+fn api_service(trail: &mut Trail, name: &Json, spec: &Json) {
+    let wanted = format!("{}.{}", text(&spec["version"]), text(&spec["group"]));
+    trail.expect(
+        *name == wanted,
+        "metadata.name",
+        name,
+        format_args!("{wanted:?}: spec.version, a dot, and spec.group"),
+    );
+    if !spec["service"].is_null() {
+        for path in ["namespace", "name"] {
+            let value = &spec["service"][path];
+            trail.expect(!text(value).is_empty(), &format!("spec.service.{path}"), value, "that of a Service");
+        }
+    }
+    let skips_check = &spec["insecureSkipTLSVerify"];
+    let is_consistent = *skips_check != true || text(&spec["caBundle"]).is_empty();
+    trail.expect(is_consistent, "spec.insecureSkipTLSVerify", skips_check, "false, because there is a caBundle");
 }
 
 /// The value at a path such as `spec.selector`.

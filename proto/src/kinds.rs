@@ -139,7 +139,7 @@ kinds! {
     StorageClass "storageclasses" "sc" "storage.k8s.io/v1" Cluster Json Idle;
     VolumeAttachment "volumeattachments" "" "storage.k8s.io/v1" Cluster Json Status Idle;
     RuntimeClass "runtimeclasses" "" "node.k8s.io/v1" Cluster Json Idle;
-    APIService "apiservices" "" "apiregistration.k8s.io/v1" Cluster Json Status Idle;
+    APIService "apiservices" "" "apiregistration.k8s.io/v1" Cluster Json Status;
     CertificateSigningRequest "certificatesigningrequests" "csr" "certificates.k8s.io/v1" Cluster Json Status Idle;
     FlowSchema "flowschemas" "" "flowcontrol.apiserver.k8s.io/v1" Cluster Json Status Idle;
     PriorityLevelConfiguration "prioritylevelconfigurations" "" "flowcontrol.apiserver.k8s.io/v1" Cluster Json Status Idle;

@@ -5,10 +5,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use minipod_identity::tls::{self, OwnCertificate, Trust};
 use minipod_kube_schema::{elements, rules, text};
 use minipod_proto::{
     Kind, Resource, base64,
@@ -21,15 +22,12 @@ use tokio::{
 };
 use tokio_rustls::{
     TlsConnector,
-    rustls::{
-        self, ClientConfig, RootCertStore,
-        pki_types::{CertificateDer, ServerName, pem::PemObject},
-    },
+    rustls::{ClientConfig, pki_types::ServerName},
 };
 use tokio_stream::StreamExt;
 use tonic::{
     body::Body,
-    codegen::http::{Request, Response, Uri, header},
+    codegen::http::{HeaderMap, Request, Response, Uri, header},
 };
 
 use super::Extensions;
@@ -42,8 +40,10 @@ use crate::{
 
 /// Maximum size of a piece of data on its way to a pod.
 const PIECE_BYTES: usize = 32 << 10;
-/// Maximum size of a webhook's answer.
+/// Maximum size of an answer that the API server reads itself.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
+/// Headers that are about one connection, and so are not passed on.
+const OF_CONNECTION: [&str; 6] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 
 /// A connection to a server.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -63,14 +63,12 @@ impl Extensions {
         request["uid"] = uid.as_str().into();
         let review = json!({"apiVersion": api_version, "kind": kind, "request": request}).to_string();
         let answer = tokio::time::timeout(timeout, self.post(config, review)).await;
-        let answer = answer.map_err(|_| format!("no answer within {} s", timeout.as_secs()))??;
-        let mut answer: Json =
-            serde_json::from_slice(&answer).map_err(|error| format!("its answer is no JSON: {error}"))?;
+        let mut answer = answer.map_err(|_| format!("no answer within {} s", timeout.as_secs()))??;
         let response = answer.get_mut("response").map(Json::take).filter(|response| response["uid"] == uid);
         response.ok_or_else(|| "its answer lacks a response with the uid of the request".to_owned())
     }
 
-    async fn post(&self, config: &Json, body: String) -> Result<Bytes, String> {
+    async fn post(&self, config: &Json, body: String) -> Result<Json, String> {
         let (service, authorities) = (&config["service"], text(&config["caBundle"]));
         let [namespace, name, path] = ["namespace", "name", "path"].map(|field| text(&service[field]));
         let url = config["url"].as_str().map_or_else(|| format!("https://{name}.{namespace}.svc{path}"), str::to_owned);
@@ -93,12 +91,8 @@ impl Extensions {
         let request = Request::post(url.path()).header(header::HOST, url.authority().map_or(host, |it| it.as_str()));
         let request = request.header(header::CONTENT_TYPE, JSON).header(header::ACCEPT, JSON);
         let request = request.body(Body::new(body)).map_err(|error| error.to_string())?;
-        let answer = send(secure(connection, host, authorities).await?, request).await?;
-        if !answer.status().is_success() {
-            return Err(format!("{url} answers with {}", answer.status()));
-        }
-        let body = Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect().await;
-        Ok(body.map_err(|error| format!("read its answer: {error}"))?.to_bytes())
+        let answer = send(secure(connection, host, &trust(authorities), None).await?, request).await?;
+        read_json(&url.to_string(), answer).await
     }
 
     /// Connects to a ready pod of a Service. `port` is the number or the name of one of its ports; empty: the first.
@@ -172,19 +166,47 @@ async fn pass_on(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpi
     let _ = to.shutdown().await;
 }
 
-/// Begins TLS. `authorities` has certificates as PEM in base64. If it is empty, those of the machine count.
-async fn secure(connection: impl Connection, host: &str, authorities: &str) -> Result<impl Connection, String> {
-    let pem = base64::decode(authorities).unwrap_or_default();
-    let mut roots = RootCertStore::empty();
-    match pem.as_slice() {
-        [] => roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
-        pem => roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten()),
-    };
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let config = config.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    let connector = TlsConnector::from(Arc::new(config.with_root_certificates(roots).with_no_client_auth()));
-    let name = ServerName::try_from(host.to_owned()).map_err(|error| format!("{host}: {error}"))?;
-    connector.connect(name, connection).await.map_err(|error| format!("TLS to {host}: {error}"))
+/// The servers to trust for a `caBundle`, which has certificates as PEM in base64. If it is empty, the CAs of the machine
+/// count.
+pub(super) fn trust(bundle: &str) -> Trust {
+    match base64::decode(bundle).unwrap_or_default().as_slice() {
+        [] => Trust::System,
+        pem => Trust::Authorities(String::from_utf8_lossy(pem).into_owned()),
+    }
+}
+
+/// Begins TLS. `own` is the certificate that the API server shows as a client.
+pub(super) async fn secure(
+    connection: impl Connection,
+    host: &str,
+    trust: &Trust,
+    own: Option<Arc<OwnCertificate>>,
+) -> Result<impl Connection, String> {
+    let failed = |error: &dyn std::fmt::Display| format!("TLS to {host}: {error}");
+    let mut config = ClientConfig::clone(&*tls::client(trust, own).map_err(|error| failed(&error))?);
+    // The request is one of HTTP/1.1, so the client must not offer HTTP/2.
+    config.alpn_protocols.clear();
+    let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
+    TlsConnector::from(Arc::new(config)).connect(name, connection).await.map_err(|error| failed(&error))
+}
+
+/// Reads the body of a successful answer. `url` is for the error message.
+pub(super) async fn read_json(url: &str, answer: Response<Incoming>) -> Result<Json, String> {
+    if !answer.status().is_success() {
+        return Err(format!("{url} answers with {}", answer.status()));
+    }
+    let body = Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect().await;
+    let body = body.map_err(|error| format!("read its answer: {error}"))?.to_bytes();
+    serde_json::from_slice(&body).map_err(|error| format!("its answer is no JSON: {error}"))
+}
+
+/// Removes the headers that `keep` refuses, and those that are about one connection.
+pub fn keep_headers(headers: &mut HeaderMap, keep: impl Fn(&str) -> bool) {
+    let unwanted: Vec<_> =
+        headers.keys().filter(|name| OF_CONNECTION.contains(&name.as_str()) || !keep(name.as_str())).cloned().collect();
+    for name in unwanted {
+        headers.remove(name);
+    }
 }
 
 /// Sends one request of HTTP/1.1.

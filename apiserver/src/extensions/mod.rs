@@ -1,12 +1,14 @@
-//! The extensions that users add to the API: custom kinds, and webhooks that change or refuse writes.
+//! The extensions that users add to the API: custom kinds, APIServices, and webhooks that change or refuse writes.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `custom.rs` | finds the definitions of custom kinds, and converts objects between their versions |
+//! | `aggregated.rs` | passes requests on to the servers of APIServices |
 //! | `hooks.rs` | decides which webhooks get a request |
 //! | `review.rs` | asks these webhooks |
 //! | `dial.rs` | sends HTTP requests to a URL, or to a pod through the tunnel of its node |
 
+pub mod aggregated;
 mod custom;
 pub mod dial;
 mod hooks;
@@ -22,7 +24,7 @@ pub use hooks::{Attempt, Operation};
 use minipod_kube_custom::Definition;
 use minipod_proto::Kind;
 
-use crate::{entry::Entry, error::ApiError, registry::Registry, tunnels::Tunnels};
+use crate::{entry::Entry, error::ApiError, pki::PkiSlot, registry::Registry, tunnels::Tunnels};
 
 /// The kinds whose objects extend the API.
 pub const KINDS: [Kind; 3] =
@@ -32,16 +34,19 @@ pub const KINDS: [Kind; 3] =
 pub struct Extensions {
     registry: Arc<Registry>,
     tunnels: Arc<Tunnels>,
+    pki: PkiSlot,
     definitions: Parsed<Definition>,
+    backends: Parsed<aggregated::Backend>,
+    offers: Mutex<Arc<aggregated::Offers>>,
     mutating: Parsed<Vec<hooks::Hook>>,
     validating: Parsed<Vec<hooks::Hook>>,
 }
 
 impl Extensions {
-    /// Makes them. Requests reach pods through `tunnels`.
-    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>) -> Extensions {
-        let (definitions, mutating, validating) = Default::default();
-        Extensions { registry, tunnels, definitions, mutating, validating }
+    /// Makes the extensions. Requests reach pods through `tunnels`.
+    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>, pki: PkiSlot) -> Extensions {
+        let (definitions, backends, offers, mutating, validating) = Default::default();
+        Extensions { registry, tunnels, pki, definitions, backends, offers, mutating, validating }
     }
 }
 

@@ -16,7 +16,7 @@ use super::{
     target::NEW_EVENTS,
 };
 use crate::{
-    extensions::Served,
+    extensions::{Served, aggregated::Offers},
     rest::{Answer, Failure, answer},
 };
 
@@ -31,8 +31,14 @@ impl KubernetesApi {
         let path = request.uri().path().trim_end_matches('/');
         let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let aggregated = AGGREGATED.into_iter().find(|(media_type, _)| accepted.contains(media_type));
-        let served = self.extensions.all_served();
-        let all: Vec<Resource> = BUILT_IN.iter().cloned().chain(served.iter().flat_map(resources::custom)).collect();
+        let (mut served, offers) = (self.extensions.all_served(), self.extensions.offers());
+        // An APIService hides the custom kinds of its group and version.
+        served.retain(|one| !offers.contains_key(&one.version().api_version));
+        let mut all: Vec<Resource> =
+            BUILT_IN.iter().cloned().chain(served.iter().flat_map(resources::custom)).collect();
+        for (api_version, offer) in offers.iter() {
+            all.extend(offer.resources.iter().map(|entry| resources::aggregated(api_version, entry)));
+        }
         let found = match (path, aggregated) {
             _ if request.method() != Method::GET => None,
             ("/healthz", _) => {
@@ -44,7 +50,9 @@ impl KubernetesApi {
             }
             ("/metrics", _) => return Ok(answer::text(200, &self.metrics.render())),
             ("/openapi/v2", _) => {
-                let document = old::document(&openapi::document(Kind::ALL.map(Described::from)));
+                let custom = served.iter().filter_map(|served| self.described(served)).map(old::simplified);
+                let document =
+                    old::document(&openapi::document(Kind::ALL.map(Described::from).into_iter().chain(custom)));
                 if accepted.ends_with("protobuf") {
                     return Ok(answer::whole(200, "application/octet-stream", old::to_protobuf(&document)));
                 }
@@ -59,7 +67,7 @@ impl KubernetesApi {
             ("/apis", None) => {
                 Some(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups(&all).collect::<Json>()}))
             }
-            ("/openapi/v3", _) => Some(schema_index(&served)),
+            ("/openapi/v3", _) => Some(schema_index(&served, &offers)),
             _ => match path.strip_prefix("/openapi/v3") {
                 Some(prefix) => self.schemas(prefix, &served),
                 None => resource_list(&all, path).or_else(|| group(&all, path.strip_prefix("/apis/")?)),
@@ -70,25 +78,20 @@ impl KubernetesApi {
 
     /// The OpenAPI document for the kinds below a path.
     fn schemas(&self, path: &str, served: &[Served]) -> Option<Json> {
-        let custom =
-            served.iter().filter(|served| prefix(&served.version().api_version) == path).filter_map(|served| {
-                // Only the stored definition has the descriptions.
-                let stored = self.registry.cache.get(Kind::CustomResourceDefinition, &served.name())?.object.to_json();
-                let (definition, api_version) = (&served.definition, &served.version().api_version);
-                let version = elements(&stored["spec"]["versions"]).get(definition.position(api_version)?)?;
-                let (schema, is_namespaced) =
-                    (Some(version["schema"]["openAPIV3Schema"].clone()), definition.is_namespaced);
-                Some(Described {
-                    api_version,
-                    kind: definition.kind(),
-                    plural: definition.plural(),
-                    is_namespaced,
-                    schema,
-                })
-            });
+        let custom = served.iter().filter(|served| prefix(&served.version().api_version) == path);
+        let custom = custom.filter_map(|served| self.described(served));
         let kinds: Vec<Described> =
             built_in_kinds().filter(|kind| prefix(kind.api_version) == path).chain(custom).collect();
         (!kinds.is_empty()).then(|| openapi::document(kinds))
+    }
+
+    fn described<'a>(&self, served: &'a Served) -> Option<Described<'a>> {
+        // Only the stored definition has the descriptions.
+        let stored = self.registry.cache.get(Kind::CustomResourceDefinition, &served.name())?.object.to_json();
+        let (definition, api_version) = (&served.definition, &served.version().api_version);
+        let version = elements(&stored["spec"]["versions"]).get(definition.position(api_version)?)?;
+        let (schema, is_namespaced) = (Some(version["schema"]["openAPIV3Schema"].clone()), definition.is_namespaced);
+        Some(Described { api_version, kind: definition.kind(), plural: definition.plural(), is_namespaced, schema })
     }
 }
 
@@ -96,10 +99,11 @@ fn built_in_kinds<'a>() -> impl Iterator<Item = Described<'a>> {
     Kind::ALL.into_iter().map(Described::from).chain([Described { api_version: NEW_EVENTS, ..Kind::Event.into() }])
 }
 
-fn schema_index(served: &[Served]) -> Json {
+fn schema_index(served: &[Served], offers: &Offers) -> Json {
     let versions = built_in_kinds()
         .map(|kind| kind.api_version)
-        .chain(served.iter().map(|one| one.version().api_version.as_str()));
+        .chain(served.iter().map(|one| one.version().api_version.as_str()))
+        .chain(offers.iter().filter(|(_, offer)| offer.has_schemas).map(|(api_version, _)| api_version.as_str()));
     let entry = |prefix: String| (prefix[1..].to_owned(), json!({"serverRelativeURL": format!("/openapi/v3{prefix}")}));
     json!({"paths": versions.map(prefix).map(entry).collect::<Json>()})
 }
@@ -159,7 +163,7 @@ fn resource_list(all: &[Resource], path: &str) -> Option<Json> {
 
 /// Adds the verbs, short names and categories of a resource to its entry.
 fn with_lists(mut entry: Json, resource: &Resource) -> Json {
-    entry["verbs"] = resource.verbs.split(' ').collect();
+    entry["verbs"] = resource.verbs.split_whitespace().collect();
     for (name, list) in [("shortNames", &resource.short_names), ("categories", &resource.categories)] {
         if !list.is_empty() {
             entry[name] = json!(list);

@@ -12,7 +12,7 @@
 //! | `edit.rs` | makes the new object from a body or a patch |
 //! | `scale.rs` | the number of replicas, for `kubectl scale` and autoscalers |
 //! | `actions.rs` | logs, bindings and tokens |
-//! | `proxy.rs` | passes HTTP requests on to pods |
+//! | `proxy.rs` | passes HTTP requests on to pods, also to the servers of APIServices |
 //! | `metrics.rs` | the figures for `kubectl top` |
 //! | `streams/` | exec, attach and port-forward |
 
@@ -73,6 +73,9 @@ pub struct KubernetesApi {
 
 impl KubernetesApi {
     async fn answer(self: Arc<Self>, mut request: Request) -> Result<Answer, Failure> {
+        if let Some(backend) = self.backend_of(&request) {
+            return Box::pin(self.aggregate(backend, request)).await;
+        }
         let Some(call) = request.extensions_mut().remove::<Call>() else {
             return Box::pin(self.discover(request)).await;
         };

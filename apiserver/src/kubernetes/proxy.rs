@@ -1,20 +1,22 @@
-//! The subresource `proxy`: passes an HTTP request on to a pod, or to a ready pod of a Service.
+//! Passes HTTP requests on to pods: those for the subresource `proxy`, and those for the API group of an APIService.
 
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use http_body_util::{BodyStream, StreamBody};
+use hyper::body::Incoming;
 use minipod_proto::{Kind, v1::Pod};
 use tonic::{
     body::Body,
-    codegen::http::{HeaderMap, HeaderValue, Uri, Version, header},
+    codegen::http::{HeaderValue, Method, Response, Uri, Version, header},
 };
 
-use super::{KubernetesApi, Request, user};
+use super::{KubernetesApi, Request, until_refused, user};
 use crate::{
-    extensions::{Attempt, Operation, dial},
+    extensions::{Attempt, Operation, aggregated::Backend, dial},
     keys,
     rest::{Answer, Call, Failure},
 };
-
-/// Headers that are about one connection, and so are not passed on.
-const OF_CONNECTION: [&str; 6] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 
 impl KubernetesApi {
     pub(super) async fn proxy(&self, call: Call, request: Request) -> Result<Answer, Failure> {
@@ -34,29 +36,51 @@ impl KubernetesApi {
             Ok(pod) => self.extensions.to_pod(&pod, port).await?,
             Err(_) => self.extensions.to_service(&call.namespace, name, port).await?,
         };
-        let (mut head, body) = request.into_parts();
-        let query = head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let path = format!("/{}{query}", call.rest.strip_prefix('/').unwrap_or_default());
-        let uri = Uri::builder().path_and_query(&path).build().map_err(|error| Failure::found("path", &path, error))?;
-        (head.uri, head.version) = (uri, Version::HTTP_11);
-        // The pod must not learn the caller's token.
-        keep_headers(&mut head.headers, |name| name != "authorization" && !name.starts_with("impersonate-"));
-        head.headers.insert(header::HOST, HeaderValue::from_static("localhost"));
+        let path = format!("/{}", call.rest.strip_prefix('/').unwrap_or_default());
+        let mut request = for_pod(request, &path)?;
+        request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
         let unreachable = |why| Failure::new(503, "ServiceUnavailable", format!("{kind} {key} does not answer: {why}"));
-        let mut answer = dial::send(connection, Request::from_parts(head, body)).await.map_err(unreachable)?;
-        keep_headers(answer.headers_mut(), |_| true);
-        // In a browser, a page of the pod must not act with the login of the API server.
-        answer
-            .headers_mut()
-            .append(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox allow-scripts allow-forms"));
-        Ok(answer.map(Body::new))
+        Ok(for_client(dial::send(connection, request).await.map_err(unreachable)?).map(Body::new))
+    }
+
+    /// The server of the APIService that a request is for, if there is one.
+    pub(super) fn backend_of(&self, request: &Request) -> Option<Arc<Backend>> {
+        let path = request.uri().path();
+        let mut parts = path.strip_prefix("/openapi/v3").unwrap_or(path).strip_prefix("/apis/")?.splitn(3, '/');
+        let (group, version, rest) = (parts.next()?, parts.next()?, parts.next().unwrap_or_default());
+        // Every user may read paths that are no call. So of these, only the discovery may reach the server.
+        let is_checked =
+            request.extensions().get::<Call>().is_some() || (rest.is_empty() && request.method() == Method::GET);
+        // The server might resolve `..`, and reach other objects than the guard has allowed.
+        let has_dots =
+            || rest.split('/').any(|part| matches!(&*part.to_ascii_lowercase().replace("%2e", "."), "." | ".."));
+        self.extensions.backend(group, version).filter(|_| is_checked && !has_dots())
+    }
+
+    pub(super) async fn aggregate(&self, backend: Arc<Backend>, request: Request) -> Result<Answer, Failure> {
+        let (user, refused, path) = (user(&request)?, until_refused(&request), request.uri().path().to_owned());
+        let answer = self.extensions.forward(&backend, &user, for_pod(request, &path)?).await.map_err(|why| {
+            let message = format!("the server of {} does not answer: {why}", backend.api_version);
+            Failure::new(503, "ServiceUnavailable", message)
+        })?;
+        Ok(for_client(answer).map(|body| Body::new(StreamBody::new(BodyStream::new(body).take_until(refused)))))
     }
 }
 
-fn keep_headers(headers: &mut HeaderMap, keep: impl Fn(&str) -> bool) {
-    let unwanted: Vec<_> =
-        headers.keys().filter(|name| OF_CONNECTION.contains(&name.as_str()) || !keep(name.as_str())).cloned().collect();
-    for name in unwanted {
-        headers.remove(name);
-    }
+/// The request as a pod gets it: with HTTP/1.1, with this path, and without the caller's login.
+fn for_pod(mut request: Request, path: &str) -> Result<Request, Failure> {
+    let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+    let uri = Uri::builder().path_and_query(format!("{path}{query}")).build();
+    *request.uri_mut() = uri.map_err(|error| Failure::found("path", path, error))?;
+    *request.version_mut() = Version::HTTP_11;
+    dial::keep_headers(request.headers_mut(), |name| name != "authorization" && !name.starts_with("impersonate-"));
+    Ok(request)
+}
+
+fn for_client(mut answer: Response<Incoming>) -> Response<Incoming> {
+    dial::keep_headers(answer.headers_mut(), |_| true);
+    // In a browser, a page of the pod must not be able to act with the user's login at the API server.
+    let policy = HeaderValue::from_static("sandbox allow-scripts allow-forms");
+    answer.headers_mut().append(header::CONTENT_SECURITY_POLICY, policy);
+    answer
 }

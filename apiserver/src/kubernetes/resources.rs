@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
+use serde_json::Value as Json;
 
 use super::target::NEW_EVENTS;
 use crate::{
@@ -49,19 +50,19 @@ pub struct Resource {
     pub api_version: String,
     pub plural: String,
     pub singular: String,
-    pub subresource: &'static str,
+    pub subresource: String,
     /// The kind of the bodies, after its group and a slash if it belongs to another group.
     pub kind: String,
     pub short_names: Vec<String>,
     pub categories: Vec<String>,
     pub is_namespaced: bool,
     /// Separated by blanks.
-    pub verbs: &'static str,
+    pub verbs: String,
 }
 
 impl Resource {
-    fn new(api_version: impl Into<String>, plural: &str, kind: &str, verbs: &'static str) -> Resource {
-        let (plural, singular) = (plural.to_owned(), kind.to_ascii_lowercase());
+    fn new(api_version: impl Into<String>, plural: &str, kind: &str, verbs: &str) -> Resource {
+        let (plural, singular, verbs) = (plural.to_owned(), kind.to_ascii_lowercase(), verbs.to_owned());
         Resource { api_version: api_version.into(), plural, singular, kind: kind.into(), verbs, ..Resource::default() }
     }
 
@@ -80,10 +81,15 @@ impl Resource {
         }
     }
 
-    fn part(&self, subresource: &'static str, verbs: &'static str, body: &str) -> Resource {
+    fn part(&self, subresource: &str, verbs: &str, body: &str) -> Resource {
         let plain =
             Resource::new(&self.api_version, &self.plural, if body.is_empty() { &self.kind } else { body }, verbs);
-        Resource { subresource, singular: String::new(), is_namespaced: self.is_namespaced, ..plain }
+        Resource {
+            subresource: subresource.to_owned(),
+            singular: String::new(),
+            is_namespaced: self.is_namespaced,
+            ..plain
+        }
     }
 
     /// The resource, followed by `status` and `scale` if it has them.
@@ -117,7 +123,7 @@ fn built_in() -> Vec<Resource> {
 /// The resource of one version of a custom kind, and its subresources.
 pub fn custom(served: &Served) -> Vec<Resource> {
     let (definition, version) = (&served.definition, served.version());
-    let list = |name: &str| elements(&definition.names[name]).iter().map(|one| text(one).to_owned()).collect();
+    let list = |name: &str| texts(&definition.names[name]);
     let resource = Resource {
         singular: text(&definition.names["singular"]).to_owned(),
         short_names: list("shortNames"),
@@ -126,6 +132,24 @@ pub fn custom(served: &Served) -> Vec<Resource> {
         ..Resource::new(&version.api_version, definition.plural(), definition.kind(), ALL_VERBS)
     };
     resource.with_parts(version.has_status, version.scale.is_some())
+}
+
+/// The resource that the server of an APIService describes by `entry`, an element of its APIResourceList.
+pub fn aggregated(api_version: &str, entry: &Json) -> Resource {
+    let name = text(&entry["name"]);
+    let (plural, subresource) = name.split_once('/').unwrap_or((name, ""));
+    Resource {
+        singular: text(&entry["singularName"]).to_owned(),
+        subresource: subresource.to_owned(),
+        short_names: texts(&entry["shortNames"]),
+        categories: texts(&entry["categories"]),
+        is_namespaced: entry["namespaced"] == true,
+        ..Resource::new(api_version, plural, text(&entry["kind"]), &texts(&entry["verbs"]).join(" "))
+    }
+}
+
+fn texts(list: &Json) -> Vec<String> {
+    elements(list).iter().map(|one| text(one).to_owned()).collect()
 }
 
 /// Checks that the resource of a call exists and has the call's verb. `served` is its custom kind, if it has one.

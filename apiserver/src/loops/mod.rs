@@ -16,6 +16,7 @@
 //! | [`health`] | tells the gRPC health service whether this server can serve |
 //! | [`roles`] | writes the default roles, and follows the changes of all roles |
 //! | [`accounts`] | gives each namespace its service account `default` |
+//! | [`api_services`] | checks whether the servers of APIServices answer |
 //! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
 //! | [`memory`] | gives unused memory back to the operating system |
 //!
@@ -23,6 +24,7 @@
 //! the cache is in [`crate::cache::feed`], because nothing else may write to the cache.
 
 pub mod accounts;
+pub mod api_services;
 pub mod budgets;
 pub mod claims;
 pub mod compaction;

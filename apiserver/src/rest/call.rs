@@ -52,10 +52,14 @@ impl Call {
             ["namespaces", namespace, more @ ..] => (*namespace, more),
             _ => ("", parts),
         };
+        let known = |part| SUBRESOURCES.split(' ').find(|known| *known == part);
+        let is_custom = || api_version.split_once('/').is_some_and(|(group, _)| Kind::is_custom_group(group));
         let (resource, name, subresource) = match *parts {
-            [resource] => (resource, "", ""),
-            [resource, name] => (resource, name, ""),
-            [resource, name, part] => (resource, name, SUBRESOURCES.split(' ').find(|known| *known == part)?),
+            [resource] => (resource.to_owned(), "", ""),
+            [resource, name] => (resource.to_owned(), name, ""),
+            [resource, name, part] if known(part).is_some() => (resource.to_owned(), name, known(part)?),
+            // The server of an APIService may have any subresource. Roles name it as `resource/part`.
+            [resource, name, part, ..] if is_custom() => (format!("{resource}/{part}"), name, ""),
             _ => return None,
         };
         let query = Query::parse(uri.query().unwrap_or_default());
@@ -72,7 +76,7 @@ impl Call {
             ("DELETE", false) => "delete",
             _ => return None,
         };
-        let [resource, namespace, name, rest] = [resource, namespace, name, rest].map(str::to_owned);
+        let [namespace, name, rest] = [namespace, name, rest].map(str::to_owned);
         Some(Call { verb, api_version, resource, subresource, namespace, name, rest, query })
     }
 
@@ -134,6 +138,7 @@ mod tests {
             ("POST /api/v1/namespaces/a/services/b:c/proxy/d//%2F", "create v1 services/proxy in a b:c"),
             ("DELETE /apis/policy/v1/namespaces/a/budgets", "deletecollection policy/v1 budgets/ in a "),
             ("PATCH /apis/rbac/v1/roles/system%3Anode", "patch rbac/v1 roles/ in  system:node"),
+            ("GET /apis/example.com/v1/pods/a/load/b", "get example.com/v1 pods/load/ in  a"),
             ("GET /api/v1/namespaces/a%2Fb/pods", ""),
             ("GET /api/v1/namespaces//pods", ""),
             ("GET /api/v1/namespaces/a/pods/b/other", ""),

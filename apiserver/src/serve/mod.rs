@@ -151,6 +151,8 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
     let reporter = HealthReporter::new();
     let (tables, writes) = (parts.start_loops(&config, queue, reporter.clone(), &shutdown), parts.writes());
     parts.start_controllers(&config, &writes, &shutdown);
+    let extensions = Arc::clone(&writes.extensions);
+    loops::spawn(loops::api_services::run(Arc::clone(&parts.registry), extensions, parts.pki.clone()), &shutdown);
     let services = grpc::services(&parts, &config, (tables, writes), reporter)?;
     let (plain, secure) = (ports.plain_address, ports.secure_address);
     parts.start_pki(&config, &shutdown);
@@ -195,7 +197,7 @@ impl Parts {
             binder: Arc::new(Binder::new(registry(), self.recorder.clone(), Arc::clone(&self.metrics))),
             recorder: self.recorder.clone(),
             access: Arc::clone(&self.access),
-            extensions: Arc::new(Extensions::new(registry(), Arc::clone(&self.tunnels))),
+            extensions: Arc::new(Extensions::new(registry(), Arc::clone(&self.tunnels), self.pki.clone())),
         })
     }
 

@@ -184,6 +184,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn old_clients_get_no_schema_that_refuses_a_valid_custom_resource() {
+        let fields = json!({
+            "port": {"x-kubernetes-int-or-string": true, "anyOf": [{"type": "integer"}, {"type": "string"}]},
+            "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": {"a": {"type": "string"}}},
+            "size": {"type": "integer", "default": 1, "oneOf": [{"minimum": 1}]},
+        });
+        let definition = |schema: Json| {
+            let kind =
+                Described { api_version: "a.b/v1", kind: "C", plural: "cs", is_namespaced: true, schema: Some(schema) };
+            old::document(&document([old::simplified(kind)]))["definitions"]["b.a.v1.C"].clone()
+        };
+        let old = definition(json!({"type": "object", "properties": fields, "required": ["port", "size"]}));
+        let types = ["port", "free", "size"].map(|name| old["properties"][name]["type"].as_str());
+        assert_eq!((types, &old["required"]), ([None, None, Some("integer")], &json!(["port"])));
+        let open = definition(json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true}));
+        assert!(open["properties"].is_null() && open["x-kubernetes-group-version-kind"].is_array(), "{open}");
+    }
+
+    #[test]
     fn a_document_has_all_that_it_refers_to() {
         let document = document(Kind::ALL.map(Described::from));
         let (text, schemas) = (document.to_string(), &document["components"]["schemas"]);

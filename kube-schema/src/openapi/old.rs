@@ -3,7 +3,43 @@
 
 use serde_json::{Map, Value as Json, json};
 
+use super::Described;
 use crate::{elements, text};
+
+/// A custom kind without the parts of its schema that OpenAPI 2 cannot state. Old clients check objects against the
+/// result, so it must accept every object that the whole schema accepts.
+#[must_use]
+pub fn simplified(kind: Described<'_>) -> Described<'_> {
+    Described { schema: kind.schema.as_ref().map(simplified_schema), ..kind }
+}
+
+fn simplified_schema(new: &Json) -> Json {
+    let is_set = |name: &str| new[name] == true;
+    let mut old = json!({"description": text(&new["description"])});
+    // A schema without a type accepts any value.
+    let is_open =
+        ["x-kubernetes-preserve-unknown-fields", "x-kubernetes-embedded-resource", "nullable"].into_iter().any(is_set);
+    match text(&new["type"]) {
+        _ if is_open => {}
+        "object" if new["properties"].is_object() && new["additionalProperties"].is_null() => {
+            (old["type"], old["properties"]) = ("object".into(), map_values(&new["properties"], simplified_schema));
+            // The server fills in defaults before it looks for missing fields.
+            let is_needed = |name: &&Json| {
+                let field = &new["properties"][text(name)];
+                field.is_object() && field["default"].is_null() && field["nullable"] != true
+            };
+            old["required"] = elements(&new["required"]).iter().filter(is_needed).cloned().collect();
+        }
+        "object" => {
+            (old["type"], old["additionalProperties"]) =
+                ("object".into(), simplified_schema(&new["additionalProperties"]));
+        }
+        "array" => (old["type"], old["items"]) = ("array".into(), simplified_schema(&new["items"])),
+        "" => {}
+        plain => old["type"] = plain.into(),
+    }
+    old
+}
 
 /// The document in OpenAPI 2.
 #[must_use]
@@ -44,7 +80,10 @@ fn schema(new: &Json) -> Json {
         "items" | "additionalProperties" => (name.clone(), schema(value)),
         _ => (name.clone(), value.clone()),
     };
-    members(new).map(member).collect::<Map<_, _>>().into()
+    // Old clients refuse all fields that `properties` lacks.
+    let is_kept =
+        |(name, _): &(&String, &Json)| *name != "properties" || new["x-kubernetes-preserve-unknown-fields"] != true;
+    members(new).filter(is_kept).map(member).collect::<Map<_, _>>().into()
 }
 
 /// Encodes a result of [`document`].

@@ -59,3 +59,14 @@ address_of() {
 fetch() {
     timeout 3 busybox wget -Y off -qO- "$1"
 }
+
+# as_eve PATH: asks the server of api-services.txt with the token in the file `token`, and claims to be somebody else.
+as_eve() {
+    /usr/bin/python3 - "$(kubectl config view -o 'jsonpath={..server}')" "$1" <<'END'
+import http.client, ssl, sys
+server = http.client.HTTPSConnection(sys.argv[1].removeprefix("https://"), context=ssl._create_unverified_context())
+headers = {"Authorization": "Bearer " + open("token").read().strip(), "X-Remote-User": "admin", "X-Remote-Group": "system:masters"}
+server.request("GET", "/apis/weather.example.com/v1/namespaces/default/" + sys.argv[2], headers=headers)
+print(server.getresponse().read().decode())
+END
+}

@@ -139,6 +139,11 @@ async fn webhooks_in_a_pod_change_and_refuse_writes() {
 }
 
 #[tokio::test]
+async fn a_server_in_a_pod_adds_an_api_group() {
+    Shell::start().await.play(include_str!("api-services.txt"));
+}
+
+#[tokio::test]
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
 async fn the_controllers_of_kubernetes_work() {
     Shell::start_with(&["--controllers=none"]).await.play(include_str!("controllers.txt"));

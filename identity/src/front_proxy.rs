@@ -1,0 +1,45 @@
+//! Makes the certificates with which an API server passes requests on to the server of an APIService.
+//!
+//! That server believes the user's name in the headers of a request if the request has a certificate of the *front
+//! proxy's* CA. So this CA must not be the cluster's CA, which also signs for nodes and users.
+
+use std::time::{Duration, SystemTime};
+
+use crate::authority::{Authority, AuthorityError, KeyAndCertificate, Subject};
+
+/// The name in the client certificate, as in clusters that kubeadm has made.
+pub const CLIENT: &str = "front-proxy-client";
+/// The name of the CA. Servers of all versions must agree on it.
+const AUTHORITY: &str = "minipod front proxy";
+/// A client certificate serves one connection. It lasts longer because the clocks of machines differ.
+const LIFETIME: Duration = Duration::from_secs(2 * 86_400);
+
+/// The front proxy's CA. Its certificate has the same bytes on each API server of the cluster, and after each restart.
+///
+/// # Errors
+/// When the key of the cluster's CA is invalid.
+pub fn authority(cluster: &Authority) -> Result<Authority, AuthorityError> {
+    Authority::derived(&cluster.key(), AUTHORITY, SystemTime::UNIX_EPOCH)
+}
+
+/// Issues a client certificate of the front proxy's CA.
+///
+/// # Errors
+/// When the key of the cluster's CA is invalid.
+pub fn client(cluster: &Authority, now: SystemTime) -> Result<KeyAndCertificate, AuthorityError> {
+    let subject = Subject { name: CLIENT.to_owned(), group: String::new(), hosts: Vec::new(), lifetime: LIFETIME };
+    authority(cluster)?.issue(&subject, now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_cluster_has_one_certificate_for_its_front_proxy() {
+        let [ours, theirs] = [(); 2].map(|()| Authority::create(SystemTime::now()).expect("a CA"));
+        let certificate = |cluster| authority(cluster).expect("derived").certificate().to_owned();
+        assert_eq!(certificate(&ours), certificate(&ours));
+        assert_ne!(certificate(&ours), certificate(&theirs));
+    }
+}
