@@ -1,4 +1,4 @@
-//! The agent's command-line flags.
+//! The agent's command-line flags, their parsers, and the settings that are derived from them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -198,14 +198,15 @@ pub enum ResetExtent {
 /// The times that pods have to end when the machine shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShutdownPeriods {
-    /// For all pods that are not critical.
+    /// The time for all pods that are not critical.
     pub ordinary_ms: u64,
-    /// For the critical pods, after the others have ended.
+    /// The time for the critical pods, after the others have ended.
     pub critical_ms: u64,
 }
 
 impl Config {
-    /// Reads the command line. Returns also whether it or the environment names the API servers.
+    /// Parses the command line, and exits if it is invalid. The `bool` says whether the command line or the environment
+    /// sets `--server`.
     #[must_use]
     pub fn read(words: Vec<std::ffi::OsString>) -> (Config, bool) {
         let matches = Config::command().get_matches_from(words);
@@ -301,7 +302,7 @@ impl Config {
     /// The times that pods have to end when the machine shuts down.
     ///
     /// # Errors
-    /// When the part of the critical pods is longer than the whole time.
+    /// When the time for the critical pods is longer than the whole grace period.
     pub fn shutdown_periods(&self) -> Result<ShutdownPeriods, String> {
         let all_ms = self.shutdown_grace_period_ms;
         let critical_ms = self.shutdown_grace_period_critical_pods_ms.unwrap_or(all_ms / 3);

@@ -1,11 +1,11 @@
 //! Evicts pods that use more disk than their manifests allow, and protects the node when memory, disk or process ids
 //! run short.
 //!
-//! A single task works in rounds, one every few seconds. It measures the "signals": the free memory, disk space, inodes
-//! and process ids. A signal below its threshold puts the node "under pressure", which a condition in the node's status
-//! shows. The modules [`disk_limits`] and [`eviction`] only decide; this task sets the conditions, removes unused
-//! images and evicts pods. To evict a pod, it asks the pod's own task to end it. [`crate::node::admission`] decides
-//! whether a node under pressure accepts a new pod.
+//! A single task works in rounds, one every few seconds. The task measures the "signals": the free memory, disk space,
+//! inodes and process ids. A signal below its threshold puts the node "under pressure", which a condition in the node's
+//! status shows. The modules [`disk_limits`] and [`eviction`] only decide; this task sets the conditions, removes
+//! unused images and evicts pods. To evict a pod, this task asks the pod's worker to end the pod.
+//! [`crate::node::admission`] decides whether a node under pressure accepts a new pod.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ pub struct HousekeepingSettings {
     pub eviction: eviction::Rules,
     /// The rules for removing images.
     pub images: gc::Policy,
-    /// The directory on the disk that pods use.
+    /// The agent's data directory. Its file system is the disk that pods use.
     pub data_dir: PathBuf,
     /// Name of the cgroup that contains all pods.
     pub cgroup_root: String,
@@ -86,7 +86,7 @@ impl Housekeeper {
     pub async fn run(mut self) {
         loop {
             tokio::time::sleep(self.settings.interval).await;
-            // Blocking, because it reads whole directory trees.
+            // A round reads whole directory trees, so it runs on a blocking thread.
             let round = tokio::task::spawn_blocking(move || {
                 self.round();
                 self
@@ -120,9 +120,10 @@ impl Housekeeper {
         let disk_is_short = crossed.is_some_and(|crossed| crossed.signal().is_disk());
         // Unused images are removed before any pod is evicted.
         let freed = self.remove_images(disk_is_short);
-        // No further pod is evicted while the shortage may end without that. An eviction above may have ended it, which
-        // only the next round can measure. A shortage of disk may also end through images: some were just removed
-        // (`freed` is `Some(true)`), or it is not known yet which are unused (`None`).
+        // Evict no more pods while the shortage may end without another eviction. An eviction above may have ended the
+        // shortage, which only the next round can measure. Removing images may also end a shortage of disk: either some
+        // images were just removed (`freed` is `Some(true)`), or the agent does not know yet which images are unused
+        // (`None`).
         let Some(crossed) = crossed.filter(|_| !(evicted || disk_is_short && freed != Some(false))) else { return };
         // The agent removes a pod's data directory after the pod's processes have ended. So an evicted pod without this
         // directory has freed its memory and its disk space.
@@ -146,8 +147,8 @@ impl Housekeeper {
     }
 
     /// Removes unused images if the disk use is above the limit in `settings.images`, or if the node has disk pressure
-    /// (`disk_is_short`). Returns whether that freed anything, or `None` while the agent does not know which images are
-    /// in use.
+    /// (`disk_is_short`). Also removes images that were unused for longer than their maximum age. Returns whether that
+    /// freed anything, or `None` while the agent does not know which images are in use.
     fn remove_images(&self, disk_is_short: bool) -> Option<bool> {
         let dropped_blobs = disk_is_short && self.images.puller.drop_kept_blobs();
         if self.states.images_in_use().is_none() {

@@ -18,12 +18,13 @@
 //! The state that has to survive a restart of the agent is in the pod's directory ([`pod::record`]) and in the
 //! supervisor. When the agent starts, [`pod::recover`] starts a worker for each pod that it finds.
 //!
-//! The session ([`api::session`]) only transfers messages. The pods that a node already has start and run without a
+//! The session ([`api::session`]) only transfers messages. Pods that the node already knows can start and run without a
 //! connection to the API server.
 //!
 //! # Modules
 //!
-//! A module uses only modules in lines below its own. `tests/tests/floors.rs` checks that no two use each other.
+//! A module uses only modules that are listed in lines below its own line. `tests/tests/floors.rs` checks that no two
+//! modules use each other.
 //!
 //! ```text
 //!  program                  the process: starts the agent, and ends it

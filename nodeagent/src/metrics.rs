@@ -45,7 +45,7 @@ impl Metrics {
         }
     }
 
-    /// Sets the gauges to the present values.
+    /// Sets the gauges: the number of pods, whether a session is up, and the number of unacknowledged pod statuses.
     pub fn note(&self, pods: usize, connected: bool, waiting: usize) {
         let count = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         self.pods.set(count(pods));

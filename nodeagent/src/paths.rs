@@ -43,7 +43,8 @@ pub struct ContainerPaths {
 
 impl Paths {
     /// The lowest layer of each container's root file system. It contains mount points, see
-    /// [`crate::pod::execute::make_mount_points`].
+    /// [`crate::pod::execute::make_mount_points`]. `has_token` selects the variant with a mount point for the service
+    /// account's token.
     #[must_use]
     pub fn mount_points(&self, has_token: bool) -> PathBuf {
         self.data.join(if has_token { "mount-points-token" } else { "mount-points" })
@@ -85,7 +86,7 @@ impl Paths {
         self.data.join("images")
     }
 
-    /// All pods' logs.
+    /// The directory with the logs of all pods.
     #[must_use]
     pub fn logs(&self) -> PathBuf {
         self.data.join("logs")
@@ -97,7 +98,7 @@ impl Paths {
         self.data.join("pod-cidr")
     }
 
-    /// The Services and NetworkPolicies, see [`crate::node::services`].
+    /// The file with the saved Services and NetworkPolicies, see [`crate::node::services`].
     #[must_use]
     pub fn network_rules(&self) -> PathBuf {
         self.data.join("network-rules")
@@ -109,19 +110,19 @@ impl Paths {
         self.run.join("dns.lock")
     }
 
-    /// The id of the cluster that the node's pods belong to, see [`crate::api::cluster`].
+    /// The file with the id of the cluster that the node's pods belong to, see [`crate::api::cluster`].
     #[must_use]
     pub fn cluster(&self) -> PathBuf {
         self.data.join("cluster")
     }
 
-    /// The API servers that the agent has learned of, see [`crate::api::servers`].
+    /// The file with the API servers that the agent has learned of, see [`crate::api::servers`].
     #[must_use]
     pub fn api_servers(&self) -> PathBuf {
         self.data.join("api-servers")
     }
 
-    /// The ids of the agent's starts, see [`crate::api::starts`].
+    /// The file with the random id of each start of the agent, see [`crate::api::starts`].
     #[must_use]
     pub fn starts(&self) -> PathBuf {
         self.data.join("starts")
@@ -156,7 +157,7 @@ impl Paths {
         PodPaths { run: self.pods_run().join(&uid.0), data: self.pods_data().join(&uid.0) }
     }
 
-    /// A pod's logs.
+    /// The directory with a pod's logs: `<namespace>_<name>_<uid>`.
     #[must_use]
     pub fn logs_of(&self, pod: &Pod, uid: &Uid) -> PathBuf {
         let (namespace, name) = key_of(pod);
@@ -199,13 +200,13 @@ impl PodPaths {
         self.data.join("containers")
     }
 
-    /// All attempts of a container.
+    /// The directory that contains all attempts (runs) of a container.
     #[must_use]
     pub fn attempts(&self, container: &str) -> PathBuf {
         self.roots().join(plain(container))
     }
 
-    /// One attempt of a container.
+    /// The paths of one attempt of a container.
     #[must_use]
     pub fn container(&self, container: &str, attempt: u32) -> ContainerPaths {
         let dir = self.attempts(container).join(attempt.to_string());

@@ -20,10 +20,10 @@ use crate::protocol::{Ended, Event, State, files, take_frame};
 /// The longest time that a killed supervisor may take to release its lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Something of the pod could not be removed.
+/// A process, cgroup or file of the pod could not be removed.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanupError {
-    /// A cgroup, or a file of the supervisor.
+    /// An operation on a cgroup or on a file of the supervisor has failed.
     #[error(transparent)]
     File(#[from] FileError),
     /// The supervisor was killed but does not end.
@@ -89,8 +89,8 @@ pub fn unreported_ends(dir: &Path) -> Vec<Ended> {
 /// If something could not be removed. The call can be repeated.
 pub fn clean_up(dir: &Path, cgroup_root: &str, uid: &str) -> Result<(), CleanupError> {
     if let Some(state) = saved_state(dir).filter(|state| state.boot_id == boot_id()) {
-        // Kill the supervisor first, so that it starts no more processes. Killing containers by process id is only an
-        // addition: the code below kills everything in the pod's cgroups.
+        // Kill the supervisor first, so that it starts no more processes. Killing the containers by process id is only
+        // an extra measure: the code below kills everything in the pod's cgroups.
         let shim = std::iter::once((state.shim_pid, state.shim_start_ticks));
         let pause = std::iter::once((state.pause_pid, state.pause_start_ticks));
         let runs = state.runs.iter().filter(|run| run.ended.is_none());
@@ -109,12 +109,12 @@ pub fn clean_up(dir: &Path, cgroup_root: &str, uid: &str) -> Result<(), CleanupE
 /// Removes the pod's cgroups, if they exist.
 ///
 /// # Errors
-/// If a process is in them.
+/// If the cgroup hierarchies cannot be detected, or a process stays in the cgroups.
 pub fn remove_cgroups(cgroup_root: &str, uid: &str) -> Result<(), CleanupError> {
     Ok(Cgroups::detect()?.pod(cgroup_root, uid).remove_when_empty()?)
 }
 
-/// Removes the supervisor's files. The lock file comes last, because it shows that the pod had a supervisor.
+/// Removes the supervisor's files. The lock file is removed last, because it shows that the pod had a supervisor.
 ///
 /// # Errors
 /// If a file cannot be removed.

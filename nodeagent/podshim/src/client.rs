@@ -28,13 +28,14 @@ pub struct Client {
     outgoing: Vec<u8>,
     /// The number of bytes of `outgoing` that were already sent.
     sent: usize,
-    /// Set if the connection is subscribed to events: it has got all events up to this number.
+    /// If the connection is subscribed to events: the connection still needs the events after this sequence number.
     pub subscribed_after: Option<u64>,
-    /// The program that this connection serves. It then serves nothing else.
+    /// The program that this connection serves. A connection that serves a program serves nothing else.
     pub exec: Option<ExecSession>,
-    /// The other side has closed the connection or has sent an invalid frame.
+    /// Whether the connection is unusable: the other side has closed it or has sent an invalid frame, or sending has
+    /// failed.
     pub broken: bool,
-    /// The connection must be closed when everything is sent.
+    /// Whether to close the connection as soon as all queued responses are sent.
     pub finishing: bool,
     /// The events that epoll currently watches.
     pub interest: EpollFlags,
@@ -45,15 +46,15 @@ pub struct Client {
 pub struct ExecSession {
     /// The process id in the node's PID namespace.
     pub pid: u32,
-    /// The id of the request that started it.
+    /// The id of the request that started the session.
     pub request: u64,
     /// Whether the program has started.
     pub started: bool,
-    /// Its stdout and stderr, until they end.
+    /// The program's stdout and stderr, until they end.
     pub outputs: [Option<OwnedFd>; 2],
-    /// Its stdin, until it is closed.
+    /// The program's stdin, until it is closed.
     pub input: Option<OwnedFd>,
-    /// Input that waits to be written to its stdin.
+    /// Input that waits to be written to the program's stdin.
     pub waiting_input: Vec<u8>,
     /// Whether the client has sent all input.
     pub input_ends: bool,
@@ -71,7 +72,7 @@ pub struct ExecSession {
     pub terminal: bool,
     /// For each output, whether epoll watches it.
     pub watched: [bool; 2],
-    /// Whether epoll watches its stdin.
+    /// Whether epoll watches the program's stdin.
     pub input_watched: bool,
 }
 
@@ -115,7 +116,7 @@ impl Client {
         self.outgoing.is_empty()
     }
 
-    /// Whether the connection serves a program and not everything was sent yet, including the exit code.
+    /// Whether the connection still serves a program, or still has to send its last responses, such as the exit code.
     pub fn is_unfinished(&self) -> bool {
         self.exec.is_some() || self.finishing
     }
@@ -147,7 +148,7 @@ impl Client {
         self.outgoing.shrink_to(4 << 10);
     }
 
-    /// Reads the available bytes once.
+    /// Reads from the socket once, at most `READ_BYTES`. `buffer` is only scratch space.
     pub fn receive(&mut self, buffer: &mut Vec<u8>) {
         buffer.resize(READ_BYTES, 0);
         match self.stream.read(buffer) {

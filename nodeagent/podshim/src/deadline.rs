@@ -1,5 +1,6 @@
-//! The deadline of a pod that moves to another node when its node is lost. The pod must end here before it starts
-//! there. So it runs only until a deadline, which the node agent renews as long as it reaches an API server.
+//! The deadline of a pod that moves to another node when its node is lost. The pod must end on this node before it
+//! starts on the other node. So the pod runs only until a deadline, which the node agent renews as long as the agent
+//! reaches an API server.
 //!
 //! The agent writes the deadline into a file. The supervisor, the process that runs the pod's containers, reads the
 //! file again when its timer for the previous deadline fires. So a renewal does not have to wake the supervisor.
@@ -12,7 +13,7 @@ use prost::Message;
 const FILE: &str = "deadline";
 const NEW_FILE: &str = "deadline.new";
 
-/// The times at which the supervisor ends the pod's containers, in milliseconds on the boot clock.
+/// The times at which the supervisor ends the pod's containers, in milliseconds on the boot clock (`CLOCK_BOOTTIME`).
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Deadline {
     /// At this time the containers get SIGTERM, and no container starts any more.
@@ -34,7 +35,7 @@ impl Deadline {
     /// Writes the deadline into a pod's run directory.
     ///
     /// # Errors
-    /// If the directory does not exist or is full. The former deadline then stays.
+    /// If the directory does not exist or is full. The previous deadline then stays in force.
     pub fn save(&self, dir: &Path) -> io::Result<()> {
         crate::replace::replace(&dir.join(FILE), &dir.join(NEW_FILE), &self.encode_to_vec())
     }

@@ -22,7 +22,7 @@ pub fn send(socket: impl AsFd, bytes: &[u8], descriptors: &[BorrowedFd<'_>]) -> 
 }
 
 /// Receives a message into `buffer`. Returns its length, which is 0 at the end of the connection, and the received
-/// descriptors. They are closed on exec.
+/// descriptors. The descriptors have the flag close-on-exec.
 ///
 /// # Errors
 /// `EAGAIN` if there is no message yet and `flags` contains [`MsgFlags::MSG_DONTWAIT`].

@@ -16,7 +16,7 @@ pub struct FileError {
     pub source: io::Error,
 }
 
-/// Adds the operation and the path to the system's error. For `map_err`.
+/// Returns a function for `map_err` that adds the operation and the path to the system's error.
 pub fn file_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError + use<> {
     let path = path.to_owned();
     move |source| FileError { operation, path, source }

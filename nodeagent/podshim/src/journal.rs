@@ -1,6 +1,6 @@
 //! Saves the events and the state of a pod's supervisor, so that the agent can read them if the supervisor dies. An
-//! event says, for example, that a container has started or ended. It is saved before it is sent, and kept until the
-//! agent acknowledges its sequence number. The state is saved after every change.
+//! event says, for example, that a container has started or ended. Each event is saved before it is sent, and kept
+//! until the agent acknowledges its sequence number. The state is saved after every change.
 //!
 //! The files are not flushed to disk. If the supervisor dies, everything written is still there. If the machine fails,
 //! the pod ends anyway.
@@ -18,7 +18,7 @@ use prost::Message as _;
 /// agent acknowledges some. Each run of a container causes two events: its start and its end.
 const MAX_PENDING: usize = 1024;
 
-/// When the file has this size and all its events are acknowledged, the supervisor starts a new one.
+/// When the event file is larger than this and all its events are acknowledged, the supervisor starts a new file.
 const MAX_FILE_BYTES: u64 = 64 << 10;
 
 /// The events that the agent has not acknowledged yet.
@@ -53,7 +53,7 @@ impl Journal {
         self.pending.push_back(event);
     }
 
-    /// Removes all events up to this number.
+    /// Marks all events up to this sequence number as acknowledged, and removes them from the queue.
     pub fn acknowledge(&mut self, sequence: u64) {
         self.acknowledged = self.acknowledged.max(sequence.min(self.last));
         while self.pending.front().is_some_and(|event| event.sequence <= self.acknowledged) {
@@ -67,12 +67,12 @@ impl Journal {
         }
     }
 
-    /// The next event after this number.
+    /// The first unacknowledged event with a higher sequence number than `sequence`.
     pub fn after(&self, sequence: u64) -> Option<&Event> {
         self.pending.iter().find(|event| event.sequence > sequence)
     }
 
-    /// Whether there is room for the events of another run.
+    /// Whether the queue is below its limit, so that another container may start.
     pub fn has_room(&self) -> bool {
         self.pending.len() < MAX_PENDING
     }
@@ -145,7 +145,8 @@ mod tests {
             write_state(dir.path(), &State { sandbox, ..State::default() });
             assert_eq!(saved_state(dir.path()).map(|state| state.sandbox), Some(sandbox));
         }
-        // Simulate a supervisor of an old version that died between the last two steps.
+        // Simulate a supervisor of an old version that died after it had removed the old state file, but before it had
+        // renamed the new file.
         std::fs::rename(dir.path().join(files::STATE), dir.path().join(files::NEW_STATE)).expect("rename");
         assert_eq!(saved_state(dir.path()).map(|state| state.sandbox), Some(2));
     }

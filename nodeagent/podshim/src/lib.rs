@@ -1,8 +1,8 @@
-//! Code that the node agent, its crates and a pod's supervisor share: the protocol of their socket, the layout of a
-//! pod's cgroups, the cleanup after a dead supervisor, and safe access to directories that a container can change
-//! (`lookup`, `remove`).
+//! Code that the node agent and its crates share with a pod's supervisor. The main parts are the protocol between agent
+//! and supervisor, the layout of a pod's cgroups, the cleanup after a dead supervisor, and safe access to directories
+//! that a container can change (`lookup`, `remove`).
 //!
-//! The supervisor itself is the program `minipod-podshim`. Each pod has one, so it must need little memory: it has no
+//! The supervisor itself is the program `minipod-podshim`. Each pod has one, so it must use little memory: it has no
 //! async runtime and no HTTP library.
 
 pub mod assignment;

@@ -10,7 +10,8 @@ pub const BEFORE: &CStr = c"user.minipod.lines_before";
 /// The attribute of a file that was rotated: the number of lines in it and in all earlier files.
 pub const AFTER: &CStr = c"user.minipod.lines_after";
 
-/// Stores a count. Allocates no memory. If the file system has no extended attributes, readers do not get the number.
+/// Stores a count. Allocates no memory. If the file system has no extended attributes, the count is silently not
+/// stored.
 pub fn set(file: &impl AsFd, name: &CStr, lines: u64) {
     let value = lines.to_le_bytes();
     // SAFETY: the name ends with NUL, and the kernel reads exactly `value.len()` bytes of the value.

@@ -6,11 +6,11 @@ use nix::NixPath;
 use nix::errno::Errno;
 use nix::fcntl::{OpenHow, openat2};
 
-/// The largest number of attempts if names keep changing during the lookup.
+/// The maximum number of retries if files keep being renamed during the lookup.
 const MAX_TRIES: usize = 1000;
 
-/// Calls openat2(2), and repeats it if the kernel gives up because names have changed during the lookup. The number of
-/// attempts is limited, because a container could change names forever.
+/// Calls openat2(2), and repeats it if the kernel gives up because a file was renamed during the lookup. The number of
+/// retries is limited, because a container could rename files forever.
 ///
 /// # Errors
 /// The error of openat2.

@@ -1,7 +1,7 @@
 //! `minipod-podshim`: the supervisor of one pod. It starts the pod's processes, collects their exit codes and writes
 //! their logs.
 //!
-//! The agent starts it with the pod's socket as stdin and the locked lock file as stdout (see the agent's
+//! The agent starts the supervisor with the pod's socket as stdin and the locked lock file as stdout (see the agent's
 //! `pod/shim/spawn.rs`). The agent can also start it without a pod and assign one later (see `spare`). The supervisor
 //! survives the agent and ends on request. The main thread runs the loop in `supervisor`. A second thread, in `logs`,
 //! writes the containers' output. `child` holds the code that a new process runs between clone3 and exec.
@@ -156,7 +156,7 @@ fn set_up_process() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Makes a pipe whose reading end does not block.
+/// Makes a pipe whose reading end does not block. Returns the reading end and the writing end.
 pub fn pipe() -> std::io::Result<(OwnedFd, OwnedFd)> {
     let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC)?;
     fcntl(read.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;

@@ -16,7 +16,7 @@ fn owned(result: libc::c_long) -> Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// A mount that may not be attached to a directory yet. If it never is, closing the descriptor removes it.
+/// A mount that may not be attached to a directory yet. Closing the descriptor removes a mount that was never attached.
 pub type Tree = OwnedFd;
 
 /// Copies the mount at `path`, which is relative to `dir`; an empty path means `dir` itself. With `recursive`, includes
@@ -85,7 +85,8 @@ const FSCONFIG_CMD_CREATE: libc::c_uint = 6;
 const FSOPEN_CLOEXEC: libc::c_uint = 1;
 const FSMOUNT_CLOEXEC: libc::c_uint = 1;
 
-/// Makes a mount of a new file system, with its options (`key=value` or `key`) and mount flags.
+/// Makes a detached mount of a new file system of the type `kind`, with its options (`key=value` or `key`) and mount
+/// flags.
 ///
 /// # Errors
 /// The system's error.

@@ -36,7 +36,8 @@ const MOUNT_NAMESPACE: &str = "/proc/self/ns/mnt";
 /// work.
 const TEMPORARY_MOUNT: &str = "/proc";
 
-/// The prepared resources. By default there are none, and each one is made when it is needed.
+/// The prepared resources. The default value has no resources, and the supervisor then makes each resource when it
+/// needs it.
 #[derive(Debug, Default)]
 pub struct Prepared {
     /// The machine's cgroup hierarchies.
@@ -49,7 +50,7 @@ pub struct Prepared {
     pub logger: Option<Logger>,
 }
 
-/// Namespaces for a sandbox that contain no process yet. By default there are none.
+/// Namespaces for a sandbox that contain no process yet. The default value has no namespaces.
 #[derive(Debug, Default)]
 pub struct Namespaces {
     /// The network, UTS and IPC namespaces, each with its kind.
@@ -59,7 +60,8 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
-    /// Keeps only namespaces of these kinds, and the memory only if it has these mount options.
+    /// Keeps only the namespaces of these kinds. Keeps the shared memory only if it was made with the mount options
+    /// `shared_memory`.
     pub fn suitable_for(self, kinds: CloneFlags, shared_memory: &str) -> Self {
         let shared = self.shared.into_iter().filter(|(kind, _)| kinds.contains(*kind)).collect();
         Self { shared, memory: self.memory.filter(|_| shared_memory == SHARED_MEMORY) }
@@ -73,7 +75,7 @@ impl Namespaces {
 }
 
 /// Enters namespaces, runs `work` and returns to this process's own namespaces. If the return fails, the process
-/// aborts, because everything that it makes later would be in the wrong place.
+/// aborts, because everything that it makes later would be in the wrong namespaces.
 ///
 /// # Errors
 /// If a namespace cannot be entered. The process is then back in its own namespaces.
@@ -94,11 +96,11 @@ pub fn run_within<T>(namespaces: &[(CloneFlags, OwnedFd)], work: impl FnOnce() -
 }
 
 impl Prepared {
-    /// Prepares everything. If a part fails, this prints the error and leaves the part out: a pod that needs it reports
-    /// the problem at its own start.
+    /// Prepares everything. If a part fails, the function leaves the part out. A pod that needs the part makes it at
+    /// its own start, and reports the problem then.
     ///
     /// # Errors
-    /// If this process cannot return to its own namespaces. It is then useless.
+    /// If this process cannot return to its own namespaces. The process cannot supervise a pod then.
     pub fn create() -> Result<Self, String> {
         let mut prepared = Self { cgroups: Cgroups::detect().ok(), ..Self::default() };
         let own_namespaces = OwnNamespaces::open().map_err(|error| format!("open the own namespaces: {error}"))?;
@@ -159,7 +161,8 @@ impl OwnNamespaces {
         for (kind, namespace) in &self.shared {
             setns(namespace, *kind)?;
         }
-        // Entering a mount namespace changes the root to the namespace's top, but this process may have another root.
+        // Entering a mount namespace changes the root to the namespace's top, but this process may have had a different
+        // root (chroot).
         fchdir(&self.root)?;
         chroot(".")?;
         chdir("/")

@@ -85,15 +85,15 @@ impl ProcessInfo {
     }
 }
 
-/// Opens the process with this id, if it started at this time.
+/// Opens the process `pid`, but only if its start time is `ticks` (see `start_ticks`).
 #[must_use]
 pub fn same_process(pid: u32, ticks: u64) -> Option<Pidfd> {
-    // Open it before checking the start time. If the check succeeds, the descriptor refers to the right process.
+    // Open the pidfd before checking the start time. If the check succeeds, the descriptor refers to the right process.
     let pidfd = Pidfd::open(pid).ok()?;
     (pid != 0 && ticks != 0 && start_ticks(pid) == Some(ticks)).then_some(pidfd)
 }
 
-/// The id of the machine's present boot. Empty if it cannot be read from procfs.
+/// The id of the machine's current boot. Empty if it cannot be read from procfs.
 #[must_use]
 pub fn boot_id() -> String {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();

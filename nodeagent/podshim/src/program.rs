@@ -22,8 +22,8 @@ pub struct Program {
 }
 
 impl Program {
-    /// Makes a read-only mount of the program at `path`. If the path gets another file later, this value still refers
-    /// to the present one.
+    /// Makes a read-only mount of the program at `path`. If the file at `path` is replaced later, this value still
+    /// refers to the original file.
     ///
     /// # Errors
     /// If the kernel cannot make such a mount. Linux 5.12 or later is needed.
@@ -34,7 +34,7 @@ impl Program {
         Ok(Self { path: path.to_owned(), mount: Some(mount) })
     }
 
-    /// The program at `path`, without protection. Each start uses the file that has the path at that time.
+    /// The program at `path`, without protection. Each start uses the file that is at `path` at that time.
     #[must_use]
     pub fn plain(path: PathBuf) -> Self {
         Self { path, mount: None }

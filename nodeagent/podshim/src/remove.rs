@@ -21,11 +21,11 @@ use crate::lookup::open_within;
 /// renamed into the top directory, and removed from there.
 const MAX_DEPTH: usize = 32;
 
-/// Removes a directory with everything in it. Does not follow links, and does not enter mounted file systems.
+/// Removes a directory with everything in it. Does not follow symbolic links, and does not enter mounted file systems.
 ///
 /// # Errors
-/// When the directory does not exist, something is mounted in it, or the file system refuses. A part of it may be
-/// removed then.
+/// When the directory does not exist, something is mounted in it, or the file system refuses. A part of the tree may
+/// already be removed then.
 pub fn tree(path: &Path) -> io::Result<()> {
     let top = open(path, dir_flags() | OFlag::O_NOFOLLOW, Mode::empty())?;
     content(&top)?;
@@ -38,7 +38,8 @@ pub fn tree(path: &Path) -> io::Result<()> {
 /// As [`tree`].
 pub fn content(top: &OwnedFd) -> io::Result<()> {
     let mut remover = Remover { top: top.as_fd(), moved: 0 };
-    // One reading of the directory may miss entries that were moved up in the meantime. The next reading finds them.
+    // One pass over the directory may miss entries that were moved to the top directory during the pass. The next pass
+    // finds them.
     while remover.empty(top, 0)? {}
     Ok(())
 }
@@ -59,12 +60,12 @@ fn open_child(dir: BorrowedFd<'_>, name: &CStr) -> io::Result<OwnedFd> {
 
 struct Remover<'a> {
     top: BorrowedFd<'a>,
-    /// Number of directories that were moved up. It makes their names unique.
+    /// Counts the directories that were moved into `top`, to give each a unique name.
     moved: u64,
 }
 
 impl Remover<'_> {
-    /// Removes all entries that one reading of the directory finds. Returns whether there were any.
+    /// Removes all entries that one pass over the directory finds. Returns whether there were any.
     fn empty(&mut self, dir: &OwnedFd, depth: usize) -> io::Result<bool> {
         let mut found = false;
         for entry in Dir::from_fd(reopen(dir)?)?.iter() {

@@ -9,7 +9,7 @@ use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 
 /// Replaces the content of the file `path`. At every moment the file has either the complete old content or the
 /// complete new one. `spare` is a second file in the same directory, which only this function may use. Nothing is
-/// flushed to disk: the content survives the death of the process, but perhaps not that of the machine.
+/// flushed to disk: the content survives a crash of the process, but may be lost in a crash of the machine.
 ///
 /// The two files exchange their names. This is faster than creating and removing a file each time: the file system need
 /// not search for a free inode. Also, ext4 and similar file systems write a file to disk at once when it is truncated

@@ -2,7 +2,8 @@
 //! before there is a pod, so that the next pod need not wait for the process to start.
 //!
 //! The spare's stdin is a socket to the agent. The agent sends the command line and the file descriptors of a pod
-//! there, and from then on the spare is that pod's supervisor. If the agent dies earlier, the spare ends too.
+//! through this socket, and from then on the spare is that pod's supervisor. If the agent dies before it has sent a
+//! pod, the spare ends too.
 
 use std::fs::File;
 use std::io::{Seek as _, SeekFrom, Write as _};
@@ -59,8 +60,8 @@ fn receive(socket: &OwnedFd) -> nix::Result<Option<Assignment>> {
     Ok((count > 0).then(|| (decode(bytes.get(..count).unwrap_or(&[])), descriptors)))
 }
 
-/// Overwrites this process's command line with that of a pod, so that `ps` shows which pod the supervisor belongs to.
-/// If the memory is too short, the end is cut off.
+/// Overwrites this process's arguments with `words`, for example so that `ps` shows which pod the supervisor belongs
+/// to. If the new command line is longer than the original, its end is cut off.
 pub fn set_command_line(words: &[String]) -> std::io::Result<()> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let malformed =
@@ -77,7 +78,7 @@ pub fn set_command_line(words: &[String]) -> std::io::Result<()> {
 fn argument_memory(stat: &str) -> Option<(u64, u64)> {
     // The program's name is in parentheses and may contain spaces.
     let (_, fields) = stat.rsplit_once(") ")?;
-    // The first of the remaining fields has the number 3.
+    // The first of the remaining fields is field 3, and `arg_start` is field 48.
     let mut fields = fields.split(' ').skip(48 - 3).map(|field| field.trim().parse::<u64>());
     fields.next()?.ok().zip(fields.next()?.ok())
 }

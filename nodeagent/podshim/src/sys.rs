@@ -57,7 +57,7 @@ pub unsafe fn clone3(namespaces: libc::c_int, cgroup: Option<BorrowedFd<'_>>) ->
     }
 }
 
-/// Converts a new file descriptor to a file.
+/// Wraps a new file descriptor in a `File`, which then owns it.
 pub fn file_of(fd: libc::c_int) -> std::fs::File {
     // SAFETY: the callers pass a new descriptor, from F_DUPFD_CLOEXEC or from a message. Nothing else owns it.
     unsafe { std::fs::File::from_raw_fd(fd) }
@@ -146,7 +146,8 @@ pub fn reap(waits: bool) -> Result<Option<Ended>> {
     Ok(u32::try_from(Errno::result(pid)?).ok().filter(|pid| *pid > 0).map(|pid| Ended { pid, code, signal }))
 }
 
-/// The exit code and signal in a status of wait(2).
+/// Splits a status of wait(2) into the exit code (128 + the signal's number if a signal killed the process) and the
+/// signal (0 if none).
 fn exit_status(status: i32) -> (i32, i32) {
     match status & 0x7f {
         0 => (status >> 8 & 0xff, 0),
@@ -162,7 +163,8 @@ pub fn kill_group_of(leader: u32) {
     }
 }
 
-/// Closes all descriptors. Their owners in this copy of the memory must never be dropped.
+/// Closes all descriptors. The values that own them in this process, such as an `OwnedFd`, must never be dropped
+/// afterwards.
 pub fn close_all() -> Result<()> {
     // SAFETY: the arguments are numbers.
     Errno::result(unsafe { libc::syscall(libc::SYS_close_range, 0, u32::MAX, 0) })?;
@@ -236,7 +238,7 @@ pub fn forbid_tracing() -> Result<()> {
     prctl(libc::PR_SET_DUMPABLE, 0, 0)
 }
 
-/// Has the kernel kill this process when its parent dies. A change of user ids or capabilities clears this setting.
+/// Asks the kernel to kill this process when its parent dies. A change of user ids or capabilities clears this setting.
 pub fn die_with_parent() -> Result<()> {
     prctl(libc::PR_SET_PDEATHSIG, 9, 0)
 }
@@ -372,7 +374,8 @@ pub fn close_from_on_exec(first: u32) -> Result<()> {
     Ok(())
 }
 
-/// Reads or changes a resource limit of this process. Returns the previous value.
+/// Returns the soft and the hard value of a resource limit of this process. If `new` is given, sets these two values
+/// and returns the previous ones.
 pub fn prlimit(resource: u32, new: Option<(u64, u64)>) -> Result<(u64, u64)> {
     let new = new.map(|(soft, hard)| libc::rlimit64 { rlim_cur: soft, rlim_max: hard });
     let mut old = libc::rlimit64 { rlim_cur: 0, rlim_max: 0 };

@@ -1,8 +1,8 @@
 //! Copies a container's output to attached users. Each user has a pipe per stream, a *tap*. This code runs on the log
 //! thread, which must not allocate memory (`logs/mod.rs` says why).
 //!
-//! A tap can exist from the container's start, before anybody has attached. It keeps the output for the *first client*,
-//! who would otherwise miss the first lines.
+//! A tap can exist from the container's start, before anybody has attached. Such a tap keeps the output for the *first
+//! client*, who would otherwise miss the first lines.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
@@ -18,7 +18,7 @@ use crate::sys;
 #[derive(Debug)]
 pub struct Tap {
     pipe: File,
-    /// The user reads too slowly and has lost output. It gets no more until it has read everything in its pipe.
+    /// Whether the user reads too slowly and has lost output. Such a user gets no more output until the pipe is empty.
     lags: bool,
 }
 
@@ -36,7 +36,7 @@ pub struct FirstClient(AtomicU8);
 impl FirstClient {
     /// The client has attached, or no output is kept.
     const INACTIVE: u8 = 0;
-    /// Output is kept as long as the pipe has room.
+    /// Output is kept until the pipe is full.
     const BUFFERING: u8 = 1;
     /// As [`Self::BUFFERING`], but the container waits when the pipe is full.
     const BLOCKING: u8 = 2;

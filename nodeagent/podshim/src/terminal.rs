@@ -38,8 +38,8 @@ pub fn open_below(root: &str, owner: u32, window: Window) -> Step<(OwnedFd, Owne
     let resolve = ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS;
     let handle = openat2(&root, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve));
     check_multiplexer(&handle.container("find", path)?)?;
-    // Open it again by its path. The descriptor with O_PATH could only be opened through /proc, and the kernel would
-    // find no devpts there.
+    // Open `ptmx` again by its path. The descriptor with O_PATH could only be opened through /proc, and the kernel
+    // would find no devpts there.
     let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let master = openat2(&root, path, OpenHow::new().flags(flags).resolve(resolve)).container("open", path)?;
     check_multiplexer(&master)?;
@@ -78,7 +78,7 @@ pub fn receive(from: &UnixStream) -> std::io::Result<OwnedFd> {
     descriptors.into_iter().next().ok_or_else(|| std::io::ErrorKind::InvalidData.into())
 }
 
-/// Sets the size of a terminal. 0 means that the size is unknown.
+/// Sets the size of a terminal. 0 rows or columns mean that the size is unknown.
 ///
 /// # Errors
 /// The system's error.

@@ -1,4 +1,4 @@
-//! The limits that the kernel sets for the programs of a container: seccomp filters and AppArmor profiles.
+//! The restrictions that the kernel enforces on the programs of a container: seccomp filters and AppArmor profiles.
 //!
 //! # Entry points
 //!

@@ -57,7 +57,7 @@ pub fn is_privileged(context: &SecurityContext) -> bool {
     context.privileged == Some(true)
 }
 
-/// The bit of a capability. `CAP_` before the name is optional, and upper and lower case are the same.
+/// The bit mask of a capability, or `None` if the name is unknown. The prefix `CAP_` is optional, and case is ignored.
 #[must_use]
 pub fn capability_bit(name: &str) -> Option<u64> {
     let upper = name.to_uppercase();

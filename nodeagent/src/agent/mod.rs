@@ -60,14 +60,14 @@ use minipod_podshim::file_error::{FileError, file_error};
 /// The reason why the agent cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// The flags for eviction or for the removal of images do not fit together: a soft threshold has no grace period,
-    /// or the low image threshold is not below the high one.
+    /// The flags for eviction or for the removal of images are inconsistent: a soft threshold has no grace period, or
+    /// the low image threshold is not below the high one.
     #[error("{0}")]
     Eviction(String),
     /// The agent cannot create a directory or its lock file.
     #[error(transparent)]
     Directory(#[from] FileError),
-    /// The agent does not find the program podshim or pause.
+    /// The agent cannot find the program podshim or pause.
     #[error("{0}")]
     Helper(String),
     /// The agent cannot open the list of the pods' user ids.
@@ -109,7 +109,7 @@ pub struct Agent {
     streams: Arc<Streams>,
     /// Keeps a session with an API server.
     sessions: Sessions,
-    /// The ids of this start of the agent and of earlier ones.
+    /// The random ids of this start of the agent and of its previous starts.
     starts: Starts,
     housekeeping: HousekeepingSettings,
     /// Whether there is a session with an API server.
@@ -117,11 +117,12 @@ pub struct Agent {
 }
 
 /// Maximum length of the run directory's path. The path of a unix socket has at most 107 bytes (sun_path without the
-/// final zero), and the supervisors' sockets are `<run-dir>/pods/<uid>/shim.sock`.
+/// final zero), and the supervisors' sockets are `<run-dir>/pods/<uid>/shim.sock`. A uid has 36 bytes.
 const MAX_RUN_DIR_BYTES: usize = 107 - "/pods/".len() - 36 - "/shim.sock".len();
 
 impl Agent {
-    /// Creates and locks the agent's directories and reads the properties of the machine. Starts no task.
+    /// Creates the agent's directories, locks the run directory, reads the properties of the machine, and builds all
+    /// parts. Starts no task.
     ///
     /// # Errors
     /// See [`AgentError`].
@@ -239,8 +240,9 @@ impl Agent {
         Housekeeper::new(self.housekeeping.clone(), self.pods.clone(), &self.host)
     }
 
-    /// Limits the resources of all pods together to the node's allocatable ones, or removes that limit, as the flags
-    /// say. If this fails, the agent only logs a warning, because a node without the limit is better than no node.
+    /// Limits the resources of all pods together to the node's allocatable resources, or removes that limit, as the
+    /// flags say. If this fails, the agent only logs a warning, because a node without the limit is better than no
+    /// node.
     pub fn enforce_allocatable(&self, config: &Config) {
         let is_enforced = config.enforce_node_allocatable == "pods";
         let limits = is_enforced.then_some(&self.node.machine.allocatable);
@@ -249,7 +251,7 @@ impl Agent {
         }
     }
 
-    /// Starts a worker for every pod that is found on the node. Returns their number.
+    /// Starts a worker for every pod that is found on the node. Returns the number of these pods.
     pub fn adopt_pods(&self) -> usize {
         adopt_pods(&self.host.paths, &self.pods)
     }
@@ -270,14 +272,14 @@ impl Agent {
         self.host.supervisors.keep_spare(&self.host.paths.pods_run(), &self.host.steps).await;
     }
 
-    /// Allows no new steps, and waits at most for `patience` until the running ones have ended. Returns the number of
-    /// pods that run on.
+    /// Allows no new steps, and waits until the running steps have ended, for at most `patience`. Returns the number of
+    /// pods that stay on the node.
     pub async fn drain(&self, patience: Duration) -> usize {
         self.host.steps.drain(patience).await;
         self.pods.count()
     }
 
-    /// Whether the agent is healthy. The error says what is wrong.
+    /// Checks that the agent is healthy. The error says what is wrong.
     ///
     /// # Errors
     /// When the agent cannot start pods or cannot report their status.

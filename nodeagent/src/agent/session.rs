@@ -22,8 +22,8 @@ impl SessionHandler for Agent {
     fn registration(&self) -> RegisterRequest {
         self.node.refresh_ip();
         let saved = self.network.saved_ranges().map(|ranges| ranges.node.to_string()).unwrap_or_default();
-        // The request names the cluster that the node's pods came from. A node without pods may join any cluster, so it
-        // names none.
+        // The request names the cluster that the node's pods came from. A node without pods may join any cluster, so
+        // its request names no cluster.
         let own = self.sessions.cluster.own().filter(|_| has_pods(&self.host.paths, &self.pods)).unwrap_or_default();
         RegisterRequest {
             node: Some(self.node.object()),
@@ -60,7 +60,7 @@ impl SessionHandler for Agent {
                 "this machine's Node object was deleted, and its pods are removed: restart this agent if the machine is to stay in the cluster"
             ),
             // An API server of another cluster knows neither this node's pods nor all nodes that they talk to, so the
-            // agent ignores its other messages.
+            // agent ignores all other messages from such a server.
             _ if self.sessions.cluster.is_connected_to_other_cluster() => {}
             Some(Message::Snapshot(list)) => self.take_snapshot(list.items).await,
             Some(Message::PodUpsert(pod)) => self.take_pod(pod).await,
@@ -88,7 +88,8 @@ impl SessionHandler for Agent {
             Some(Message::NetworkRules(rules)) => {
                 let is_first = rules.is_complete;
                 self.services.take(rules);
-                // The pods of the snapshot need the DNS server.
+                // Apply the session's first rules at once. That starts the DNS server, which the pods of the snapshot
+                // need.
                 if is_first {
                     self.services.apply().await;
                 }
@@ -173,7 +174,8 @@ impl Agent {
         let _ = spawn_blocking(move || host.refresh_volumes(&pods, concerns)).await;
     }
 
-    /// Remembers the running API servers, and forwards the API calls of pods to `server`, which has the session.
+    /// Remembers the running API servers, and forwards the API calls of pods to `server`, the API server of the current
+    /// session.
     async fn use_servers(&self, server: &str, servers: &ApiServers) {
         self.sessions.known.learn(server, servers).await;
         self.network.use_api(self.sessions.known.forward()).await;

@@ -18,8 +18,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Agent {
-    /// Marks the node as not ready, ends the ordinary pods and then the critical ones, and reports that. This agent
-    /// starts no pod afterwards. [`Agent::keep_session`] must go on during this call.
+    /// Marks the node as not ready, ends the ordinary pods and then the critical pods, and reports the result to an API
+    /// server. This agent starts no pod afterwards. [`Agent::keep_session`] must keep running during this call.
     pub async fn shut_down(&self, periods: ShutdownPeriods) {
         tracing::info!(pods = self.pods.count(), ?periods, "the machine shuts down: the agent ends its pods");
         self.node.announce_shutdown();
@@ -35,12 +35,13 @@ impl Agent {
         }
     }
 
-    /// Ends the selected pods within `period_ms`, and waits until they have no process any more.
+    /// Ends the selected pods within `period_ms`, and waits until all their processes have ended. Stops waiting a few
+    /// seconds after the period is over.
     async fn stop_pods(&self, period_ms: u64, selects: impl Fn(&Pod) -> bool) {
         let deadline_ms = boot_ms().saturating_add(period_ms);
         let mut left = self.pods.shut_down(deadline_ms, selects);
         loop {
-            // A pod without a state was removed.
+            // A pod without an entry in `states` was already removed.
             left.retain(|uid| self.host.states.get(uid).is_some_and(|state| !state.is_stopped));
             if left.is_empty() {
                 return;

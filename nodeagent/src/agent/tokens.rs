@@ -23,7 +23,8 @@ impl Agent {
     }
 
     async fn renew(&self, pod: &Pod, uid: Uid) {
-        // The volumes for the tokens do not exist yet. The agent fetches the first tokens when it creates them.
+        // Skip a pod whose token volumes do not exist yet. The agent fetches the first tokens when it creates these
+        // volumes.
         if !account::has_token_volume(pod, &self.host.paths.pod(&uid)) {
             return;
         }

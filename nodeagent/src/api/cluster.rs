@@ -15,8 +15,9 @@ use tokio::sync::Notify;
 pub struct Registration {
     /// The cluster's id, which its store holds.
     pub cluster: String,
-    /// metadata.uid of the Node object. A snapshot of version 0.1.0 has no cluster id, so a store that is restored from
-    /// it gets a new id. But the restored Node object still has this uid, and so the API server recognises the node.
+    /// `metadata.uid` of the Node object. A store snapshot from minipod 0.1.0 has no cluster id, so a store that is
+    /// restored from it gets a new id. But the restored Node object still has this uid, and so the API server
+    /// recognises the node.
     pub node_uid: String,
 }
 
@@ -36,9 +37,9 @@ impl Registration {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The cluster of the node's pods; `None`: no API server has sent its id yet.
+    /// The cluster of the node's pods. `None` until an API server has sent a cluster id.
     own: Option<Registration>,
-    /// The cluster of the present API server, if the node's pods belong to another one.
+    /// The cluster of the current API server, if it is not the cluster of the node's pods.
     other: Option<Registration>,
 }
 
@@ -63,13 +64,13 @@ impl Membership {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The cluster of the node's pods, if an API server has sent its id.
+    /// The cluster of the node's pods, if an API server has sent a cluster id.
     #[must_use]
     pub fn own(&self) -> Option<Registration> {
         self.lock().own.clone()
     }
 
-    /// Records the API server's answer to a registration. Returns whether the API server belongs to another cluster
+    /// Records the API server's answer to a registration. Returns whether the API server belongs to a different cluster
     /// than the node's pods.
     pub fn registered(&self, answer: &RegisterResponse) -> bool {
         let registration = Registration::of(answer);
@@ -96,13 +97,13 @@ impl Membership {
         false
     }
 
-    /// Whether the node's pods belong to another cluster than the API server of the present session.
+    /// Whether the node's pods belong to a different cluster than the API server of the current session.
     #[must_use]
     pub fn is_connected_to_other_cluster(&self) -> bool {
         self.lock().other.is_some()
     }
 
-    /// Lets the node join the cluster of the present API server, at the operator's request. Returns `false` if the node
+    /// Lets the node join the cluster of the current API server, at the operator's request. Returns `false` if the node
     /// belongs to this cluster already.
     pub fn accept(&self) -> bool {
         let mut state = self.lock();

@@ -9,8 +9,8 @@ use tonic::transport::{Channel, Endpoint};
 
 /// Time limit for opening a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The agent sends an HTTP/2 ping after this time of silence, to detect a half-open connection or a stopped server. It
-/// is longer than the 5 s between two heartbeats, so a working session needs no pings.
+/// The agent sends an HTTP/2 ping after this time of silence, to detect a half-open connection or a stopped server.
+/// This time is longer than the 5 s between two heartbeats, so a working session needs no pings.
 const PING_AFTER: Duration = Duration::from_millis(5_500);
 /// Time limit for the answer to a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,7 +37,7 @@ pub enum DialError {
 }
 
 impl Dialer {
-    /// Connects to an API server. With TLS, the first call opens the connection.
+    /// Connects to an API server. With TLS, the connection is opened lazily, by the first gRPC call on the channel.
     ///
     /// # Errors
     /// See [`DialError`].
@@ -45,7 +45,7 @@ impl Dialer {
         self.connect_within(server, CONNECT_TIMEOUT).await
     }
 
-    /// As [`Dialer::connect`], with another time limit for opening the connection.
+    /// As [`Dialer::connect`], with `limit` as the time limit for opening the connection.
     ///
     /// # Errors
     /// See [`DialError`].

@@ -32,8 +32,8 @@ pub fn pod_event(pod: &Pod, uid: &Uid, severity: Severity, reason: &str, message
     }
 }
 
-/// An event about one container. If the pod has no container with this name, for example an empty name, the event is
-/// about the whole pod.
+/// An event about one container. If the pod has no container with this name, for example because the name is empty, the
+/// event is about the whole pod.
 #[must_use]
 pub fn container_event(
     pod: &Pod,

@@ -3,7 +3,7 @@
 //!
 //! A *movable* pod starts on another node when its node is lost. It must never run twice, so it needs a *lease*: the
 //! permission to run until a deadline. With each heartbeat the agent sends a request on its *session*, the stream to an
-//! API server. The server answers with a *grant*, which names the pods that may go on and their new deadline.
+//! API server. The server answers with a *grant*, which names the pods that may keep running and their new deadline.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -36,7 +36,8 @@ struct State {
 }
 
 impl Leases {
-    /// Leases for all movable pods but those with these uids.
+    /// Creates the state without any lease. The pods with the uids in `exempt` run without a lease, although they are
+    /// movable.
     #[must_use]
     pub fn except(exempt: BTreeSet<String>) -> Self {
         Self { exempt, ..Self::default() }
@@ -70,7 +71,7 @@ impl Leases {
         receiver
     }
 
-    /// Restarts the wait for a grant, because a new session does not answer the requests of the former one.
+    /// Restarts the wait for a grant, because a new session does not answer the requests of the previous session.
     pub fn begin_session(&self) {
         self.lock().waiting_since_ms = None;
     }

@@ -2,8 +2,8 @@
 //! session, the agent's stream to an API server, takes them from here.
 //!
 //! Only the newest status of each pod waits here, until the API server has acknowledged it. So the number of statuses
-//! is limited by the number of pods on the node, however long the API server is away. Events wait in a short queue.
-//! When it is full, the oldest events are dropped and counted.
+//! is limited by the number of pods on the node, however long the API server is unreachable. Events wait in a short
+//! queue. When it is full, the oldest events are dropped and counted.
 //!
 //! Events are less urgent than statuses. The agent sends them a moment later, several together, so that they do not
 //! slow down the start of a pod.
@@ -20,7 +20,7 @@ use crate::manifest::Uid;
 
 /// Maximum number of waiting events. That is enough for a few restarts of each of a full node's 110 pods.
 pub const MAX_EVENTS: usize = 512;
-/// How long the first waiting event is held back, so that others can join it.
+/// How long the first waiting event is held back, so that later events can be sent together with it.
 const EVENTS_DELAY: Duration = Duration::from_millis(100);
 /// When this many events wait, the agent sends them at once.
 const MANY_EVENTS: usize = 64;
@@ -39,7 +39,7 @@ struct Inner {
     /// Number of the newest status. All pods share this counter, so the numbers also increase for each single pod.
     sequence: u64,
     events: VecDeque<EventReport>,
-    /// When the events may be sent; `None`: there are none.
+    /// The time from which the events may be sent. `None` if no events wait.
     events_due: Option<Instant>,
     dropped_events: u64,
     node: Option<NodeStatus>,
@@ -58,7 +58,7 @@ pub struct Settled {
     pub uid: Uid,
     /// Whether the status has reported that nothing of the pod is left.
     pub finished: bool,
-    /// Why the API server has refused the status; empty: it has stored it.
+    /// Why the API server has refused the status. Empty if the server has stored the status.
     pub error: String,
 }
 
@@ -94,7 +94,7 @@ impl Outbox {
         self.changed.notify_one();
     }
 
-    /// Replaces the node's status.
+    /// Replaces the node's waiting status.
     pub fn node_status(&self, status: NodeStatus) {
         self.lock().node = Some(status);
         self.changed.notify_one();
@@ -123,8 +123,8 @@ impl Outbox {
         self.changed.notify_one();
     }
 
-    /// The next message to send. This removes events and the node's status from the outbox. A pod's status stays until
-    /// the API server has acknowledged it.
+    /// Takes the next message to send: pod statuses first, then the node's status, then events that are due. An event
+    /// or the node's status is removed from the outbox. A pod's status stays until the API server has acknowledged it.
     pub fn next(&self) -> Option<agent_message::Message> {
         let mut inner = self.lock();
         if let Some(entry) =
@@ -150,8 +150,9 @@ impl Outbox {
         event.map(agent_message::Message::Event)
     }
 
-    /// The node's status, if it waits to be sent. The session calls this instead of [`Outbox::next`] while the API
-    /// server belongs to another cluster than the node's pods. The statuses and events of the pods stay in the outbox.
+    /// Takes the node's status from the outbox, if one waits to be sent. The session calls this instead of
+    /// [`Outbox::next`] while the API server belongs to another cluster than the node's pods. The statuses and events
+    /// of the pods stay in the outbox.
     pub fn next_node_status(&self) -> Option<agent_message::Message> {
         self.lock().node.take().map(agent_message::Message::NodeStatus)
     }
@@ -161,8 +162,8 @@ impl Outbox {
         self.changed.notified().await;
     }
 
-    /// Removes the status that the API server has acknowledged. Returns `None` and removes nothing if a newer status
-    /// has replaced the acknowledged one.
+    /// Removes the status that the API server has acknowledged. Returns `None` and removes nothing if the pod has no
+    /// waiting status, or if a newer status has replaced the acknowledged one.
     pub fn acknowledge(&self, ack: &PodStatusAck) -> Option<Settled> {
         let uid = Uid::parse(&ack.uid)?;
         let mut inner = self.lock();

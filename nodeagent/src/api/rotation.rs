@@ -12,20 +12,20 @@ use super::dialer::CONNECT_TIMEOUT;
 /// First and longest wait before the agent tries the API servers again.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// Time limit for an answer of the only API server. After its restart, thousands of nodes come at once. An agent that
-/// gave up early would only add another TLS handshake to the server's work.
+/// Time limit for an answer if the agent knows only one API server. After a restart of that server, thousands of nodes
+/// connect at once. An agent that gave up early would only add another TLS handshake to the server's work.
 const ONLY_SERVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Decides which API server is next, and how long to wait before that.
 #[derive(Debug)]
 pub(super) struct Rotation {
     servers: Vec<String>,
-    /// The first this many entries of `servers` are from the command line. The agent has learned the others from API
-    /// servers.
+    /// The number of entries at the start of `servers` that are from the command line. The agent has learned the other
+    /// entries from API servers.
     configured_count: usize,
-    /// Index of the present server.
+    /// Index of the current server.
     index: usize,
-    /// Servers that have failed since the last long session or the last pause.
+    /// The number of servers that have failed since the last long session or the last pause.
     failed: usize,
     pauses: Backoff,
 }
@@ -49,7 +49,8 @@ impl Rotation {
         }
     }
 
-    /// Replaces the learned servers. Servers that are already in the list keep their order, and new ones go to its end.
+    /// Replaces the learned servers. Servers that are already in the list keep their order, and new servers are
+    /// appended.
     pub(super) fn set_learned(&mut self, learned: &[String]) {
         let current = self.current().to_owned();
         let before = self.servers.split_off(self.configured_count);
@@ -75,8 +76,8 @@ impl Rotation {
         self.failed + 1 >= self.servers.len()
     }
 
-    /// Moves on to the next server, because the session with the present one has ended or could not begin. Returns how
-    /// long to wait before that. `lived`: the session was a long one.
+    /// Moves on to the next server, because the session with the current server has ended or could not begin. Returns
+    /// how long to wait before connecting. `lived` says whether the session lasted long.
     pub(super) fn leave(&mut self, lived: bool) -> Duration {
         if lived {
             self.failed = 0;

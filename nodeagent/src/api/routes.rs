@@ -1,5 +1,6 @@
-//! The routes to the other nodes, as the API servers have sent them. An API server sends all routes, or only the changes
-//! since the version that the agent has. The routes outlast a session, so that the next one need not send them again.
+//! The routes to the other nodes, as the API servers have sent them. An API server sends all routes, or only the
+//! changes since the version that the agent has. The routes outlast a session, so that the next session need not send
+//! them again.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,14 +23,15 @@ impl KnownRoutes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The version of the routes; empty if no API server has named one.
+    /// The version of the routes; empty if no API server has sent a version.
     #[must_use]
     pub fn version(&self) -> String {
         self.lock().version.clone()
     }
 
-    /// Applies a message, and returns all routes. Returns `None` for changes of another version than the agent has.
-    /// These come only from an API server of another cluster, whose first message the agent has ignored.
+    /// Applies a message, and returns all routes. Returns `None` if the message has changes since a version that is not
+    /// the agent's version. Such changes come only from an API server of another cluster, whose first message the agent
+    /// has ignored.
     pub fn apply(&self, message: Routes) -> Option<Vec<Route>> {
         let mut table = self.lock();
         if message.since.is_empty() {

@@ -15,7 +15,7 @@ use crate::net::ApiForward;
 
 /// The port at which pods call the API, as in Kubernetes.
 const SERVICE_PORT: u16 = 443;
-/// Number of servers that the agent remembers although they do not run. They may come back, but each one can delay the
+/// The maximum number of stopped servers that the agent remembers. They may come back, but each one can delay the
 /// search for a server that works.
 const MAX_STOPPED_SERVERS: usize = 4;
 /// Time limit for resolving a host name. It is short, because the agent handles no message of the API server meanwhile.
@@ -37,7 +37,7 @@ pub struct KnownServers {
 }
 
 impl KnownServers {
-    /// Reads what an earlier agent has saved in `file`.
+    /// Reads the servers that a previous run of the agent has saved in `file`.
     #[must_use]
     pub fn load(file: PathBuf) -> Self {
         let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());

@@ -2,8 +2,9 @@
 //! stream. The API server sends a snapshot of the node's pods and then all changes; the agent sends reports. When a
 //! session ends, the agent begins another one.
 //!
-//! The session only transfers messages. A [`SessionHandler`] handles those of the API server, and the [`Outbox`] holds
-//! the agent's reports until the API server has acknowledged them. So the node's pods never wait for the session.
+//! The session only transfers messages. A [`SessionHandler`] handles the messages from the API server, and the
+//! [`Outbox`] holds the agent's reports until the API server has acknowledged them. So the node's pods never wait for
+//! the session.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -29,8 +30,8 @@ use super::servers::KnownServers;
 use super::sources::Sources;
 use super::tokens::Tokens;
 
-/// Maximum number of messages that wait between the session and the connection. They are few, so that the reports stay
-/// in the outbox while the connection stalls. There a newer report replaces an older one.
+/// Maximum number of messages that wait between the session and the connection. The number is small, so that the
+/// reports stay in the outbox while the connection stalls. In the outbox, a newer report replaces an older one.
 const SEND_QUEUE: usize = 16;
 /// A session that has lasted this long shows that the API server works.
 const LONG_SESSION: Duration = Duration::from_secs(10);
@@ -59,7 +60,7 @@ pub enum SessionError {
     /// The API server has sent nothing for too long.
     #[error("the API server was silent for {0} ms")]
     Silent(u128),
-    /// The API server does not renew the leases, without which pods that move from a lost node may not run.
+    /// The API server does not renew the leases, without which movable pods (see `leases.rs`) may not run.
     #[error("the API server confirms no heartbeats, which the pods with minipod.dev/on-node-loss need")]
     NoLease,
     /// The API server's store does not have this node's pods. Another API server may have the right store.
@@ -68,7 +69,7 @@ pub enum SessionError {
     /// The operator lets the node join the API server's cluster, so the node must register again.
     #[error("the node joins another cluster")]
     Accepted,
-    /// The registration has failed: the agent cannot use the ranges that the API server has assigned.
+    /// The registration has failed: the agent cannot use the address ranges that the API server has assigned.
     #[error("registration: {0}")]
     Registration(String),
 }
@@ -118,7 +119,7 @@ pub trait SessionHandler {
 pub struct Sessions {
     /// The addresses of the API servers.
     pub servers: Servers,
-    /// Further API servers, whose addresses the agent has received in its sessions.
+    /// Additional API servers, whose addresses the agent has received in its sessions.
     pub known: KnownServers,
     /// The pods' service account tokens, which the agent fetches over the session's connection.
     pub tokens: Arc<Tokens>,
@@ -126,7 +127,7 @@ pub struct Sessions {
     pub dialer: Dialer,
     /// The node's name.
     pub node: String,
-    /// The id of the machine's present boot.
+    /// The id of the machine's current boot.
     pub boot_id: String,
     /// The reports to send.
     pub outbox: Arc<Outbox>,
@@ -178,13 +179,14 @@ impl Sessions {
     }
 
     /// Waits for a session, and registers the node once more at its API server. Returns whether that server has stored
-    /// the node's present status. A status on the session would get no acknowledgement.
+    /// the node's current status. The agent registers for this purpose because the API server does not acknowledge a
+    /// node status that is sent on the session.
     pub async fn register_again(&self, handler: &impl SessionHandler) -> bool {
         let Some(channel) = self.tokens.connection().await else { return false };
         NodesClient::new(channel).register(handler.registration()).await.is_ok()
     }
 
-    /// Runs one session with the present server of `rotation`, from connecting to its end. If all other servers have
+    /// Runs one session with the current server of `rotation`, from connecting to its end. If all other servers have
     /// failed, the agent stays with this one even if it belongs to another cluster.
     async fn session(&self, handler: &impl SessionHandler, rotation: &Rotation) -> Result<Infallible, SessionError> {
         let (server, limit) = (rotation.current(), rotation.answer_timeout());
@@ -205,7 +207,7 @@ impl Sessions {
             routes_version: Some(self.routes.version()),
             wants_network_rules: true,
         };
-        // The channel is new, so it has room.
+        // The channel is new, so this send does not wait.
         let _ = sender.send(wrap(Message::Hello(hello))).await;
         let open = client.session(ReceiverStream::new(receiver));
         let response = timeout(limit, open)
@@ -275,12 +277,13 @@ impl Sessions {
                 () = handler.report_network() => {}
                 // Cancel safe: `Notify` keeps a wake-up.
                 () = self.cluster.accepted() => return Err(SessionError::Accepted),
-                // Cancel safe: the outbox keeps a wake-up, and a message is only taken after there is room for it.
+                // Cancel safe: the outbox keeps a wake-up, and a message is only taken after a slot in the queue is
+                // reserved for it.
                 permit = self.next_to_send(&sender) => match permit {
                     Some((permit, message)) => permit.send(wrap(message)),
                     None => return Err(call("session")(tonic::Status::unavailable("the connection is gone"))),
                 },
-                // Cancel safe: `due` returns again until `request` has been called.
+                // Cancel safe: `due` keeps returning at once until `request` is called.
                 Ok(permit) = async { self.leases.due().await; sender.reserve().await },
                     if !self.cluster.is_connected_to_other_cluster() =>
                 {
@@ -304,7 +307,7 @@ impl Sessions {
         }
     }
 
-    /// Waits until the queue has room and the outbox has a message. `None` when the connection is gone.
+    /// Waits until the send queue has a free slot and the outbox has a message. `None` when the connection is gone.
     async fn next_to_send<'a>(
         &self,
         sender: &'a mpsc::Sender<AgentMessage>,

@@ -24,7 +24,7 @@ pub struct Content {
 }
 
 impl Content {
-    /// The value of a key, for a file.
+    /// The value of a key as the content of a file. Looks in both `data` and `binary`.
     #[must_use]
     pub fn file(&self, key: &str) -> Option<&Vec<u8>> {
         self.data.get(key).or_else(|| self.binary.get(key))
@@ -89,7 +89,8 @@ impl Sources {
         }
     }
 
-    /// Whether the session's snapshot has arrived.
+    /// Whether the agent is not waiting for a snapshot. It is `false` only between the start of a session and that
+    /// session's snapshot.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.lock().received.is_none()
@@ -109,7 +110,8 @@ impl Sources {
         self.put(key, secret_content(secret), &secret.encode_to_vec());
     }
 
-    /// Stores a new or changed volume claim. Its content is only its uid, which is a part of its directory's name.
+    /// Stores a new or changed volume claim. The stored content is only the claim's uid, which is a part of the name of
+    /// the claim's directory.
     pub fn claim(&self, claim: &PersistentVolumeClaim) {
         let meta = claim.metadata.clone().unwrap_or_default();
         let key = (meta.namespace, Reference::Claim(meta.name));
@@ -162,8 +164,8 @@ impl Sources {
         }
     }
 
-    /// The file in which the object is saved. `None` if the namespace or the name contains an underscore or a slash,
-    /// which valid ones never do.
+    /// The file in which the object is saved. `None` if the namespace or the name is empty or contains an underscore, a
+    /// slash or NUL. Valid names never do.
     fn path(&self, (namespace, reference): &Key) -> Option<PathBuf> {
         let (kind, name) = match reference {
             Reference::ConfigMap(name) => ("configmap", name),

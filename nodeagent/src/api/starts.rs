@@ -5,8 +5,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Number of former starts that are saved. An API server that was away, or whose store was restored, may know only an
-/// old one.
+/// The maximum number of former starts whose ids are saved. An API server that was unreachable, or whose store was
+/// restored, may know only an old id.
 const MAX_FORMER_STARTS: usize = 16;
 /// Each read returns another random UUID (random(4)).
 const UUID_FILE: &str = "/proc/sys/kernel/random/uuid";
@@ -14,14 +14,14 @@ const UUID_FILE: &str = "/proc/sys/kernel/random/uuid";
 /// The ids of this start and of the former ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Starts {
-    /// The id of this start; empty: the kernel provides none.
+    /// The id of this start. Empty if the kernel's random UUID cannot be read.
     pub current: String,
     /// The ids of former starts, the newest first.
     pub former: Vec<String>,
 }
 
 impl Starts {
-    /// Makes the id of this start, and saves it in `file` for the next one.
+    /// Makes the id of this start, and saves it in `file` for the next start.
     #[must_use]
     pub fn begin(file: &Path) -> Self {
         let former = parse(&std::fs::read_to_string(file).unwrap_or_default());
@@ -39,7 +39,7 @@ impl Starts {
                 tracing::warn!(file = %file.display(), %error, "the id of this start is not kept: the former one is used again");
                 let mut former = starts.former;
                 // Reuses the last saved id. The next start could not list an unsaved id among its former ids, so the
-                // API server would take that agent for one on a copied machine.
+                // API server would mistake that agent for an agent on a copied machine.
                 let current = if former.is_empty() { starts.current } else { former.remove(0) };
                 Self { current, former }
             }

@@ -51,8 +51,9 @@ pub struct TokenError {
 }
 
 impl TokenError {
-    /// Whether the pod may start now and get its token later. Some API servers cannot make tokens: those of version
-    /// 0.1.0, and those without the cluster's keys. They must not block pods that only have the default account.
+    /// Whether the pod may start without a token and get its token later. Some API servers cannot make tokens: those of
+    /// version 0.1.0, and those without the cluster's keys. They must not block pods that only have the default
+    /// account.
     #[must_use]
     pub fn allows_start(&self) -> bool {
         self.account == DEFAULT_ACCOUNT && matches!(self.status.code(), Code::Unimplemented | Code::FailedPrecondition)
@@ -68,7 +69,7 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Begins without tokens. A token is due after half of its life, or after `max_age_ms` if that is earlier.
+    /// Creates an empty set of tokens. A token is due after half of its life, or after `max_age_ms` if that is earlier.
     #[must_use]
     pub fn new(max_age_ms: u64) -> Self {
         Self { max_age_ms, session: watch::Sender::new(None), pods: Mutex::default() }
@@ -78,7 +79,7 @@ impl Tokens {
         self.pods.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the connection of the session; `None`: the session has ended.
+    /// Sets the connection of the session. `None` means that the session has ended.
     pub fn use_session(&self, channel: Option<Channel>) {
         self.session.send_replace(channel);
     }
@@ -105,7 +106,7 @@ impl Tokens {
         self.lock().retain(|uid, _| keep(uid));
     }
 
-    /// The tokens of a pod that are missing or old.
+    /// The specs of a pod's tokens that are due.
     #[must_use]
     pub fn due(&self, pod: &Pod, uid: &Uid) -> Vec<TokenSpec> {
         let known = self.of(uid);
@@ -116,7 +117,7 @@ impl Tokens {
     /// Asks the API server for the tokens of a pod that are due.
     ///
     /// # Errors
-    /// When the API server refuses or does not answer. The old tokens stay then.
+    /// When the API server refuses or does not answer. The agent then keeps the pod's old tokens.
     pub async fn fetch(&self, pod: &Pod, uid: &Uid) -> Result<(), TokenError> {
         let failed = |status| TokenError { account: pod.spec().service_account_name.clone(), status: Box::new(status) };
         let mut fresh = PodTokens::new();

@@ -18,14 +18,14 @@ const MAX_GRACE_MS: u64 = 100 * 366 * 24 * 3_600 * 1000;
 pub struct Uid(pub String);
 
 impl Uid {
-    /// The pod's uid. The API server creates UUIDs. Anything that is not safe as the name of a directory is refused,
-    /// because the uid becomes a part of paths.
+    /// The pod's uid, which the API server creates as a UUID. The uid becomes a part of paths, so the result is `None`
+    /// if the uid is missing or not safe as the name of a directory.
     #[must_use]
     pub fn of(pod: &Pod) -> Option<Self> {
         Self::parse(&pod.metadata.as_ref()?.uid)
     }
 
-    /// Checks a uid that comes from outside.
+    /// Validates an untrusted uid. Returns `None` unless it consists of 1 to 63 ASCII letters, digits and dashes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
@@ -65,7 +65,7 @@ pub fn grace_ms(seconds: i64) -> u64 {
     u64::try_from(seconds).unwrap_or(1).saturating_mul(1000).min(MAX_GRACE_MS)
 }
 
-/// Whether two versions of a pod differ only in their status, or not at all.
+/// Whether two versions of a pod are equal, apart from their status and `resourceVersion`.
 #[must_use]
 pub fn same_but_status(a: &Pod, b: &Pod) -> bool {
     let meta_without_version = |pod: &Pod| {

@@ -41,7 +41,7 @@ pub struct CgroupValues {
 }
 
 impl Resources {
-    /// Reads the resources of a container or a pod. A missing request is as large as the limit. The API server has
+    /// Reads the resources of a container or a pod. A missing request defaults to the limit. The API server has
     /// validated the values, so an unreadable value counts as missing.
     #[must_use]
     pub fn of(requirements: Option<&ResourceRequirements>) -> Self {
@@ -61,8 +61,8 @@ impl Resources {
         }
     }
 
-    /// The requests and limits of the pod as a whole. If the pod's own resources do not state a limit, the pod has one
-    /// only if every container has one. A single container without a limit may use everything that the node has.
+    /// The requests and limits of the pod as a whole. If the pod's own resources do not state a limit, the pod has that
+    /// limit only if every container has it. A single container without a limit may use everything that the node has.
     #[must_use]
     pub fn of_pod(spec: &PodSpec) -> Self {
         let requests = pod_resources::pod_requests(spec).unwrap_or_default();

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-/// An address that is reserved for documentation (RFC 5737). The agent sends no packet to it. It only looks up the
-/// route, which is the default route.
+/// An address that is reserved for documentation (RFC 5737). The agent sends no packet to it. The agent only looks up
+/// the route to this address, which is the default route.
 const DEFAULT_ROUTE_TARGET: &str = "192.0.2.1:9";
 
 /// The node's address: the source address of packets from this machine to `server`.
@@ -12,7 +12,7 @@ const DEFAULT_ROUTE_TARGET: &str = "192.0.2.1:9";
 /// (the pod network needs IPv4). The function then returns the source address of the default route, if there is one.
 ///
 /// # Errors
-/// When there is no route.
+/// When the server's name cannot be resolved, or there is no route.
 pub fn address_towards(server: &str) -> std::io::Result<IpAddr> {
     let target = server.split_once("://").map_or(server, |(_, rest)| rest).trim_end_matches('/');
     match source_towards(target) {

@@ -1,5 +1,5 @@
-//! Decides which new pods a node with memory, disk or pid pressure accepts. Pure; the rules are those of the kubelet's
-//! eviction manager.
+//! Decides which new pods a node with memory, disk or pid pressure accepts. The decision is a pure function, and the
+//! rules are those of the kubelet's eviction manager.
 //!
 //! Usually the scheduler does not choose such a node, because the node has taints. This check is for a scheduler that
 //! has not seen the taints yet, and for pods that tolerate the taint of another condition. It does not affect pods that
@@ -20,7 +20,7 @@ const MEMORY_PRESSURE: &str = "node.kubernetes.io/memory-pressure";
 pub struct Refusal {
     /// The reason in the pod's status, in the kubelet's words.
     pub reason: &'static str,
-    /// The event's message. The message in the pod's status ends with it.
+    /// The event's message. The message in the pod's status ends with this text.
     pub message: String,
 }
 
@@ -33,7 +33,7 @@ pub fn refusal(pod: &Pod, node: Conditions) -> Option<Refusal> {
         return None;
     }
     // With only memory pressure, the node still accepts pods that request memory or CPU (all but BestEffort). All pods
-    // share the disk and the process ids, so requests do not matter for these.
+    // share the disk and the process ids, so requests do not matter under disk or pid pressure.
     if node == (Conditions { memory: true, ..Conditions::default() }) {
         let taint = Taint { key: MEMORY_PRESSURE.to_owned(), effect: NO_SCHEDULE.to_owned(), ..Taint::default() };
         let has_requests = qos_class(spec).unwrap_or(QosClass::BestEffort) != QosClass::BestEffort;
@@ -75,7 +75,8 @@ mod tests {
         const DISK: &str = "{key: node.kubernetes.io/disk-pressure, operator: Exists}";
         const ANY: &str = "{operator: Exists}";
         const OTHER_EFFECT: &str = "{key: node.kubernetes.io/memory-pressure, operator: Exists, effect: NoExecute}";
-        // Resources under pressure; the pod's quality of service, priority and toleration; whether the node accepts it.
+        // Each row has the resources under pressure, the pod's quality of service, priority and toleration, and whether
+        // the node accepts the pod.
         for (pressures, kind, priority, toleration, is_accepted) in [
             ("", "BestEffort", 0, "", true),
             ("memory", "BestEffort", 0, "", false),

@@ -13,8 +13,8 @@ use minipod_proto::quantity::Quantity;
 
 use crate::manifest::resources::Resources;
 
-/// Sets the limits of the cgroup `root` to `allocatable`. `None` removes them. Memory gets a hard limit. CPU gets only
-/// a weight against the system's processes, so that pods can use CPU time that nothing else needs.
+/// Sets the limits of the cgroup `root` to `allocatable`. `None` removes the limits. Memory gets a hard limit. CPU gets
+/// only a weight against the system's processes, so that pods can use CPU time that nothing else needs.
 ///
 /// # Errors
 /// When there are no cgroups, or a limit cannot be set, for example because pods already use more memory.

@@ -1,6 +1,7 @@
-//! Starts the node's DNS server as a process that outlives the agent, and is the main function of that process.
+//! Starts the node's DNS server as a process that outlives the agent. Also contains the main function of that process.
 //!
-//! The process holds a lock on a file for as long as it lives. The file has its process id and its command line.
+//! The process holds a lock on a file for as long as it lives. The file contains the process id, the inode number and
+//! modification time of the program, and the arguments.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -18,11 +19,11 @@ use minipod_podshim::process::Pidfd;
 use crate::net::{DNS_PORT, files};
 use crate::paths::Paths;
 
-/// The first argument with which the agent's program is the DNS server.
+/// With this first argument, the agent's program runs as the DNS server.
 pub const FLAG: &str = "--serve-dns";
 /// The line that the server prints when it listens.
 const READY: &str = "ready";
-/// The agent's program, also if an upgrade has replaced its file.
+/// The path of the agent's running program. It works even if an upgrade has replaced the program's file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
 
 /// The DNS server of this node.
@@ -35,13 +36,14 @@ pub struct DnsProcess {
 }
 
 impl DnsProcess {
-    /// Starts nothing yet. `resolv_conf` names the machine's nameservers.
+    /// Starts nothing yet. `resolv_conf` is the file that lists the machine's nameservers.
     #[must_use]
     pub fn new(paths: Paths, resolv_conf: PathBuf) -> Self {
         Self { paths, resolv_conf, child: None }
     }
 
-    /// Starts the server at this address, unless it runs there. It replaces the server of another version.
+    /// Starts the server at this address, unless it already runs with the same program and arguments. Replaces a server
+    /// that runs with a different program or different arguments.
     ///
     /// # Errors
     /// When the server cannot be started, or cannot listen.
@@ -77,14 +79,15 @@ impl DnsProcess {
     }
 }
 
-/// The process id and the command line of the server, if it runs.
+/// The server's process id and the rest of the lock file, which describes its program and arguments. `None` if the
+/// server does not run.
 fn running(lock: &Path) -> Option<(u32, String)> {
     File::open(lock).ok()?.try_lock().err()?;
     let text = fs::read_to_string(lock).ok()?;
     text.split_once(' ').and_then(|(pid, how)| Some((pid.parse().ok()?, how.to_owned())))
 }
 
-/// Ends the server if it runs, and returns its file with the lock.
+/// Kills the server if it runs. Returns the lock file, which the caller then holds locked.
 ///
 /// # Errors
 /// When the file cannot be opened, or stays locked.
@@ -100,19 +103,20 @@ pub fn stop(lock: &Path) -> io::Result<File> {
         }
         std::thread::sleep(Duration::from_millis(10));
     }
-    // A server whose process id is not known ends when its file is gone.
+    // A server whose process id is not known exits by itself when its lock file is deleted.
     fs::remove_file(lock)?;
     Err(io::Error::other("the former DNS server does not end"))
 }
 
-/// The DNS server's process. It ends when its lock file is removed. `arguments` follow [`FLAG`].
+/// The main function of the DNS server's process. Returns when the lock file is deleted. `arguments` are the arguments
+/// after [`FLAG`].
 ///
 /// # Errors
-/// When it cannot listen.
+/// When the arguments are invalid, or the server cannot listen.
 pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     let [address, services, resolv_conf, lock] = arguments else { return Err(format!("only the agent uses {FLAG}")) };
     let address: Ipv4Addr = address.to_string_lossy().parse().map_err(|error| format!("{FLAG}: {error}"))?;
-    // The name is no reason to fail.
+    // The server works without its process name, so ignore an error.
     let _ = nix::sys::prctl::set_name(c"minipod-dns");
     let (resolv_conf, inode) = (resolv_conf.clone(), || fs::metadata(lock).ok().map(|file| file.ino()));
     let upstream = move || {
@@ -124,7 +128,7 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
     let (server, own) = (runtime.block_on(Server::bind(settings)), inode());
-    // The agent may have ended meanwhile.
+    // Ignore an error: the agent, which reads this line, may have ended meanwhile.
     let _ = writeln!(io::stdout(), "{}", server.as_ref().map_or_else(ToString::to_string, |_| READY.to_owned()));
     runtime.spawn(server.map_err(|error| error.to_string())?.run());
     runtime.block_on(async {

@@ -32,7 +32,7 @@ pub struct NodeSettings {
     pub taints: Vec<Taint>,
     /// The value of `status.declaredFeatures`, which tells the API server what this agent supports.
     pub features: Vec<String>,
-    /// The directory on the disk that pods use.
+    /// The agent's data directory. Its file system is the disk that pods use.
     pub data_dir: PathBuf,
     /// The node's address, if the operator has set it.
     pub stated_ip: Option<IpAddr>,
@@ -41,8 +41,8 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
-    /// The node's IP address: the stated one, or the local address of the route to the first API server whose name can
-    /// be resolved.
+    /// The node's IP address: `stated_ip` if it is set, or else the source address of the route to the first API server
+    /// that has a route.
     ///
     /// # Errors
     /// When there is no route to any API server.
@@ -88,7 +88,7 @@ pub struct LocalNode {
     last_status: Mutex<Option<(u64, NodeStatus)>>,
     /// The conditions for memory, disk and process ids.
     conditions: Mutex<Conditions>,
-    /// Whether the machine shuts down.
+    /// Whether the machine is shutting down.
     is_shutting_down: AtomicBool,
 }
 
@@ -131,8 +131,8 @@ impl LocalNode {
         // The agent refreshes its address whenever it connects and registers. But an agent on the API server's machine
         // stays connected when the machine's network changes. So an unusable address is also refreshed here.
         if !is_for_others(self.ip()) {
-            // Without a network, the lookup of the API server's name can take long. It must not delay the heartbeats,
-            // so only the next measurement uses the new address.
+            // Without a network, the lookup of the API server's name can take long. The lookup must not delay the
+            // heartbeats, so it runs in the background. The next measurement uses the new address.
             let node = Arc::clone(self);
             tokio::task::spawn_blocking(move || node.refresh_ip());
         }

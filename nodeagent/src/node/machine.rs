@@ -6,9 +6,9 @@ use std::path::Path;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::NodeSystemInfo;
 
-/// Memory that pods cannot use, for the system and the agent. `--allocatable` overrides it.
+/// Memory that is reserved for the system and the agent, so that pods cannot use it. `--allocatable` overrides it.
 const RESERVED_MEMORY_BYTES: u64 = 256 << 20;
-/// CPU that pods cannot use, in thousandths.
+/// CPU that pods cannot use, in thousandths of a CPU.
 const RESERVED_CPU_MILLI: i64 = 100;
 /// Maximum number of pods on a node (Kubernetes' default).
 const DEFAULT_PODS: i64 = 110;
@@ -53,14 +53,14 @@ pub fn memory() -> (u64, u64) {
 pub struct CpuTimes {
     /// The number of processors.
     pub processors: u64,
-    /// The time in which they worked.
+    /// The time in which the processors were busy, summed over all processors.
     pub busy: u64,
-    /// All their time.
+    /// The total time, including idle time, summed over all processors.
     pub all: u64,
 }
 
 impl CpuTimes {
-    /// The present values.
+    /// Reads the current values.
     #[must_use]
     pub fn now() -> Self {
         Self::parse(&read("/proc/stat"))
@@ -77,7 +77,7 @@ impl CpuTimes {
         }
     }
 
-    /// The average use since an earlier time, in millionths of a CPU.
+    /// The average CPU use between the sample `earlier` and this sample, in millionths of a CPU.
     #[must_use]
     pub fn micros_since(self, earlier: Self) -> u64 {
         let busy = self.busy.saturating_sub(earlier.busy) * self.processors * 1_000_000;
@@ -85,7 +85,7 @@ impl CpuTimes {
     }
 }
 
-/// Returns the maximum and the present number of processes and threads. The maximum is the lower of the kernel's
+/// Returns the maximum and the current number of processes and threads. The maximum is the lower of the kernel's
 /// `pid_max` and `threads-max`.
 #[must_use]
 pub fn tasks() -> Option<(u64, u64)> {

@@ -17,13 +17,13 @@ use crate::net::{ApiForward, Changes, Cidr, NetConfig, NetError, Network, NodeRo
 use crate::report::chain;
 
 /// How long a new pod waits until the agent knows the node's pod CIDR. The API server sends it at the first
-/// registration, which takes less time.
+/// registration, which normally takes less time than this.
 const POD_CIDR_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the agent repairs routes and packet rules. A firewall service that reloads its rules deletes the agent's,
-/// and a node that could not be reached may be reachable now.
+/// How often the agent repairs routes and packet rules. A firewall service that reloads its rules deletes the agent's
+/// rules, and a node that could not be reached may be reachable now.
 const REPAIR_EVERY: Duration = Duration::from_secs(30);
-/// The agent waits this long after a change of links or routes, because more changes follow: a link that comes up gets
-/// its address and its routes.
+/// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
+/// interface that comes up gets its address and its routes.
 const SETTLE: Duration = Duration::from_millis(200);
 /// The time between two probes of the other nodes. The first value applies while the agent does not know yet how it can
 /// reach some of them. The second value applies otherwise.
@@ -34,7 +34,7 @@ const PROBE_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 pub struct Ranges {
     /// The node's pod CIDR.
     pub node: Cidr,
-    /// The CIDR of all pods in the cluster; `None`: the API server has an older version and does not send it.
+    /// The CIDR of all pods in the cluster. `None` if the API server has an older version and does not send it.
     pub cluster: Option<Cidr>,
 }
 
@@ -43,7 +43,7 @@ impl Ranges {
     /// CIDR.
     ///
     /// # Errors
-    /// When one of them is not a range.
+    /// When `node`, or a `cluster` that is not empty, is not a valid CIDR.
     pub fn parse(node: &str, cluster: &str) -> Result<Self, NetError> {
         let cluster = if cluster.is_empty() { None } else { Some(cluster.parse()?) };
         Ok(Self { node: node.parse()?, cluster })
@@ -75,7 +75,7 @@ pub struct NodeNetwork {
     /// The file in which the ranges are saved. So after a restart of the agent, pods can start without an API server.
     file: PathBuf,
     now: watch::Sender<Option<(Cidr, Arc<Network>)>>,
-    /// The node's next ranges. They replace the present ones when no pod has an address in the present pod CIDR any
+    /// The node's next ranges. They replace the current ranges when no pod has an address in the current pod CIDR any
     /// more. The lock is held while the ranges change, so that two networks are never open at the same time: each would
     /// know only the addresses and ports of its own pods.
     next: tokio::sync::Mutex<Option<Ranges>>,
@@ -83,11 +83,11 @@ pub struct NodeNetwork {
     node_ip: Mutex<Option<IpAddr>>,
     /// The rule that forwards the API calls of pods to one API server.
     api: Mutex<Option<ApiForward>>,
-    /// The other nodes, so that a network that is opened later also gets routes to them.
+    /// The routes to the other nodes. They are kept so that a network that is opened later gets them too.
     nodes: Mutex<Option<Vec<NodeRoute>>>,
-    /// The last problem with the routes; empty: there is none.
+    /// The error of the last change of routes. Empty if that change succeeded.
     route_problem: Mutex<String>,
-    /// Why the network could not be opened; empty: there was no error.
+    /// Why the network could not be opened. Empty if there was no error.
     open_problem: Mutex<String>,
     /// The result of the last probes of other nodes.
     reach: Mutex<Reachability>,
@@ -98,7 +98,7 @@ pub struct NodeNetwork {
 }
 
 impl NodeNetwork {
-    /// Creates the value, but opens no network yet. The ranges in `config` are not used.
+    /// Opens no network yet. `file` is the file in which the ranges are saved. The ranges in `config` are not used.
     #[must_use]
     pub fn new(config: NetConfig, file: PathBuf) -> Self {
         Self {
@@ -301,7 +301,8 @@ impl NodeNetwork {
     }
 
     /// Repairs routes and packet rules that other programs have changed. Never returns. The kernel removes routes
-    /// together with their link, so the agent restores routes at once. It checks everything else at regular intervals.
+    /// together with their link, so the agent restores routes at once. The agent checks everything else at regular
+    /// intervals.
     pub async fn keep_repaired(&self) {
         let mut changes = Changes::listen().map_err(|error| {
             tracing::warn!(%error, "changes of links and routes are seen late");
@@ -360,7 +361,8 @@ impl NodeNetwork {
                 Err(_) => false,
             };
             if !is_undecided {
-                // Cancel safe: `Notify` keeps a wake-up. After the timeout the next probe comes all the same.
+                // Cancel safe: `Notify` keeps a wake-up. After the timeout the next probe runs even if no node has
+                // changed.
                 let _ = timeout(late, self.nodes_changed.notified()).await;
             }
         }
@@ -468,7 +470,7 @@ mod tests {
     }
 
     async fn until(what: &str, is_so: impl Fn() -> bool) {
-        // Far less than the time between two regular repairs, so that these do not hide a failure.
+        // Far less than the time between two regular repairs, so that a regular repair cannot hide a failure.
         let patience = REPAIR_EVERY / 3;
         let waiting = async {
             while !is_so() {

@@ -36,12 +36,12 @@ pub struct Measured<'a> {
     /// If the node's pods belong to another cluster than the API server, the message that explains why the node is not
     /// ready. Otherwise empty.
     pub other_cluster: &'a str,
-    /// Whether the machine shuts down.
+    /// Whether the machine is shutting down.
     pub is_shutting_down: bool,
 }
 
 impl<'a> Measured<'a> {
-    /// Measures the present values.
+    /// Measures the current values. Leaves `other_cluster` empty and `is_shutting_down` false.
     #[must_use]
     pub fn now(data_dir: &Path, (network_ready, reach): (bool, &'a Reachability), short: Conditions) -> Self {
         let disk = disk(data_dir).unwrap_or_default();
@@ -94,7 +94,7 @@ fn conditions(measured: Measured<'_>, previous: Option<&NodeStatus>, now_wall_ms
     let disk = format!("{} % of the disk free", measured.disk_free_percent);
     let is_ready = measured.network_ready && measured.other_cluster.is_empty() && !measured.is_shutting_down;
     let ready = match (measured.network_ready, measured.reach) {
-        // The message stays in the API server while the machine is off.
+        // The Node object keeps this message while the machine is off, so the text covers both states.
         _ if measured.is_shutting_down => (SHUTDOWN, "the machine is shutting down or has shut down".to_owned()),
         _ if !measured.other_cluster.is_empty() => (OTHER_CLUSTER, measured.other_cluster.to_owned()),
         (true, _) => ("AgentReady", "the agent is posting ready status".to_owned()),
@@ -169,7 +169,7 @@ pub fn node_object(name: &str, labels: &[(String, String)], taints: &[Taint], st
 }
 
 /// Whether the two statuses differ in more than their times and measured values. Only then does the agent send the new
-/// one.
+/// status.
 #[must_use]
 pub fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
     let without_measurements = |status: &NodeStatus| {
@@ -177,7 +177,7 @@ pub fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
         for condition in &mut status.conditions {
             condition.last_heartbeat_time = None;
             // The messages of the other conditions contain measured values, which change all the time. The message of
-            // NetworkUnavailable names the nodes that cannot be reached, so a change of it is sent.
+            // NetworkUnavailable names the nodes that cannot be reached, so the agent sends a change of that message.
             if condition.r#type != "NetworkUnavailable" {
                 condition.message.clear();
             }

@@ -1,4 +1,4 @@
-//! Converts limits to the files of a cgroup and their values.
+//! Converts limits to the files of a cgroup and their values, and fills in the cpuset files of cgroup version 1.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,7 @@ pub(super) struct Setting {
     pub(super) optional: bool,
 }
 
-/// The files and values for a controller.
+/// The files and values for a controller. Version 2 has one directory for all controllers, so it ignores `controller`.
 pub(super) fn settings_of(controller: &str, v2: bool, limits: &Limits) -> Vec<Setting> {
     let period_us = if limits.cpu_period_us == 0 { DEFAULT_PERIOD_US } else { limits.cpu_period_us };
     let mut out = Vec::new();
@@ -56,7 +56,8 @@ pub(super) fn settings_of(controller: &str, v2: bool, limits: &Limits) -> Vec<Se
     out
 }
 
-/// The values that remove a CPU quota and a memory limit if `limits` contains none.
+/// The values that remove the cgroup's CPU quota if `limits` has no quota, and its memory limit if `limits` has no
+/// memory limit.
 pub(super) fn removals(controller: &str, v2: bool, limits: &Limits) -> Vec<Setting> {
     let (no_quota, no_limit) = (limits.cpu_quota_us.is_none(), limits.memory_limit_bytes.is_none());
     let none = if v2 { "max" } else { "-1" };

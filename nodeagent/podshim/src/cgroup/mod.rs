@@ -3,12 +3,12 @@
 //! starts these processes, stays in its parent's cgroup.
 //!
 //! minipod uses cgroup version 2 if it has the controllers memory and pids. Otherwise it uses version 1, with the
-//! controllers cpu, cpuacct, memory, pids and cpuset, as far as they are mounted. Java reads its limits only if it
-//! finds cpu, cpuacct, memory and cpuset. So a container gets cgroups for these controllers even if they limit nothing.
+//! controllers cpu, cpuacct, memory, pids and cpuset, if they are mounted. Java reads its limits only if it finds cpu,
+//! cpuacct, memory and cpuset. So a container gets cgroups for these controllers even if they limit nothing.
 //!
-//! While a container is killed, either pids or freezer must keep it from creating new processes. minipod uses freezer
-//! only if pids is missing, because each hierarchy costs time: creating, joining and removing a cgroup take locks of
-//! the whole machine.
+//! While a container is killed, either the controller pids or the controller freezer must keep it from creating new
+//! processes. minipod uses freezer only if pids is missing, because each hierarchy costs time: creating, joining and
+//! removing a cgroup take machine-wide kernel locks.
 
 mod dirs;
 mod hierarchies;
@@ -42,7 +42,8 @@ pub struct JoinFiles {
     pub into: Option<OwnedFd>,
     /// Version 1: the file `tasks` of each hierarchy, to which the process writes `0`. The process must have only one
     /// thread. `cgroup.procs` would be slower by some 10 ms: it takes a lock that all forks and exits of the machine
-    /// share, after waiting for an RCU grace period. A thread that moves only itself needs neither.
+    /// share, after waiting for an RCU grace period. A thread that moves only itself needs neither the lock nor the
+    /// wait.
     pub tasks: Vec<OwnedFd>,
 }
 
@@ -83,8 +84,7 @@ impl Group {
                 Ok(false) if *controller == "pids" && limits.pids_limit.is_none() => {
                     pids_max_to_reset = Some(dir.join("pids.max"))
                 }
-                // This cgroup would only show values to programs. If the node does not allow it, containers run without
-                // it.
+                // This cgroup would only show values to programs. If it cannot be created, containers run without it.
                 Err(_) if is_informational(controller, limits) => {}
                 result => {
                     result?;
@@ -117,15 +117,16 @@ impl Group {
                 if !is_informational(controller, limits) {
                     return Err(error);
                 }
-                // No process can join a cgroup with an empty cpuset, so remove the cgroup. An error means that a
-                // process has joined it earlier, while it had processors.
+                // No process can join a cgroup with an empty cpuset, so remove the cgroup. Removal fails if a process
+                // joined the cgroup while its cpuset still had processors.
                 let _ = fs::remove_dir(dir);
             }
         }
         Ok(())
     }
 
-    /// Replaces the limits of an existing cgroup. An absent CPU quota or memory limit removes the present one.
+    /// Replaces the limits of an existing cgroup. An absent CPU quota or memory limit removes the cgroup's current
+    /// quota or limit.
     ///
     /// # Errors
     /// If a limit cannot be set. Later limits are not set then.
@@ -137,7 +138,7 @@ impl Group {
             settings.extend(of_controller.map(|setting| (dir.join(setting.file), setting.value, setting.optional)));
         }
         // Version 1: the limit of memory and swap together may never be below the memory limit. So when the limits
-        // increase, the limit of both together must be set first.
+        // increase, the combined limit must be set first.
         let is_increase = match (limits.memory_limit_bytes, self.memory_limit_bytes()) {
             (None, _) => true,
             (Some(new), Some(old)) => new > old,
@@ -156,7 +157,8 @@ impl Group {
         Ok(())
     }
 
-    /// These limits, but with a CPU quota and memory limit that are not below the cgroup's present ones.
+    /// A copy of `limits` whose CPU quota and memory limit are raised to the cgroup's current values if they are lower.
+    /// An absent value means unlimited, so it counts as the highest.
     #[must_use]
     pub fn at_least(&self, limits: &Limits) -> Limits {
         let larger = |new: Option<u64>, old: Option<u64>| new.zip(old).map(|(new, old)| new.max(old));
@@ -183,7 +185,8 @@ impl Group {
         used.saturating_sub(inactive)
     }
 
-    /// The CPU time that the processes have used, in microseconds. `None` if the cgroup is gone, or nothing counts it.
+    /// The CPU time that the processes have used, in microseconds. `None` if the cgroup is gone, or no controller
+    /// counts its CPU time.
     #[must_use]
     pub fn cpu_used_us(&self) -> Option<u64> {
         let dir = self.dirs.iter().find(|(controller, _)| self.v2 || *controller == "cpuacct").map(|(_, dir)| dir)?;
@@ -278,7 +281,7 @@ impl Group {
     /// The processes in the cgroup and below it, as process ids in this process's PID namespace.
     #[must_use]
     pub fn processes(&self) -> Vec<u32> {
-        // Processes join the first hierarchy first, so it contains all of them.
+        // Processes join the first hierarchy first, so that hierarchy lists every process.
         self.dirs.first().map(|(_, dir)| pids(dir)).unwrap_or_default()
     }
 
@@ -304,8 +307,8 @@ impl Group {
             }
             let processes: Vec<(u32, Pidfd)> =
                 pids(dir).into_iter().filter_map(|pid| Some((pid, Pidfd::open(pid).ok()?))).collect();
-            // List the processes again: a process id may have passed to a process outside the cgroup before it was
-            // opened.
+            // List the processes again: a process id may have been reused by a process outside the cgroup before its
+            // pidfd was opened.
             let members: HashSet<u32> = pids(dir).into_iter().collect();
             for (_, process) in processes.iter().filter(|(pid, _)| members.contains(pid)) {
                 let _ = process.signal(libc::SIGKILL);
@@ -335,7 +338,7 @@ impl Group {
         Ok(())
     }
 
-    /// Removes the cgroup and all cgroups below it. If it does not exist, this is no error.
+    /// Removes the cgroup and all cgroups below it. A cgroup that does not exist is not an error.
     ///
     /// # Errors
     /// If it still contains a process.

@@ -1,4 +1,5 @@
-//! Makes a container's `/dev`: six devices of the node, the container's own terminals, and links.
+//! Makes a container's `/dev`: six devices of the node, the container's own terminals, and symbolic links. A privileged
+//! container also gets the node's other devices.
 
 use std::ffi::{CStr, OsStr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

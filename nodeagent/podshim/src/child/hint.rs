@@ -13,9 +13,9 @@ use nix::unistd::{AccessFlags, SysconfVar, access, sysconf};
 /// The explanation if a program exists, but its loader or interpreter does not. The kernel reports a missing file then.
 const NO_INTERPRETER: &str = "the file is there, but not its loader, or not the interpreter that its first line names \
                               (a carriage return at the end belongs to the name)";
-/// The longest argument or variable, in pages (MAX_ARG_STRLEN of execve(2)).
+/// The maximum size of an argument or environment variable, in pages (`MAX_ARG_STRLEN` of execve(2)).
 const MAX_TEXT_PAGES: usize = 32;
-/// Processor types, by their numbers in ELF files (elf.h), with uname's names.
+/// Processor types: the number in ELF files (elf.h), and the name that `uname -m` prints.
 const MACHINES: [(u16, &str); 7] =
     [(3, "i686"), (21, "ppc64le"), (22, "s390x"), (40, "arm"), (62, "x86_64"), (183, "aarch64"), (243, "riscv64")];
 
@@ -71,8 +71,8 @@ fn not_a_program(head: &[u8], node_machine: &str) -> Option<String> {
     }
 }
 
-/// Explains E2BIG: names the argument or variable that is longer than `max_bytes`, with its size. If there is none,
-/// gives their total size.
+/// Explains E2BIG: names the argument or variable that is longer than `max_bytes`, with its size. If none is that long,
+/// gives the total size of all arguments and variables.
 fn too_long(argv: &[CString], env: &[CString], max_bytes: usize) -> String {
     let bytes = |text: &CString| text.as_bytes_with_nul().len();
     let limit = format!("the kernel takes at most {} KiB for one", max_bytes >> 10);

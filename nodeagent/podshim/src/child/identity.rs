@@ -1,6 +1,6 @@
-//! Gives a container's new process its final rights before exec: limits, user, capabilities and filters. It starts with
-//! the rights of its parent, the pod's supervisor. The order matters, because later steps remove rights that earlier
-//! ones need.
+//! Gives a container's new process its final rights before exec: limits, user, capabilities and filters. The process
+//! starts with the rights of its parent, the pod's supervisor. The order matters, because later steps remove rights
+//! that earlier ones need.
 
 use minipod_podshim::protocol::{Capabilities, ContainerSpec, Rlimit};
 use nix::errno::Errno;
@@ -10,7 +10,7 @@ use crate::sys;
 
 /// The highest possible capability number. The loops stop earlier, at the first number that the kernel does not know.
 const MAX_CAPABILITY: u32 = 63;
-/// The names of resource limits for messages, by the kernel's numbers.
+/// The names of resource limits, for messages. The index is the kernel's number of the limit.
 const RLIMITS: [&str; 16] = [
     "CPU",
     "FSIZE",
@@ -50,7 +50,7 @@ pub fn set_apparmor_profile(profile: &str) -> Step<()> {
     if profile.is_empty() {
         return Ok(());
     }
-    // The second path is for kernels before 5.8, where only one security module can use it.
+    // The second path is for kernels before 5.8, which have one such file for all security modules.
     let paths = ["/proc/thread-self/attr/apparmor/exec", "/proc/thread-self/attr/exec"];
     let files = paths.map(|path| (path, std::fs::OpenOptions::new().write(true).open(path)));
     let opened = files.into_iter().find(|(_, file)| file.is_ok()).unwrap_or((paths[0], Err(Errno::ENOENT.into())));
@@ -65,7 +65,8 @@ pub fn set_apparmor_profile(profile: &str) -> Step<()> {
     }
 }
 
-/// Sets resource limits. If the node does not permit a limit, sets the node's own one and adds a warning.
+/// Sets resource limits. If the node does not permit a limit, uses the process's current hard limit instead and reports
+/// a warning.
 pub fn set_rlimits(limits: &[Rlimit], reporter: &mut Reporter) -> Step<()> {
     for limit in limits {
         let name = usize::try_from(limit.resource).ok().and_then(|number| RLIMITS.get(number)).unwrap_or(&"unknown");

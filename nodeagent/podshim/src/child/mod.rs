@@ -1,12 +1,12 @@
 //! The steps of a new process between clone3 and exec.
 //!
 //! The process starts as a copy of the *supervisor*, the parent of all processes of a pod, with one thread. If a step
-//! fails, the process reports the step and the error to the supervisor. It ends with exec or `_exit` and never returns
-//! to the supervisor's loop. `.node(…)` and `.container(…)` name the step, and say which side is at fault.
+//! fails, the process reports the step and the error to the supervisor. The process ends with exec or `_exit` and never
+//! returns to the supervisor's loop. `.node(…)` and `.container(…)` name the step, and say which side is at fault.
 //!
 //! There are three kinds of children. [`pause`] becomes the *infra container*, which holds the namespaces that the
-//! pod's containers share (the *sandbox*). [`container`] becomes a container's main process. [`exec`] runs a further
-//! program in a running container.
+//! pod's containers share (the *sandbox*). [`container`] becomes a container's main process. [`exec`] runs an
+//! additional program in a running container.
 
 mod dev;
 mod hint;
@@ -89,12 +89,13 @@ pub struct PauseChild<'a> {
     pub own_users: Option<OwnUsers>,
 }
 
-/// The needs of an infra container in its own user namespace.
+/// The descriptors that an infra container needs if it has its own user namespace.
 #[derive(Debug)]
 pub struct OwnUsers {
     /// The supervisor sends a byte through this pipe when it has written the namespace's `uid_map` and `gid_map`.
     pub gate: OwnedFd,
-    /// A procfs to set the kernel parameters. Root of the user namespace could not mount one itself.
+    /// A procfs through which the infra container sets the kernel parameters. Root of the user namespace could not
+    /// mount one itself.
     pub proc: OwnedFd,
 }
 
@@ -109,15 +110,15 @@ pub struct ContainerChild<'a> {
     pub namespaces: CloneFlags,
     /// The pod's user namespace, if it has one.
     pub users: Option<Users<'a>>,
-    /// The directories of its cgroup, by controller.
+    /// The directories of the container's cgroup, by controller.
     pub cgroups: Vec<(String, PathBuf)>,
-    /// The socket on which to send the terminal to the supervisor. Without one, the container has pipes.
+    /// The socket on which to send the terminal to the supervisor. `None` if the container has no terminal.
     pub console: Option<UnixStream>,
-    /// A prepared `/dev`.
+    /// A `/dev` that was made in advance, if there is one.
     pub dev: Option<Tree>,
 }
 
-/// The settings of a further program in a container.
+/// The settings of an additional program in a running container (exec).
 #[derive(Debug)]
 pub struct ExecChild<'a> {
     /// The description of the container.
@@ -130,18 +131,18 @@ pub struct ExecChild<'a> {
     pub init: BorrowedFd<'a>,
     /// The namespaces of the main process to enter. The supervisor has already selected the PID namespace.
     pub namespaces: CloneFlags,
-    /// The pod's own user ids, if it has any.
+    /// The id range of the pod's user namespace, if the pod has one.
     pub range: Option<IdRange>,
     /// See [`minipod_podshim::protocol::Exec::is_probe`].
     pub is_probe: bool,
 }
 
-/// Runs the steps in a new child. Reports an error and exits if one fails.
+/// Runs the steps in a new child. If a step fails, reports the failure to the supervisor and exits.
 pub fn run(mut common: Common, steps: impl FnOnce(&mut Common) -> Step<Infallible>) -> ! {
     // From now on, this process dies with the supervisor. A change of user ids clears this setting, and `identity` then
     // sets it again. If the supervisor has already died, the cleanup kills this process with the pod's cgroups.
     let _ = sys::die_with_parent();
-    // The supervisor blocks all signals.
+    // The child has inherited the supervisor's signal mask, which blocks all signals.
     sys::unblock_signals();
     let Err(failure) = steps(&mut common);
     common.reporter.fail(failure);
@@ -160,8 +161,8 @@ pub fn pause(child: &PauseChild<'_>, common: &mut Common) -> Step<Infallible> {
         Some(own) => set_sysctls_and_become_root(&own.proc, &child.spec.sysctls)?,
         None => set_sysctls(&child.spec.sysctls)?,
     }
-    // For an infra container with its own user namespace, the supervisor sets the score: lowering it needs rights on
-    // the node.
+    // For an infra container with its own user namespace, the supervisor sets the OOM score adjustment: lowering it
+    // needs rights on the node.
     if child.own_users.is_none() {
         identity::set_oom_score(child.spec.oom_score_adj, &mut common.reporter)?;
     }
@@ -184,8 +185,8 @@ pub fn pause(child: &PauseChild<'_>, common: &mut Common) -> Step<Infallible> {
 }
 
 /// Sets kernel parameters through the node's procfs, which shows the namespaces of the calling process. This procfs may
-/// be read-only (in a container) or covered by another mount. In that case this mounts a new procfs, which takes some
-/// time for each pod.
+/// be read-only (in a container) or covered by another mount. In that case the function mounts a new procfs, which
+/// takes some time for each pod.
 fn set_sysctls(sysctls: &[Sysctl]) -> Step<()> {
     let node = rootfs::open_dir("/proc")?;
     let mut refused = sysctls.iter().filter(|sysctl| set_sysctl(&node, sysctl).is_err()).peekable();
@@ -265,7 +266,7 @@ fn open_terminal(owner: u32, window: Window, (console, stdio): (&UnixStream, &mu
     Ok(())
 }
 
-/// The steps of a further program in a container.
+/// The steps of an additional program in a running container (exec).
 pub fn exec(child: &ExecChild<'_>, common: &mut Common) -> Step<Infallible> {
     join_cgroups(&common.joins)?;
     identity::set_apparmor_profile(&child.spec.apparmor_profile)?;

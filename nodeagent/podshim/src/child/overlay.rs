@@ -28,7 +28,7 @@ fn single_directory(root: &Rootfs) -> Option<&String> {
 }
 
 /// For a pod with a user namespace: mounts an idmapped copy over each layer, which shows the files' owners as the pod's
-/// ids. An overlayfs itself cannot be idmapped, but it finds these copies under the layers' paths. They need no
+/// ids. An overlayfs itself cannot be idmapped, but it finds these copies under the layers' paths. The copies need no
 /// cleanup: they disappear when the process unmounts the node's root.
 pub fn idmap_layers(root: &Rootfs, users: &Users<'_>) -> Step<()> {
     if single_directory(root).is_some() {
@@ -51,7 +51,7 @@ pub fn idmap_layers(root: &Rootfs, users: &Users<'_>) -> Step<()> {
     Ok(())
 }
 
-/// Mounts the root on its target. Returns a handle on it.
+/// Mounts the root file system on `root.target`. Returns a handle on the mounted root.
 pub fn mount_root(root: &Rootfs, users: Option<&Users<'_>>) -> Step<OwnedFd> {
     if root.lowers.is_empty() {
         return Err(Failure::container("read", "root", Errno::EINVAL).because("the image has no layers"));
@@ -112,7 +112,7 @@ fn mount_overlay(root: &Rootfs) -> Step<()> {
     result.node("mount overlay", &root.target)
 }
 
-/// Opens the writable layer and the work directory of overlayfs.
+/// Opens the writable layer and the work directory of overlayfs. Returns `None` if the root has no writable layer.
 fn open_upper(root: &Rootfs) -> Step<Option<(OwnedFd, OwnedFd)>> {
     if root.upper.is_empty() {
         return Ok(None);
@@ -139,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    /// The image store accepts 128 layers and may add one. Their full paths alone would be longer than two pages.
+    /// The image store accepts 128 layers and may add one. The layers' full paths alone would be longer than two pages.
     #[test]
     fn an_image_of_very_many_layers_becomes_a_root() {
         let dir = tempfile::tempdir().expect("tempdir");

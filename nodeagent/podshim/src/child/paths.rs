@@ -12,10 +12,10 @@ use nix::sys::stat::{FileStat, Mode, SFlag, fstat, mkdirat, umask};
 
 use super::report::{Failure, Step};
 
-/// The largest number of broken links on one path. The kernel itself follows at most 40 links.
+/// The maximum number of dangling symbolic links on one path. The kernel itself follows at most 40 links.
 const MAX_BROKEN_LINKS: usize = 40;
 
-/// Opens a path of the container. Links are resolved within its root.
+/// Opens a path of the container. Symbolic links are resolved within the container's root.
 pub fn open_in_root(root: impl AsFd, path: &Path) -> Result<OwnedFd, Errno> {
     resolve(root, path, ResolveFlag::RESOLVE_IN_ROOT)
 }
@@ -26,8 +26,8 @@ fn resolve(root: impl AsFd, path: &Path, within: ResolveFlag) -> Result<OwnedFd,
     open_within(root, path, how)
 }
 
-/// As [`open_in_root`], but creates missing directories and, at the end, a directory or an empty file. If the path
-/// exists, it must already be of this kind.
+/// As [`open_in_root`], but creates the missing parts of the path. The last part is a directory if `ends_in_dir` is
+/// true, and otherwise an empty file. If the last part exists, it must already have that type.
 pub fn open_mount_point(root: &OwnedFd, path: &str, ends_in_dir: bool) -> Step<OwnedFd> {
     let failure = |errno| Failure::container("make mount point", path, errno);
     if !path.starts_with('/') {
@@ -53,8 +53,8 @@ pub struct MissingParts {
 }
 
 /// Opens a path below `root` and creates missing parts. The kernel resolves each part from `root` again, and a missing
-/// part is created in the directory that was found. So an attacker gains nothing by replacing a directory with a link
-/// at the same time.
+/// part is created in the directory that was found. So an attacker gains nothing by replacing a directory with a
+/// symbolic link while this function runs.
 pub fn open_or_make(root: &OwnedFd, path: &Path, within: ResolveFlag, missing: MissingParts) -> Result<OwnedFd, Errno> {
     let mut path = path.to_owned();
     for _ in 0..MAX_BROKEN_LINKS {
@@ -68,7 +68,7 @@ pub fn open_or_make(root: &OwnedFd, path: &Path, within: ResolveFlag, missing: M
 
 enum Resolved {
     Opened(OwnedFd),
-    /// The path contains a broken link. This is the same path with the link replaced by its target.
+    /// The path contains a dangling symbolic link. This is the same path with the link replaced by its target.
     Link(PathBuf),
 }
 
@@ -105,9 +105,9 @@ fn open_or_make_until_link(
                     openat(&current, *name, flags, Mode::from_bits_truncate(0o644)).map(drop)
                 };
                 match result {
-                    // The name exists but does not resolve, so it is a broken link. Images of whole systems have such
-                    // links, for example /etc/resolv.conf, and their targets are created. In a volume, a broken link is
-                    // an error.
+                    // The name exists but does not resolve, so it is a dangling symbolic link. Images of whole systems
+                    // have such links, for example /etc/resolv.conf, so create the link's target. In a volume, a
+                    // dangling link is an error.
                     Err(Errno::EEXIST) if within == ResolveFlag::RESOLVE_IN_ROOT => {
                         let target = readlinkat(&current, *name).map_err(|_| Errno::EEXIST)?;
                         let rest: PathBuf = names[index + 1..].iter().collect();
@@ -129,7 +129,7 @@ pub fn kind_of(stat: &FileStat) -> SFlag {
     SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits())
 }
 
-/// Whether it is a directory.
+/// Whether `fd` refers to a directory.
 pub fn is_dir(fd: impl AsFd) -> Result<bool, Errno> {
     Ok(kind_of(&fstat(fd)?) == SFlag::S_IFDIR)
 }
@@ -141,8 +141,8 @@ mod tests {
     use super::*;
     use crate::child::rootfs::open_dir;
 
-    /// Expected results for a root with the links `/etc/resolv.conf -> ../run/deep/resolv.conf` and `/var/run -> /run`,
-    /// and with a link to itself.
+    /// The test's root has the symbolic links `/etc/resolv.conf -> ../run/deep/resolv.conf` and `/var/run -> /run`, a
+    /// link that points above the root, and a link to itself.
     #[test]
     fn missing_places_are_made_where_links_lead() {
         use std::os::unix::fs::symlink;

@@ -1,7 +1,7 @@
 //! The parent process of an exec probe, a program that checks the health of a container.
 //!
 //! Normally, the container's main process adopts orphans, but most apps never collect their exit codes. So each process
-//! that a probe leaves would stay as a zombie forever and count against the pod's process limit. This additional
+//! that a probe leaves behind would stay as a zombie forever and count against the pod's process limit. This additional
 //! process adopts the probe's orphans and ends together with the probe.
 
 use std::thread::sleep;
@@ -16,12 +16,12 @@ use crate::sys::{self, Side};
 
 /// The name of this process in the container's process list.
 const NAME: &str = "probe";
-/// How often this process checks whether the probe's killed processes have ended, with [`PAUSE`] between the checks.
-/// The limit is for daemons: they leave the process group and survive the kill. The container's main process then
-/// adopts them.
+/// The maximum number of times that this process checks whether the probe's killed processes have ended, with [`PAUSE`]
+/// between the checks. The limit is for daemons: they leave the process group and survive the kill. The container's
+/// main process then adopts them.
 const MAX_CHECKS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(1);
-/// The exit code if the program's own one is unknown.
+/// The exit code of this process if it cannot learn the program's exit code.
 const UNKNOWN_EXIT_CODE: i32 = 125;
 
 /// Replaces the inherited command line in the process list with [`NAME`]. This needs the node's procfs, so it must
@@ -31,16 +31,17 @@ pub fn set_process_name() {
     let _ = crate::spare::set_command_line(&[NAME.to_owned()]);
 }
 
-/// Creates a child and returns in it; the child then becomes the program. The present process stays as the parent,
-/// collects orphans and exits with the program's exit code.
+/// Forks, and returns only in the child, which then executes the program. The calling process stays as the parent,
+/// collects orphans and exits with the program's exit code. If the fork fails, the function returns in the calling
+/// process.
 pub fn split_off(spec: &ContainerSpec, common: &mut Common) -> Step<()> {
     // SAFETY: this process has one thread, and the parent's side ends with `_exit`.
     match unsafe { sys::clone3(0, None) } {
         Ok(Side::Child) => sys::die_with_parent().node("bind the program's life to its parent", ""),
         Ok(Side::Parent(program, _)) => {
-            // Close all descriptors: the program's streams, and the pipe that must close at the program's exec. Take
-            // the container's rights, but without its seccomp filter, which could forbid waiting. No process may trace
-            // this one, so the filter is not needed for safety.
+            // Close all descriptors: the program's streams, and the pipe that must close at the program's exec. Drop to
+            // the container's rights, but do not load its seccomp filter, which could forbid waiting. No process may
+            // trace this one, so the filter is not needed for safety.
             let spec = ContainerSpec { seccomp_filter: Vec::new(), ..spec.clone() };
             let is_ready = sys::become_subreaper().is_ok()
                 && sys::close_all().is_ok()

@@ -19,8 +19,8 @@ pub struct ChildReport {
     /// A setting that the node could not apply. The start continues.
     #[prost(string, tag = "2")]
     pub warning: String,
-    /// Sent by the process that holds the pod's namespaces: the host name and kernel parameters are set, so containers
-    /// can start.
+    /// Whether the host name and the kernel parameters are set, so that containers can start. Only the process that
+    /// holds the pod's namespaces sets this field.
     #[prost(bool, tag = "3")]
     pub has_hostname: bool,
 }
@@ -62,9 +62,9 @@ impl Failure {
 
 /// Adds the failed step to a system call's error.
 pub trait Context<T> {
-    /// The node is the cause.
+    /// Names the failed step and its object, and blames the node.
     fn node(self, step: &str, object: impl AsRef<Path>) -> Step<T>;
-    /// The container is the cause.
+    /// Names the failed step and its object, and blames the container's spec or image.
     fn container(self, step: &str, object: impl AsRef<Path>) -> Step<T>;
 }
 
@@ -78,12 +78,12 @@ impl<T, E: Into<std::io::Error>> Context<T> for Result<T, E> {
     }
 }
 
-/// The error number of a system error.
+/// The error number of a system error, or `EIO` if the error has no number.
 pub fn errno_of(error: &std::io::Error) -> Errno {
     Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO))
 }
 
-/// Converts a text of the spec to a C string.
+/// Converts a string of the spec to a C string. `field` names the spec's field in the error.
 pub fn c_text(field: &str, text: &str) -> Step<CString> {
     let nul = |_| Failure::container("read", field, Errno::EINVAL).because("it has a NUL character");
     CString::new(text).map_err(nul)

@@ -42,7 +42,7 @@ pub struct MountResources<'a> {
     pub memory: Option<Tree>,
     /// The pod's user namespace, if it has one.
     pub users: Option<&'a Users<'a>>,
-    /// A `/dev` that was made in advance. The first mount that can use it takes it.
+    /// A `/dev` that was made in advance. The first `/dev` mount that does not need all devices of the node takes it.
     pub dev: RefCell<Option<Tree>>,
 }
 
@@ -148,8 +148,8 @@ fn open_source(mount: &Mount, users: Option<&Users<'_>>) -> Step<Option<Tree>> {
     Ok(Some(tree))
 }
 
-/// Opens a part of a volume. Other containers may change the volume at the same time, so no path is resolved twice
-/// (CVE-2017-1002101, CVE-2021-25741).
+/// Opens the `subPath` of a volume. Other containers may change the volume at the same time, so no path is resolved
+/// twice (CVE-2017-1002101, CVE-2021-25741).
 fn open_sub_path(mount: &Mount, users: Option<&Users<'_>>) -> Step<Tree> {
     let path = Path::new(&mount.sub_path);
     let subpath_failure = |errno| {
@@ -250,8 +250,8 @@ pub fn file_system_options(text: &str) -> Step<Vec<(CString, Option<CString>)>> 
         .collect()
 }
 
-/// Mounts the container's own cgroups. For version 2, this is the cgroup itself. For version 1, it is a directory of
-/// cgroups with the same names as in other runtimes.
+/// Mounts the container's own cgroups. For version 2, this is the cgroup itself. For version 1, it is a tmpfs with one
+/// directory for each hierarchy, named as in other runtimes (`memory`, `cpu,cpuacct`).
 fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(String, PathBuf)]) -> Step<()> {
     let bind_mount = |dir: &Path| {
         let path = c_text("cgroup", &dir.to_string_lossy())?;
@@ -308,8 +308,9 @@ fn make_readonly(root: &OwnedFd, path: &str) -> Step<()> {
     sys::attach(tree, target_fd).node("mount on", path)
 }
 
-/// Hides paths. All directories are covered by the same empty directory, and all files by the null device. Further
-/// copies are made of the mount that is already attached, because kernels before 6.15 cannot copy an unattached one.
+/// Hides paths. The same empty directory covers all directories, and the null device covers all files. Each additional
+/// mask is a copy of the first mask of its kind, made after that first mask is attached: kernels before 6.15 cannot
+/// copy an unattached mount.
 fn mask(root: &OwnedFd, paths: &[String]) -> Step<()> {
     let (mut empty, mut null): (Option<Tree>, Option<Tree>) = (None, None);
     for path in paths {

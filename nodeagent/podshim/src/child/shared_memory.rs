@@ -1,8 +1,10 @@
 //! The shared memory (`/dev/shm`) of a pod's containers. It is a tmpfs in the mount namespace of the *infra container*
-//! (`pause`), the process that holds the pod's namespaces. Each container copies the mount from there. The node does
-//! not mount it, so it disappears with its last user, and other pods' mount namespaces get no copy of it.
+//! (`pause`), the process that holds the pod's namespaces. Each container copies the mount from there. The tmpfs is not
+//! mounted in the node's mount namespace, so it disappears with its last user, and other pods' mount namespaces get no
+//! copy of it.
 //!
-//! Since Linux 6.15, a mount without any namespace would be enough. Older kernels cannot copy such a mount.
+//! Since Linux 6.15, a detached mount, which belongs to no mount namespace, would be enough. Older kernels cannot copy
+//! such a mount.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -31,8 +33,8 @@ pub fn mount_alone(memory: &Tree) -> Step<()> {
     rootfs::change_root(memory)
 }
 
-/// Returns a copy of the mount for a container. This process must have its own mount namespace, and is back in its root
-/// directory afterwards.
+/// Returns a copy of the mount for a container. `pause` is the pidfd of the infra container. This process must have its
+/// own mount namespace. Afterwards its working directory is the root of that namespace.
 pub fn copy_from(pause: BorrowedFd<'_>) -> Step<Tree> {
     let path = "/proc/self/ns/mnt";
     let own = open(path, OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty()).node("open", path)?;

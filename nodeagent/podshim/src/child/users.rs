@@ -20,7 +20,7 @@ use crate::sys;
 /// The pod's user namespace.
 #[derive(Debug, Clone, Copy)]
 pub struct Users<'a> {
-    /// The namespace.
+    /// The descriptor of the namespace.
     pub namespace: BorrowedFd<'a>,
     /// The node's ids for the namespace's users.
     pub range: IdRange,
@@ -32,7 +32,7 @@ impl Users<'_> {
         sys::act_as(self.range.first).node("make files as the user", self.range.first.to_string())
     }
 
-    /// Makes a mount show its owners as ids of the namespace. The mount must not be attached yet.
+    /// Makes a mount show the owners of its files as ids of the namespace. The mount must not be attached yet.
     pub fn idmap(&self, tree: impl AsFd, recursive: bool, object: impl AsRef<Path>) -> Step<()> {
         let hint = "its file system has no idmapped mounts: ext4, xfs and btrfs have them, tmpfs from Linux 6.3 on";
         sys::set_idmap(tree, recursive, self.namespace).map_err(|errno| {
@@ -58,8 +58,8 @@ pub fn node_id(range: Option<&IdRange>, id: u32) -> Step<u32> {
     range.outside(id).ok_or_else(|| Failure::container("use id", &id.to_string(), Errno::EINVAL).because(&hint))
 }
 
-/// Gives the container's user the pipes of its streams. Otherwise the user could not open them again through paths such
-/// as `/dev/stdout`. `owner` is an id of the node.
+/// Makes the container's user the owner of those standard streams that are pipes. Otherwise the user could not open
+/// them again through paths such as `/dev/stdout`. `owner` is an id of the node.
 pub fn chown_streams(stdio: &Stdio, owner: u32) -> Step<()> {
     for stream in [&stdio.stdin, &stdio.stdout, &stdio.stderr] {
         let mode = fstat(stream).node("look at", "a stream")?.st_mode;

@@ -1,8 +1,8 @@
 //! Converts a container's output to log lines, and writes and rotates the log files. This code runs on the log thread,
 //! which must not allocate memory (`logs/mod.rs` says why).
 //!
-//! A log line is `<time> <stdout|stderr> <tag> <text>`. The tag `F` marks the end of a line of the container, and `P` a
-//! part of a line without its end.
+//! A log line is `<time> <stdout|stderr> <tag> <text>`. The tag `F` (full) marks text that ends a line of the
+//! container's output. The tag `P` (partial) marks a piece of a line without its newline.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -14,7 +14,7 @@ use minipod_podshim::line_count;
 use nix::fcntl::{AT_FDCWD, OFlag, open};
 use nix::sys::stat::Mode;
 
-/// The longest line in a log. Longer lines are split, as other runtimes do.
+/// The maximum length of the text in one log line. Longer lines are split, as other runtimes do.
 pub(super) const MAX_LINE_BYTES: usize = 16 << 10;
 /// The largest number of bytes to write at once.
 pub(super) const WRITE_BYTES: usize = 128 << 10;
@@ -98,13 +98,13 @@ pub(super) struct LogFiles {
     pub(super) max_bytes: u64,
     /// Whether at least one rotated file is kept.
     pub(super) keep: bool,
-    /// The number of lines that the container has written.
+    /// The number of complete lines (tag `F`) that the container has written.
     pub(super) lines: u64,
 }
 
 impl LogFiles {
-    /// Writes log lines to the file. `complete_lines` of them have the tag `F`. If the disk is full, lines are lost, so
-    /// that the container can continue.
+    /// Writes log lines to the file. `complete_lines` of them have the tag `F`. If the disk is full, the function drops
+    /// the lines, so that the container can continue.
     fn write(&mut self, lines: &[u8], complete_lines: u64) {
         let length = lines.len() as u64;
         if self.max_bytes > 0 && self.size > 0 && self.size + length > self.max_bytes {
@@ -143,8 +143,8 @@ impl LogFiles {
     /// cannot be created, the old one continues to grow.
     fn rotate(&mut self) {
         let Some(newest) = self.names.first() else { return };
-        // The current name is missing if the last rotation could not create a new file. Renaming the others again would
-        // only lose the oldest one.
+        // No file has the current name if the last rotation could not create a new file. Renaming the rotated files
+        // again would only lose the oldest of them.
         let exists = nix::sys::stat::lstat(newest.as_c_str()).is_ok();
         line_count::set(&self.file, line_count::AFTER, self.lines);
         if exists && self.keep {
@@ -217,8 +217,8 @@ impl Clock {
     }
 }
 
-/// Converts days since 1970 to a Gregorian date. Years are counted from March, in groups of 400 years that all have the
-/// same length.
+/// Converts days since 1970 to a Gregorian date: year, month and day. Years are counted from March, in groups of 400
+/// years that all have the same length.
 fn date(days: u64) -> (u64, u64, u64) {
     let from_march_0 = days + 719_468;
     let (era, day_of_era) = (from_march_0 / 146_097, from_march_0 % 146_097);
@@ -371,7 +371,8 @@ pub(super) mod tests {
             lines.log_output(b"stdout", &mut carry, format!("{number} {}\n", "x".repeat(60)).as_bytes(), sink);
         };
         (0..2).for_each(|number| take(&mut sink, number));
-        // Create files until the disk has no room for another one. Newer kernels also count extended attributes.
+        // Create files until the disk has no free inode. Newer kernels also count extended attributes against the inode
+        // limit.
         let other = |number: usize| dir.path().join(format!("other-{number}"));
         let others = (0..5).take_while(|number| std::fs::write(other(*number), b"").is_ok()).count();
         assert!((1..5).contains(&others), "{others} others");

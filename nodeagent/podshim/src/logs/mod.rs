@@ -1,15 +1,17 @@
-//! Writes the containers' output to their log files, in the CRI format.
+//! Writes the containers' output to their log files, in the format of Kubernetes' Container Runtime Interface (CRI).
 //!
 //! A separate thread writes the logs. If the disk hangs, only the containers that write output must wait, while the
 //! main thread continues to supervise the pod.
 //!
 //! The log thread allocates and frees no memory after its start. The reason: the main thread creates processes with
-//! clone3, and these use malloc. If the log thread held malloc's lock at that moment, the new process would hang. So
-//! the main thread allocates a [`Task`] with everything that one container's log needs, and sends the pointer through a
-//! pipe. When the output has ended, the log thread sends the pointer back, and the main thread frees the task.
+//! clone3, and the new processes use malloc. If the log thread held malloc's lock at that moment, the new process would
+//! hang. So the main thread allocates a [`Task`] with everything that one container's log needs, and sends the pointer
+//! through a pipe. When the output has ended, the log thread sends the pointer back, and the main thread frees the
+//! task.
 //!
 //! Users who are attached to a container get a copy of its output through their own pipes (taps). A slow reader delays
-//! the container by [`TAP_TIMEOUT_MS`] at most. After that it loses output until it has read everything in its pipe.
+//! the container by [`TAP_TIMEOUT_MS`] at most. After that the reader loses output until it has read everything in its
+//! pipe.
 
 mod lines;
 
@@ -32,7 +34,7 @@ use crate::supervisor::drain::OutputState;
 use crate::sys;
 use crate::tap::{self, FirstClient, Tap};
 
-/// The number of bytes to read at once. An ordinary pipe holds as many.
+/// The number of bytes to read at once. This is the default capacity of a pipe.
 const READ_BYTES: usize = 64 << 10;
 /// The largest number of open logs in a pod. A pod has at most a few dozen.
 pub const MAX_TASKS: usize = 256;
@@ -40,7 +42,7 @@ pub const MAX_TASKS: usize = 256;
 const MAX_FILES: u32 = 100;
 /// After this time without output, the buffers' memory is released.
 const IDLE_MS: u16 = 1_000;
-/// The value that identifies epoll events of the pipe with new tasks.
+/// The epoll token of the pipe on which the main thread sends new tasks and taps.
 const NEW_TASKS: u64 = u64::MAX;
 /// The largest number of users who are attached to a container at the same time.
 pub const MAX_TAPS: usize = 8;
@@ -95,8 +97,8 @@ impl Stream {
 }
 
 impl Task {
-    /// Opens the log for the output of two pipes, whose reading ends must not block. For a container with a terminal,
-    /// `pipes` is `None`, and [`Task::read_terminal`] adds the terminal later.
+    /// Opens the log for the output of two pipes, stdout and stderr, whose reading ends must be non-blocking. For a
+    /// container with a terminal, `pipes` is `None`, and [`Task::read_terminal`] adds the terminal later.
     ///
     /// # Errors
     /// If the file cannot be opened or is a symbolic link.
@@ -121,8 +123,8 @@ impl Task {
         Ok(Box::new(Self { id, sink, streams, progress: Arc::default() }))
     }
 
-    /// Copies the output from its first byte to these pipes, for a client that attaches later. With `blocks_when_full`,
-    /// the container waits when a pipe is full.
+    /// Makes the log thread copy all output, from the first byte on, to these pipes, for a client that attaches later.
+    /// With `blocks_when_full`, the container waits when a pipe is full.
     pub fn keep_for_first_client(&mut self, pipes: [Option<OwnedFd>; 2], blocks_when_full: bool) {
         self.progress.first_client.start_keeping(blocks_when_full);
         for (stream, pipe) in self.streams.iter_mut().zip(pipes) {
@@ -132,7 +134,7 @@ impl Task {
         }
     }
 
-    /// Reads the container's output from a terminal, which must not block.
+    /// Makes a terminal the source of the container's output. The descriptor must be non-blocking.
     pub fn read_terminal(&mut self, terminal: OwnedFd) {
         let [stdout, _] = &mut self.streams;
         stdout.pipe = Some(terminal.into());
@@ -210,7 +212,8 @@ impl Logger {
         &self.done
     }
 
-    /// The next task whose streams have both ended and are completely written. Frees the task.
+    /// Frees the next task whose streams have both ended and are completely written, and returns its id. Returns `None`
+    /// if no task has finished.
     pub fn next_done(&mut self) -> Option<u64> {
         let mut bytes = [0; size_of::<usize>()];
         // The kernel never splits a message that is as short as this one.
@@ -241,7 +244,7 @@ struct Thread {
 impl Thread {
     fn run(mut self) {
         let mut events = [EpollEvent::empty(); 16];
-        // Tell the main thread that this one is ready.
+        // Tell the main thread that the log thread is ready.
         let _ = self.done.write_all(&0_usize.to_ne_bytes());
         let mut timeout = EpollTimeout::NONE;
         loop {
@@ -263,7 +266,7 @@ impl Thread {
             timeout = IDLE_MS.into();
             for event in events.iter().take(count) {
                 match event.data() {
-                    // The supervisor closes the other end only when it ends.
+                    // The main thread closes its end of the pipe only when the supervisor exits.
                     NEW_TASKS if !self.receive_message() => return,
                     NEW_TASKS => {}
                     data => self.serve(data, event.events().contains(EpollFlags::EPOLLHUP)),
@@ -272,7 +275,7 @@ impl Thread {
         }
     }
 
-    /// Receives a message from the main thread. Returns false when there are no more.
+    /// Receives a message from the main thread. Returns false if the main thread has closed the pipe.
     fn receive_message(&mut self) -> bool {
         let mut bytes = [0; MESSAGE_BYTES];
         if self.new.read_exact(&mut bytes).is_err() {
@@ -309,8 +312,8 @@ impl Thread {
         true
     }
 
-    /// Takes ownership of descriptors that were sent as numbers. Adds them to their task, or closes them if there is no
-    /// room.
+    /// Takes ownership of descriptors that were sent as numbers. Adds them to the task `id` as taps. Closes them if the
+    /// task has ended or has no free slot for a tap.
     fn add_taps(&mut self, id: u64, numbers: [usize; 2]) {
         // SAFETY: `Logger::tap` sends each number once, and gives up the ownership of the descriptor with it.
         let mut pipes = numbers.map(|number| Some(unsafe { File::from_raw_fd(number as i32) }));

@@ -3,12 +3,13 @@
 //!
 //! Both sides send frames. A frame starts with 8 bytes: `"mp"`, the version as u16 and the length as u32, both little
 //! endian. A protobuf message of that length follows. The agent sends [`Request`]s and the supervisor sends
-//! [`Response`]s. A response has the id of its request, and events have the id 0. Responses can come in another order
-//! than their requests, because some requests, such as starts, take longer.
+//! [`Response`]s. A response has the id of its request, and events have the id 0. Responses can come in a different
+//! order than their requests, because some requests, such as starts, take longer.
 //!
-//! A supervisor keeps running when the agent is upgraded, so both must understand other versions. New versions only add
-//! fields, and readers ignore unknown fields. If an old reader would do harm by ignoring something, the new version
-//! increases [`VERSION`]. A reader closes the connection when it gets a frame with a higher version than its own.
+//! A supervisor keeps running when the agent is upgraded, so each side must understand other versions of the protocol.
+//! New versions only add fields, and readers ignore unknown fields. If an old reader would do harm by ignoring
+//! something, the new version increases [`VERSION`]. A reader closes the connection when it gets a frame with a higher
+//! version than its own.
 
 mod frame;
 mod request;
@@ -22,8 +23,8 @@ pub use spec::*;
 
 /// The version that this build writes, and the highest that it reads.
 pub const VERSION: u16 = 1;
-/// The features of this build, which [`State::version`] reports. The number increases with every new field that an old
-/// supervisor must not ignore:
+/// The feature level of this build, which [`State::version`] reports. The number increases with every new field that an
+/// old supervisor must not ignore:
 ///
 /// - 2: [`Mount::sub_path`]
 /// - 3: [`Exec::terminal`]
@@ -54,6 +55,6 @@ pub mod files {
     /// [`super::FEATURE_LEVEL`] below 7 can leave the files like that.
     pub const NEW_STATE: &str = "shim.state.new";
     /// The supervisor's [`super::Event`]s as frames. It writes each event here before it sends it. When the file is
-    /// large and the agent has acknowledged all events, the supervisor starts a new one.
+    /// large and the agent has acknowledged all events, the supervisor starts a new file.
     pub const EVENTS: &str = "shim.events";
 }

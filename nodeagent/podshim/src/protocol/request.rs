@@ -21,8 +21,8 @@ pub struct Request {
 /// The kinds of requests.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum RequestKind {
-    /// Subscribe to events. The response is the state; then follow all events that are not acknowledged, and each new
-    /// one.
+    /// Subscribe to events. The response is the state. After it, the supervisor sends all unacknowledged events, and
+    /// then each new event.
     #[prost(message, tag = "2")]
     Subscribe(Empty),
     /// Get the state.
@@ -31,8 +31,8 @@ pub enum RequestKind {
     /// Create the sandbox. The response `SandboxStarted` comes as soon as its namespaces exist.
     #[prost(message, tag = "4")]
     CreateSandbox(SandboxSpec),
-    /// Start a container. The response is `Started` when its program runs, or else `Refused`. A repeated request gets
-    /// the same response and starts nothing.
+    /// Start a container. The response is `Started` when its program runs, or else `Refused`. If the run exists
+    /// already, a repeated request gets the same response and starts nothing.
     #[prost(message, tag = "5")]
     Start(Box<ContainerSpec>),
     /// End a run. The response comes at once, and an event reports when the run has ended.
@@ -80,7 +80,7 @@ pub struct ResizeContainer {
     /// The number of the run. Other runs of the container do not change.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
-    /// The new limits. An absent CPU quota or memory limit removes the present one.
+    /// The new limits. An absent CPU quota or memory limit removes the run's current quota or limit.
     #[prost(message, optional, tag = "3")]
     pub limits: Option<Limits>,
 }
@@ -102,7 +102,8 @@ pub struct Kill {
     /// once.
     #[prost(int32, tag = "3")]
     pub signal: i32,
-    /// The grace period. 0 means that KILL is sent at once. A later request can only shorten the period.
+    /// The grace period in milliseconds. 0 means that KILL is sent at once. A later request can only shorten the
+    /// period.
     #[prost(uint64, tag = "4")]
     pub grace_ms: u64,
 }
@@ -144,7 +145,8 @@ pub struct Attach {
     /// The number of the run.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
-    /// Whether the agent will send `ExecInput`. A container that was started without stdin gets none of it.
+    /// Whether the agent will send `ExecInput`. The supervisor discards the input if the container was started without
+    /// stdin.
     #[prost(bool, tag = "3")]
     pub stdin: bool,
     /// The size of the container's terminal, if it has one.

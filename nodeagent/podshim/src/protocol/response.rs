@@ -53,7 +53,7 @@ pub enum Fault {
     Node = 0,
     /// The container: its spec, image or program.
     Container = 1,
-    /// The request. It does not fit the present state, for example because there is no such run or sandbox.
+    /// The request. It does not fit the current state, for example because there is no such run or sandbox.
     Request = 2,
 }
 
@@ -69,7 +69,7 @@ pub struct Refused {
     /// The system's error number, or 0.
     #[prost(int32, tag = "3")]
     pub errno: i32,
-    /// Further explanation for users. It may be empty.
+    /// An additional explanation for users. It may be empty.
     #[prost(string, tag = "4")]
     pub detail: String,
     /// The [`Fault`].
@@ -77,7 +77,7 @@ pub struct Refused {
     pub fault: i32,
 }
 
-/// The time in which the supervisor worked on a request. The agent makes a span of the pod's trace from it.
+/// The period during which the supervisor worked on a request. The agent makes a span of the pod's trace from it.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Timing {
     /// The beginning in microseconds since 1970.
@@ -94,7 +94,7 @@ pub struct SandboxStarted {
     /// The process id of the infra container in the node's PID namespace.
     #[prost(uint32, tag = "1")]
     pub pause_pid: u32,
-    /// The supervisor's work on the sandbox. Older supervisors do not report it.
+    /// When the supervisor began and finished creating the sandbox. Older supervisors do not report it.
     #[prost(message, optional, tag = "2")]
     pub timing: Option<Timing>,
 }
@@ -120,7 +120,8 @@ pub struct Started {
     /// Settings that the node could not apply. The agent reports them as events of the pod.
     #[prost(string, repeated, tag = "6")]
     pub warnings: Vec<String>,
-    /// The supervisor's work from the run's cgroup to its program. Older supervisors do not report it.
+    /// The period from the creation of the run's cgroup to the start of its program. Older supervisors do not report
+    /// it.
     #[prost(message, optional, tag = "7")]
     pub timing: Option<Timing>,
 }
@@ -172,7 +173,7 @@ pub struct SandboxEnded {
 /// An event. The supervisor keeps it until the agent acknowledges it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Event {
-    /// The number of the event, from 1 during the supervisor's life.
+    /// The sequence number of the event. Each supervisor counts from 1.
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
     /// The event itself.
@@ -229,7 +230,7 @@ pub struct Run {
     /// The effective capabilities of the main process at its start.
     #[prost(uint64, tag = "6")]
     pub capabilities: u64,
-    /// The container's working directory, in which further programs start.
+    /// The container's working directory, in which the programs of exec requests start.
     #[prost(string, tag = "7")]
     pub cwd: String,
 }
@@ -243,7 +244,7 @@ pub struct State {
     /// The supervisor's process id.
     #[prost(uint32, tag = "2")]
     pub shim_pid: u32,
-    /// The id of the machine's present boot, from /proc/sys/kernel/random/boot_id.
+    /// The id of the machine's current boot, from /proc/sys/kernel/random/boot_id.
     #[prost(string, tag = "3")]
     pub boot_id: String,
     /// The number of the newest sandbox, or 0 if there was none.
@@ -261,10 +262,10 @@ pub struct State {
     /// The newest run of each container.
     #[prost(message, repeated, tag = "8")]
     pub runs: Vec<Run>,
-    /// The number of the newest event.
+    /// The sequence number of the newest event.
     #[prost(uint64, tag = "9")]
     pub last_sequence: u64,
-    /// The number of the newest acknowledged event.
+    /// The sequence number of the newest acknowledged event.
     #[prost(uint64, tag = "10")]
     pub acknowledged: u64,
     /// The supervisor's start time, like [`Run::start_ticks`].

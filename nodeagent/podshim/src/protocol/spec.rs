@@ -15,16 +15,16 @@ pub struct SandboxSpec {
     /// The host name.
     #[prost(string, tag = "2")]
     pub hostname: String,
-    /// Use the node's network and UTS namespaces instead of new ones.
+    /// Whether to use the node's network and UTS namespaces instead of new ones.
     #[prost(bool, tag = "3")]
     pub host_network: bool,
-    /// Use the node's IPC namespace instead of a new one.
+    /// Whether to use the node's IPC namespace instead of a new one.
     #[prost(bool, tag = "4")]
     pub host_ipc: bool,
-    /// All containers use the node's PID namespace.
+    /// Whether all containers use the node's PID namespace.
     #[prost(bool, tag = "5")]
     pub host_pid: bool,
-    /// All containers share one PID namespace, whose first process is the infra container.
+    /// Whether all containers share one PID namespace, whose first process is the infra container.
     #[prost(bool, tag = "6")]
     pub share_pid: bool,
     /// Kernel parameters to set in the sandbox's namespaces.
@@ -33,11 +33,12 @@ pub struct SandboxSpec {
     /// Limits of the whole pod.
     #[prost(message, optional, tag = "8")]
     pub limits: Option<Limits>,
-    /// The infra container's OOM score adjustment. If the node forbids a lower value, the present one stays.
+    /// The infra container's OOM score adjustment. If the node forbids a lower value, the process keeps the value that
+    /// it has inherited.
     #[prost(sint32, tag = "9")]
     pub oom_score_adj: i32,
     /// The user ids of a new user namespace, to which all other namespaces of the sandbox belong. If absent, the pod
-    /// has the node's users.
+    /// uses the node's user namespace.
     #[prost(message, optional, tag = "10")]
     pub users: Option<IdRange>,
     /// Mount options of the memory that the containers share through [`MountKind::SharedMemory`], such as
@@ -61,13 +62,13 @@ pub struct IdRange {
 }
 
 impl IdRange {
-    /// The node's id for an id of the namespace.
+    /// The node's id for an id of the namespace. `None` if the id is outside the range.
     #[must_use]
     pub fn outside(&self, id: u32) -> Option<u32> {
         if id < self.count { self.first.checked_add(id) } else { None }
     }
 
-    /// The namespace's id for an id of the node.
+    /// The namespace's id for an id of the node. `None` if the id is outside the range.
     #[must_use]
     pub fn inside(&self, id: u32) -> Option<u32> {
         id.checked_sub(self.first).filter(|id| *id < self.count)
@@ -106,13 +107,13 @@ pub struct Limits {
     /// The largest number of processes and threads.
     #[prost(uint64, optional, tag = "6")]
     pub pids_limit: Option<u64>,
-    /// The value of `cpuset.cpus`. If empty, that of the parent applies.
+    /// The value of `cpuset.cpus`. If empty, the parent cgroup's value applies.
     #[prost(string, tag = "7")]
     pub cpuset_cpus: String,
-    /// The value of `cpuset.mems`. If empty, that of the parent applies.
+    /// The value of `cpuset.mems`. If empty, the parent cgroup's value applies.
     #[prost(string, tag = "8")]
     pub cpuset_mems: String,
-    /// Version 2: if the kernel kills a process because memory is short, it kills the whole cgroup.
+    /// Version 2: whether the OOM killer kills all processes of the cgroup instead of only one.
     #[prost(bool, tag = "9")]
     pub oom_group: bool,
 }
@@ -186,7 +187,7 @@ pub struct ContainerSpec {
     /// PID namespace. The field has no effect if all containers share a PID namespace.
     #[prost(string, tag = "21")]
     pub pid_of: String,
-    /// The AppArmor profile of all programs in the container. If empty, that of the supervisor applies.
+    /// The AppArmor profile of all programs in the container. If empty, they inherit the supervisor's profile.
     #[prost(string, tag = "22")]
     pub apparmor_profile: String,
     /// Directories of the root that stay writable even with [`Rootfs::readonly`]. They are created if they are missing,
@@ -235,10 +236,10 @@ pub struct Rlimit {
     /// The kernel's number of the limit (RLIMIT_*).
     #[prost(uint32, tag = "1")]
     pub resource: u32,
-    /// The soft limit. u64::MAX means none.
+    /// The soft limit. `u64::MAX` means unlimited.
     #[prost(uint64, tag = "2")]
     pub soft: u64,
-    /// The hard limit. u64::MAX means none. If the node does not permit the value, the node's own limit applies.
+    /// The hard limit. `u64::MAX` means unlimited. If the node does not permit the value, the node's own limit applies.
     #[prost(uint64, tag = "3")]
     pub hard: u64,
 }
@@ -283,7 +284,7 @@ pub enum MountKind {
     Mqueue = 4,
     /// The container's cgroups.
     Cgroup = 5,
-    /// A new /dev with null, zero, full, random, urandom, tty, pts with ptmx, and the usual links.
+    /// A new /dev with null, zero, full, random, urandom, tty, pts with ptmx, and the usual symbolic links.
     Dev = 6,
     /// The sandbox's [`SandboxSpec::shared_memory`].
     SharedMemory = 7,
@@ -310,21 +311,21 @@ pub struct Mount {
     /// For binds: the path on the node, which must be absolute.
     #[prost(string, tag = "2")]
     pub source: String,
-    /// The absolute path in the container. It is created if it is missing. Links are resolved within the container's
-    /// root.
+    /// The absolute path in the container. It is created if it is missing. Symbolic links are resolved within the
+    /// container's root.
     #[prost(string, tag = "3")]
     pub target: String,
     /// Whether the mount is read-only.
     #[prost(bool, tag = "4")]
     pub readonly: bool,
-    /// For binds: include all mounts below `source`. `readonly` then applies to them too, unless `shallow_readonly` is
-    /// set.
+    /// For binds: whether to include all mounts below `source`. `readonly` then applies to them too, unless
+    /// `shallow_readonly` is set.
     #[prost(bool, tag = "5")]
     pub recursive: bool,
     /// Whether to ignore set-user-id bits and file capabilities.
     #[prost(bool, tag = "6")]
     pub nosuid: bool,
-    /// Whether to forbid opening device files.
+    /// Whether to forbid opening device files. The supervisor ignores this field: only `devices` decides.
     #[prost(bool, tag = "7")]
     pub nodev: bool,
     /// Whether to forbid executing programs.
@@ -337,13 +338,14 @@ pub struct Mount {
     #[prost(enumeration = "Propagation", tag = "10")]
     pub propagation: i32,
     /// For binds: a path below the directory `source`, to mount only this part; if empty, all of `source`. Missing
-    /// directories are created with the mode of `source`. Links may not lead out of `source`.
+    /// directories are created with the mode of `source`. Symbolic links may not lead out of `source`.
     #[prost(string, tag = "11")]
     pub sub_path: String,
-    /// For recursive binds: `readonly` applies only to the mount itself and not to those below it.
+    /// For recursive binds: whether `readonly` applies only to the mount itself and not to those below it.
     #[prost(bool, tag = "12")]
     pub shallow_readonly: bool,
-    /// For binds: device files can be opened. For [`MountKind::Dev`]: it has all devices of the node.
+    /// For binds and tmpfs: whether device files can be opened. For [`MountKind::Dev`]: whether it has all devices of
+    /// the node.
     #[prost(bool, tag = "13")]
     pub devices: bool,
     /// For binds in a pod with a user namespace. True: the owners on disk are ids of the pod (0 is the pod's root), and
@@ -352,7 +354,7 @@ pub struct Mount {
     pub idmapped: bool,
 }
 
-/// A container's log file in the CRI format.
+/// A container's log file in the format of Kubernetes' Container Runtime Interface (CRI).
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LogSpec {
     /// The path. The directory must exist. Rotated files are called `path.1` (the newest), `path.2` and so on.
@@ -369,10 +371,10 @@ pub struct LogSpec {
 /// The size of a terminal in characters. The kernel stores 16 bits of each number.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Window {
-    /// Lines.
+    /// The number of lines.
     #[prost(uint32, tag = "1")]
     pub rows: u32,
-    /// Characters in a line.
+    /// The number of characters in a line.
     #[prost(uint32, tag = "2")]
     pub columns: u32,
 }

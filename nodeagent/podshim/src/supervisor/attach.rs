@@ -1,8 +1,8 @@
 //! Attaches users to the streams of a container's main process. Each user has a connection.
 //!
 //! The log thread writes a copy of the output to each user's pipes. Input goes directly to the container's stdin pipe
-//! or terminal. Otherwise, the connection works like that of a program from an exec request, and ends when the
-//! container ends.
+//! or terminal. In all other respects, the connection works like that of a program from an exec request, and ends when
+//! the container ends.
 //!
 //! Users can attach only after the container has started, and would miss its first lines. So for containers with open
 //! stdin, pipes keep the output from the first byte on (the *first output*). The first client gets it if it asks within
@@ -36,9 +36,9 @@ pub struct FirstOutput {
 }
 
 impl FirstOutput {
-    /// Makes the container's log `task` copy the output to new pipes. `None` for a container without open stdin. `task`
-    /// must not have started yet. If the pipes become full, a container with `stdin_once` waits, and any other one goes
-    /// on.
+    /// Makes the container's log `task` copy the output to new pipes. Returns `None` if the container has no open stdin
+    /// or the pipes cannot be created. `task` must not have started yet. If the pipes become full, a container with
+    /// `stdin_once` waits. Any other container continues, and the kept output is lost.
     pub fn keep(task: &mut Task, spec: &ContainerSpec) -> Option<Self> {
         if !spec.stdin {
             return None;
@@ -93,7 +93,7 @@ impl Supervisor {
         let input = input.map(copy).transpose()?;
         let exit_code = container.exit_code_for_client();
         let (pid, log, terminal) = (container.pid(), container.log, container.spec.terminal.is_some());
-        // Only the first client can get the first output. The container must not wait for a second one.
+        // Only the first client can get the first output. The container must not wait for a second client.
         let first_output = self.containers.get_mut(&attach.name).and_then(Container::end_first_output);
         let outputs = match first_output.filter(|_| attach.from_start) {
             Some(outputs) => outputs,
@@ -129,7 +129,7 @@ impl Supervisor {
     }
 
     /// Ends the input of a container with `stdin_once`, after a user has disconnected or ended the input.
-    /// `has_sent_eof` says that the terminal has already got its Ctrl-D.
+    /// `has_sent_eof` says whether Ctrl-D was already written to the terminal.
     pub(super) fn release_stdin(&mut self, name: &str, has_sent_eof: bool) {
         let Some(container) = self.containers.get_mut(name).filter(|container| container.spec.stdin_once) else {
             return;
@@ -152,7 +152,7 @@ impl Supervisor {
         }
     }
 
-    /// The main process of a container has ended. Attached users learn this after the last output.
+    /// Records that the main process of a container has ended. Attached users get the exit code after the last output.
     pub(super) fn end_attached(&mut self, name: &str, code: i32) {
         for session in self.clients.values_mut().filter_map(|client| client.exec.as_mut()) {
             if session.attached.as_deref() == Some(name) && session.exited.is_none() {

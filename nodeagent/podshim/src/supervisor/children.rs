@@ -34,7 +34,7 @@ pub(super) enum Role {
 pub(super) struct Child {
     role: Role,
     pub(super) pidfd: Pidfd,
-    /// Its report, until it has executed its program.
+    /// The child's report, until the child has executed its program.
     report: Option<Report>,
 }
 
@@ -48,7 +48,8 @@ struct Report {
 }
 
 impl Supervisor {
-    /// Creates a child that runs `steps`.
+    /// Creates a child in new `namespaces` that runs `steps`, and returns its process id. `report` is the reading end
+    /// of the child's report pipe.
     pub(super) fn fork(
         &mut self,
         role: Role,
@@ -109,7 +110,7 @@ impl Supervisor {
         }
     }
 
-    /// Reads the report of a child. The pipe ends when the child executes its program or dies.
+    /// Reads the report of a child. The pipe reaches end of file when the child executes its program or dies.
     pub(super) fn read_report(&mut self, pid: u32) {
         let Some(child) = self.children.get_mut(&pid) else { return };
         let Some(report) = &mut child.report else { return };

@@ -1,7 +1,8 @@
 //! Handles the supervisor's connections: reads requests, and sends responses and events.
 //!
 //! The supervisor runs the containers of one pod, and its clients are connections of the node's agent. A connection
-//! *has room* while its queue of unsent responses is below a limit. Without room, its requests wait.
+//! *has room* while its queue of unsent responses is below a limit. While a connection has no room, the supervisor does
+//! not handle its requests.
 
 use minipod_podshim::protocol::{Empty, Fault, Refused, RequestKind, ResponseKind};
 use nix::sys::epoll::{EpollEvent, EpollFlags};
@@ -10,7 +11,7 @@ use super::{RequestId, Supervisor, Token, process_tree, refused};
 use crate::client::Client;
 
 /// The largest number of connections: the agent's main one, and one for each exec or attach. The supervisor closes
-/// further ones at once.
+/// additional connections at once.
 const MAX_CLIENTS: usize = 128;
 
 impl Supervisor {
@@ -126,7 +127,8 @@ impl Supervisor {
                 self.close(number);
                 continue;
             }
-            // Requests that waited for room were already received, so epoll does not report them.
+            // Handle requests that had to wait until the connection had room. They were already read from the socket,
+            // so epoll does not report them.
             self.serve_requests(number);
             self.update_interest(number);
         }

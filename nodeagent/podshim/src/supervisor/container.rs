@@ -36,13 +36,13 @@ use crate::logs::{Logger, Progress, Task};
 use crate::terminal;
 
 /// When a container has ended: how long to wait for the rest of its output. Other processes may keep its pipe open, and
-/// a disk may hang. The end is reported after this time in any case.
+/// a disk may hang. When a limit is reached, the supervisor reports the end without the remaining output.
 pub(super) const DRAIN_LIMITS: DrainLimits = DrainLimits { idle_ms: 2_000, held_ms: 20_000 };
 /// How long an ended container's killed processes may take to leave its cgroup. After this time its end is reported in
 /// any case.
 const MAX_EXIT_MS: u64 = 2_000;
 /// A container with `stdin_once` may exit before its client has attached. The report of its end waits this long for the
-/// client. It must be shorter than the times in [`DRAIN_LIMITS`].
+/// client. This time must be shorter than the times in [`DRAIN_LIMITS`].
 const CLIENT_WAIT_AFTER_EXIT_MS: u64 = 1_500;
 /// The size of a container's output pipe. The container can write this many bytes before the log thread must read them.
 pub(super) const PIPE_BYTES: i32 = 256 << 10;
@@ -76,7 +76,7 @@ pub struct Container {
     console: Option<(UnixStream, Option<Box<Task>>)>,
     /// A handle on the main process.
     init: Option<Pidfd>,
-    /// Whether the main process is the first one of a PID namespace.
+    /// Whether the main process is the first process of its own PID namespace.
     has_own_pids: bool,
 }
 
@@ -117,7 +117,7 @@ impl Container {
         !matches!(self.phase, Phase::Ended(_))
     }
 
-    /// Whether other programs can be started in the container.
+    /// Whether the container's program is running. Only then can other programs be started in the container.
     pub fn is_running(&self) -> bool {
         matches!(self.phase, Phase::Running)
     }
@@ -197,7 +197,7 @@ impl Container {
         self.progress.as_ref().map_or(OutputState { bytes: 0, held_open: false }, |progress| progress.output_state())
     }
 
-    /// Saves the container's new limits.
+    /// Records the container's new limits in its spec. Does not change the cgroup.
     pub fn save_limits(&mut self, limits: Option<minipod_podshim::protocol::Limits>) {
         self.spec.limits = limits;
     }
@@ -401,7 +401,7 @@ impl Supervisor {
                 (task.as_ref().map(|_| number), task.as_ref().map(|task| task.progress()));
             let (supervisor_end, child_end) = UnixStream::pair().map_err(io_failure)?;
             resources.console = Some((supervisor_end, task));
-            // The child replaces these with its terminal.
+            // The child replaces these null devices with its terminal.
             return Ok((
                 Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false },
                 Some(child_end),
@@ -477,7 +477,7 @@ impl Supervisor {
         }
     }
 
-    /// The container's program has started, or failed to start.
+    /// Called when the container's program has started, or has failed to start.
     pub(super) fn container_started(
         &mut self,
         (name, pid): (&str, u32),
@@ -520,12 +520,12 @@ impl Supervisor {
         }
     }
 
-    /// The main process of a container has ended.
+    /// Called when the main process of a container has ended.
     pub(super) fn container_ended(&mut self, (name, pid): (&str, u32), exit_code: i32, signal: i32) {
         // The process may belong to a failed start, and a newer start may use the same name.
         let Some(container) = self.containers.get_mut(name).filter(|known| known.started.pid == pid) else { return };
-        // With its own PID namespace, the kernel has killed the container's other processes. If the cgroup still has
-        // processes then, `finish_ended_containers` kills them.
+        // If the container has its own PID namespace, the kernel has already killed the container's other processes. If
+        // the cgroup still has processes then, `finish_ended_containers` kills them.
         if !container.has_own_pids {
             container.group.kill();
         }
@@ -562,7 +562,8 @@ impl Supervisor {
         self.end_attached(name, exit_code);
     }
 
-    /// Reports the ends of containers that are complete: the cgroup is removed and the output is written.
+    /// Removes the cgroup of each ended container whose output is written, and reports the container's end. Also tries
+    /// again to remove the cgroups in `leftovers`.
     pub(super) fn finish_ended_containers(&mut self) {
         let now_ms = now_ms();
         let mut must_check_again = false;
@@ -576,7 +577,7 @@ impl Supervisor {
                 continue;
             }
             let is_overdue = *since_ms + MAX_EXIT_MS <= now_ms;
-            // Independent of the exit code: the OOM killer may have hit another process than the main one.
+            // The exit code does not matter here: the OOM killer may have killed a process other than the main process.
             ended.oom |= !container.killed && container.group.oom_kills() > 0;
             if container.group.remove().is_err() {
                 if !is_overdue {
@@ -611,8 +612,8 @@ impl Supervisor {
             && matches!(container.phase, Phase::Starting | Phase::Running)
         {
             let at_ms = now_ms().saturating_add(kill.grace_ms);
-            // Only the first kill request sends the signal, so that the program's signal handler runs once. Further
-            // requests come when the agent has restarted or shortens the grace period.
+            // Only the first kill request sends the signal, so that the program's signal handler runs once. The agent
+            // repeats the request when it has restarted or shortens the grace period.
             let first = container.kill_at_ms.is_none();
             container.kill_at_ms = Some(container.kill_at_ms.map_or(at_ms, |known| known.min(at_ms)));
             if first

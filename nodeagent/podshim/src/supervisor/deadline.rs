@@ -1,7 +1,7 @@
-//! Ends a pod at its deadline. Only a pod that moves when its node is lost has one. The node agent renews the deadline
-//! in a file as long as it reaches an API server. Soon after the deadline the pod may start on another node. So this
-//! process, the pod's supervisor, ends the containers and their sandbox (the shared namespaces) even if the agent is
-//! dead.
+//! Ends a pod at its deadline. A pod has a deadline only if it moves to another node when its node is lost. The node
+//! agent renews the deadline in a file as long as it reaches an API server. Soon after the deadline the pod may start
+//! on another node. So this process, the pod's supervisor, ends the containers and their sandbox (the shared
+//! namespaces) even if the agent is dead.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use super::{Supervisor, Token, now_ms, refused};
 pub(super) const PASSED: &str = "the pod's deadline has passed";
 
 impl Supervisor {
-    /// Sets the timer for a new sandbox.
+    /// Sets the timer for a new sandbox. Fails if the deadline has already passed.
     pub(super) fn watch_deadline(&mut self) -> Result<(), Refused> {
         let refusal = |why: &str| refused("set the deadline", "", Fault::Node).because(why);
         let deadline = Deadline::load(&self.args.dir);

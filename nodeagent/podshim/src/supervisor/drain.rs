@@ -33,7 +33,7 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// Starts to wait. The program has ended.
+    /// Starts to wait. Call it when the program has ended.
     pub fn begin(limits: DrainLimits, last_state: OutputState, now_ms: u64) -> Self {
         Self { limits, began_ms: now_ms, last_output_ms: now_ms, last_state }
     }
@@ -53,7 +53,7 @@ impl Drain {
         self.last_output_ms = now_ms;
     }
 
-    /// The time for the next check at the latest.
+    /// The time at which the wait ends unless the output's state changes. The caller must check again by then.
     pub fn deadline_ms(&self) -> u64 {
         let idle_ms = self.last_output_ms.saturating_add(self.limits.idle_ms);
         let held_ms = self.began_ms.saturating_add(self.limits.held_ms);
@@ -65,7 +65,8 @@ impl Drain {
 mod tests {
     use super::*;
 
-    /// Checks at the given times. Returns the time at which the wait was over.
+    /// Each entry of `looks` is one check: the time, the number of bytes so far, and whether the pipe is held open.
+    /// Returns the time of the first check at which the wait was over.
     fn given_up(looks: &[(u64, u64, bool)]) -> Option<u64> {
         let limits = DrainLimits { idle_ms: 100, held_ms: 1_000 };
         let mut drain = Drain::begin(limits, OutputState { bytes: 7, held_open: true }, 50);

@@ -1,4 +1,4 @@
-//! Runs further programs in running containers (exec), and copies their input and output.
+//! Runs additional programs in running containers (exec), and copies their input and output.
 //!
 //! Each program has its own connection from the agent, the *client*. An [`ExecSession`] is the state of that
 //! connection. A user who is attached to a container's main process has a session too. A client *has room* while its
@@ -61,7 +61,7 @@ impl ExecSession {
         }
     }
 
-    /// Whether more input can be kept.
+    /// Whether the buffer for the program's input is below its limit.
     pub fn has_input_room(&self) -> bool {
         self.waiting_input.len() < MAX_WAITING_INPUT_BYTES
     }
@@ -71,7 +71,7 @@ impl ExecSession {
     }
 
     /// Tells epoll to stop watching the program's streams. Closing them is not enough: the supervisor keeps a copy of a
-    /// container's stdin, so epoll would report events of it forever.
+    /// container's stdin, so epoll would report events for that stream forever.
     pub fn unwatch(&self, epoll: &Epoll) {
         let outputs =
             self.outputs.iter().zip(self.watched).filter_map(|(pipe, watched)| pipe.as_ref().filter(|_| watched));
@@ -124,8 +124,8 @@ impl Supervisor {
         self.begin_session(request_id, session);
     }
 
-    /// Gives a client the session that it has asked for, and returns the process id of the session's program. A refusal
-    /// is the last response that the client gets.
+    /// Gives a client the session that it has asked for, and returns the process id of the session's program. If
+    /// `session` is a refusal, sends it as the client's last response and returns `None`.
     pub(super) fn begin_session(
         &mut self,
         request_id: RequestId,
@@ -218,7 +218,7 @@ impl Supervisor {
         Ok((stdio, SupervisorEnds { outputs: [Some(master), None], input }))
     }
 
-    /// The program has started, or failed to start.
+    /// Called when the program of the connection `number` has started, or has failed to start.
     pub(super) fn exec_started(&mut self, number: u64, failed: Option<Refused>) {
         let Some(client) = self.clients.get_mut(&number) else { return };
         let Some(session) = &mut client.exec else { return };
@@ -249,8 +249,8 @@ impl Supervisor {
         };
         let Some(pipe) = slot else { return };
         if !has_room {
-            // The client is slow, so the program must wait. `update_exec_interest` watches the pipe again when there is
-            // room.
+            // The client is slow, so the program must wait. `update_exec_interest` watches the pipe again when the
+            // client has room.
             let _ = self.epoll.delete(&*pipe);
             *watched = false;
             return;
@@ -367,7 +367,7 @@ impl Supervisor {
     }
 
     /// Reports the ends of programs whose output was completely sent. If other processes keep a pipe open for too long,
-    /// it stops waiting.
+    /// reports the end without waiting for more output.
     pub(super) fn end_drained_execs(&mut self, now_ms: u64) {
         for client in self.clients.values_mut() {
             let has_room = client.has_room();

@@ -53,7 +53,8 @@ const MAX_READER_WAIT_MS: u64 = 2_000;
 /// After this time without an event, the supervisor releases unused memory.
 const IDLE_MS: u64 = 1_000;
 
-/// Identifies the source of an epoll event. The upper 8 bits of the packed value are the kind, the others a number.
+/// Identifies the source of an epoll event. The upper 8 bits of the packed value are the kind, and the lower 56 bits
+/// are a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Token {
     Listener,
@@ -104,7 +105,7 @@ impl Token {
     }
 }
 
-/// A request that gets its response later.
+/// Identifies a request by the number of its connection and its id, so that the response can be sent later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct RequestId {
     client: u64,
@@ -152,7 +153,7 @@ impl Supervisor {
     /// Prepares everything that is needed before the first request.
     ///
     /// # Errors
-    /// A text for the pod's error file, because no client is connected yet.
+    /// If a part of the setup fails. No client is connected yet, so the error is a text for the pod's error file.
     pub fn begin(args: Args, inherited: Inherited, prepared: Prepared) -> Result<Self, String> {
         let io = |operation: &str| {
             let operation = operation.to_owned();
@@ -254,7 +255,7 @@ impl Supervisor {
         }
     }
 
-    /// The time until the nearest deadline.
+    /// The time until the nearest deadline, or until idle memory should be released if that comes first.
     fn timeout(&self, has_released_memory: bool) -> EpollTimeout {
         let idle_deadline = (!has_released_memory).then(|| now_ms() + IDLE_MS);
         let nearest = self.nearest_deadline().into_iter().chain(idle_deadline).min();
@@ -310,14 +311,14 @@ impl Supervisor {
         }
     }
 
-    /// Schedules the next call of [`Self::finish_ended`], at the latest after this time.
+    /// Schedules the next call of [`Self::finish_ended`], in at most `pause_ms`.
     fn check_again_in(&mut self, pause_ms: u64) {
         let at_ms = now_ms() + pause_ms;
         self.next_check_ms = Some(self.next_check_ms.map_or(at_ms, |known_ms| known_ms.min(at_ms)));
     }
 
-    /// Reports the ends of containers and of the sandbox, and completes the shutdown, as far as their processes are
-    /// gone.
+    /// Reports the ends of containers and of the sandbox, and completes the shutdown. Each of these happens only when
+    /// the processes concerned are gone.
     fn finish_ended(&mut self) {
         self.finish_ended_containers();
         self.finish_sandbox();
@@ -327,8 +328,8 @@ impl Supervisor {
     // ---------------------------------------------------------------------------------------------------- stop
 
     fn stop(&mut self, request_id: RequestId) {
-        // If there is a second stop request, only that one gets a response. The first client has disconnected or will
-        // repeat its request.
+        // If there is a second stop request, only the second request gets a response. The first client has disconnected
+        // or will repeat its request.
         self.stopping = Some(request_id);
         self.refuse_waiting_starts("the pod is being stopped");
         for container in self.containers.values_mut() {
@@ -379,7 +380,7 @@ impl Supervisor {
     }
 }
 
-/// The time in milliseconds on a clock that never jumps back.
+/// The time in milliseconds since boot (`CLOCK_BOOTTIME`). This clock never jumps back.
 pub fn now_ms() -> u64 {
     let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME);
     let now = now.map(std::time::Duration::from).unwrap_or_default();

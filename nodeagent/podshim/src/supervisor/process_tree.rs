@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use minipod_podshim::cgroup::Group;
 use minipod_podshim::process::{Pidfd, ProcessInfo, same_process};
 
-/// How often to search for new processes. Normally the second search finds none, unless a process was just being
-/// created.
+/// The maximum number of searches for new processes. Normally the second search finds none, unless a process was just
+/// being created.
 const MAX_SEARCHES: usize = 16;
 
 /// Kills a program and everything that it has started, within the cgroup `group`. `leader` is the process id of the
@@ -54,7 +54,8 @@ fn processes_of(leader: u32, all: &[ProcessInfo]) -> Vec<ProcessInfo> {
 mod tests {
     use super::*;
 
-    /// Each process is given as `PID PARENT SESSION`. The last text lists the processes that process 10 has started.
+    /// Each process is given as `PID PARENT SESSION`. The last column lists the processes that must be found for the
+    /// leader 10.
     #[test]
     fn a_program_has_started_its_session_and_all_below_it() {
         for (what, all, wanted) in [

@@ -61,7 +61,8 @@ impl Supervisor {
     }
 }
 
-/// Refuses a memory limit below the memory in use, because the kernel would then kill processes.
+/// Refuses a memory limit below the memory in use, because the kernel would then kill processes. A limit that is not
+/// lower than the current limit is always accepted.
 fn check_memory(subject: &str, group: &Group, limits: &Limits) -> Result<(), Refused> {
     let Some(limit) = limits.memory_limit_bytes else { return Ok(()) };
     let used = group.working_set_bytes();

@@ -88,7 +88,7 @@ impl Sandbox {
     }
 }
 
-/// The new namespaces that a sandbox needs. It shares the others with the node.
+/// Which of the network, UTS and IPC namespaces the sandbox needs for itself. It shares the others with the node.
 fn own_namespaces(spec: &SandboxSpec) -> CloneFlags {
     let mut flags = CloneFlags::empty();
     if !spec.host_network {
@@ -149,8 +149,8 @@ impl Supervisor {
         if !spec.shared_memory.is_empty() {
             namespaces |= CloneFlags::CLONE_NEWNS;
         }
-        // Namespaces that were made in advance belong to the node's user namespace, so a sandbox with its own cannot
-        // use them.
+        // Namespaces that were made in advance belong to the node's user namespace, so a sandbox with its own user
+        // namespace cannot use them.
         let prebuilt = self.prepared.namespaces.take().filter(|_| spec.users.is_none());
         let prebuilt =
             prebuilt.map(|prebuilt| prebuilt.suitable_for(namespaces, &spec.shared_memory)).unwrap_or_default();
@@ -188,7 +188,7 @@ impl Supervisor {
                 namespaces.remove(CloneFlags::CLONE_NEWNS);
                 SharedMemory::Namespace(memory)
             }
-            // The supervisor creates the tmpfs, because root of a user namespace may not do it.
+            // The supervisor creates the tmpfs, because root of a user namespace is not allowed to create it.
             (None, options) => SharedMemory::Unmounted(child::shared_memory::make(options)?),
         };
         let Some(range) = spec.users else {
@@ -211,7 +211,7 @@ impl Supervisor {
         })?;
         match map_users(pid, range, spec.oom_score_adj) {
             Ok(namespace) => {
-                // If the child has ended, nothing reads this. The main loop then handles its end.
+                // If the child has ended, nothing reads this byte. The main loop then handles its end.
                 let _ = nix::unistd::write(&gate_writer, b"g");
                 Ok((pid, Some(namespace)))
             }
@@ -222,7 +222,7 @@ impl Supervisor {
         }
     }
 
-    /// The host name is set. Starts the containers that were waiting for this.
+    /// Records that the host name is set, and starts the containers that were waiting for it.
     pub(super) fn start_waiting_containers(&mut self) {
         self.sandbox.has_hostname = true;
         for (request_id, spec) in std::mem::take(&mut self.sandbox.waiting) {
@@ -230,7 +230,7 @@ impl Supervisor {
         }
     }
 
-    /// The infra container's program has started, or failed to start.
+    /// Called when the infra container's program has started, or has failed to start.
     pub(super) fn pause_started(&mut self, failed: Option<Refused>) {
         if let Some(failed) = failed {
             let errno = nix::errno::Errno::from_raw(failed.errno).desc();
@@ -240,7 +240,7 @@ impl Supervisor {
         }
     }
 
-    /// The infra container has ended. Kills everything else in the sandbox.
+    /// Called when the infra container has ended. Kills everything else in the sandbox.
     pub(super) fn pause_ended(&mut self, code: i32, signal: i32) {
         if self.sandbox.message.is_empty() && self.stopping.is_none() {
             self.sandbox.message = format!("the infra container ended with exit code {code}, signal {signal}");
@@ -264,8 +264,8 @@ impl Supervisor {
         }
     }
 
-    /// Reports the end of the sandbox when its last container has ended, so that the next sandbox does not meet any
-    /// remains.
+    /// Reports the end of the sandbox when its last container has ended, so that the next sandbox finds no leftover
+    /// processes or cgroups.
     pub(super) fn finish_sandbox(&mut self) {
         if self.sandbox.phase != SandboxPhase::Ended
             || self.sandbox.end_reported
@@ -285,8 +285,8 @@ impl Supervisor {
         self.state_changed = true;
     }
 
-    /// Calls `spawn` while new children are created in the PID namespace of `process`. Afterwards children are created
-    /// in the supervisor's own again.
+    /// Calls `spawn` so that its children are created in the PID namespace of `process`, a pidfd. Later children are
+    /// created in the supervisor's own PID namespace again. If `process` is `None`, only calls `spawn`.
     pub(super) fn in_pid_namespace_of<T>(
         &mut self,
         process: Option<OwnedFd>,

@@ -5,7 +5,7 @@
 //! features. Every system with AppArmor has the parser, because it compiles the system's own profiles at boot.
 //!
 //! The pod's supervisor (podshim) passes the profile's name to the kernel before it runs the container's program, and
-//! also before each program that exec runs.
+//! also before each additional program that it runs in the container (exec).
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -42,7 +42,7 @@ pub enum Support {
     },
 }
 
-/// A container cannot have its AppArmor profile.
+/// The reason why a container cannot get its AppArmor profile.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppArmorError {
     /// The node does not support AppArmor.
@@ -63,16 +63,17 @@ pub fn requested_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&
     own.or_else(|| pod.spec.as_ref()?.security_context.as_ref()?.app_armor_profile.as_ref())
 }
 
-/// The name of a container's AppArmor profile. Empty for none.
+/// The name of a container's AppArmor profile. Empty if the container runs without a profile.
 ///
 /// A privileged container never gets the profile for RuntimeDefault, as in other container runtimes. But it does get a
 /// profile of the type Localhost that its manifest names. `can_set` says whether the pod's supervisor supports AppArmor
 /// profiles.
 ///
 /// # Errors
-/// When the manifest names a profile that the node does not have. If the manifest names none there is no error: a
-/// container that cannot have the profile for RuntimeDefault starts without a profile. So the containers of a pod whose
-/// supervisor is older and cannot set profiles can still be restarted.
+/// When the manifest requests a profile, but the node has no AppArmor or could not load the profile for RuntimeDefault.
+/// If the manifest requests no profile there is no error: a container that cannot have the profile for RuntimeDefault
+/// starts without a profile. So the containers of a pod whose supervisor is older and cannot set profiles can still be
+/// restarted.
 pub fn profile(pod: &Pod, container: &Container, node: &Support, can_set: bool) -> Result<String, AppArmorError> {
     let requested = requested_profile(pod, container);
     let kind = requested.map(|requested| requested.r#type.as_str());
@@ -129,7 +130,7 @@ impl Support {
     }
 }
 
-/// Checks that the kernel has a profile of this name. If the kernel's list cannot be read this succeeds, and the
+/// Checks that the kernel has a profile of this name. If the kernel's list cannot be read, the check succeeds, and the
 /// supervisor notices a missing profile when it starts the container.
 ///
 /// # Errors
@@ -210,8 +211,9 @@ mod tests {
         Pod { spec: Some(spec), ..Pod::default() }
     }
 
-    /// The pod's profile, the container's profile, and whether the container is privileged. Then the results on a node
-    /// without AppArmor, on a node with it, and on a node that could not load the profile for RuntimeDefault.
+    /// Each row has the pod's profile, the container's profile, and whether the container is privileged. The last three
+    /// columns are the results on a node without AppArmor, on a node with it, and on a node that could not load the
+    /// profile for RuntimeDefault.
     #[test]
     fn the_nearest_word_and_the_node_decide() {
         let enabled = Support::Enabled { default: Ok(()) };

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-/// Most instructions that the kernel accepts (BPF_MAXINSNS).
+/// The maximum number of instructions that the kernel accepts (`BPF_MAXINSNS`).
 const MAX_INSTRUCTIONS: usize = 4096;
 /// The greatest distance for a conditional jump. BPF allows 255, but `branch` may insert an unconditional jump for each
 /// of its two targets after it has checked a distance.
@@ -95,7 +95,7 @@ pub struct Condition {
 /// An action for system calls whose arguments fulfil all conditions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// Without conditions the rule always applies.
+    /// The conditions on the arguments. A rule without conditions always applies.
     pub conditions: Vec<Condition>,
     /// The action.
     pub action: Action,
@@ -104,7 +104,7 @@ pub struct Rule {
 /// All rules for one architecture.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
-    /// `AUDIT_ARCH_…`.
+    /// The kernel's number of the architecture (`AUDIT_ARCH_…` of linux/audit.h).
     pub architecture: u32,
     /// The rules for each system call number. The first rule that applies decides.
     pub calls: BTreeMap<u32, Vec<Rule>>,
@@ -112,7 +112,7 @@ pub struct Table {
     pub otherwise: Action,
     /// The highest system call number that this build knows.
     pub newest: u32,
-    /// The action for higher numbers.
+    /// The action for system call numbers above `newest`.
     pub unknown: Action,
 }
 
@@ -166,7 +166,8 @@ impl Code {
         self.backwards.len() - target
     }
 
-    /// The position of an instruction that returns this action. Writes a new one if no earlier one is near enough.
+    /// The position of an instruction that returns this action. Reuses such an instruction if one is near enough for a
+    /// conditional jump, and otherwise writes one.
     fn return_label(&mut self, action: Action) -> Label {
         let known = self.returns.iter().rposition(|(other, _)| *other == action);
         if let Some(index) = known {
@@ -305,8 +306,8 @@ impl Code {
     }
 }
 
-/// Adds a range that begins at `first`. If the last range begins there too, the new one replaces it. If the last range
-/// has the same rules, it simply continues.
+/// Adds a range that begins at `first`. If the last range begins there too, the new range replaces it. If the last
+/// range has the same rules, it is extended and no range is added.
 fn begin_range<'a>(ranges: &mut Vec<Range<'a>>, first: u32, rules: &'a [Rule]) {
     if ranges.last().is_some_and(|last| last.first == first) {
         ranges.pop();

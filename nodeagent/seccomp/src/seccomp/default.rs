@@ -2,11 +2,11 @@
 //!
 //! The profile lists the allowed system calls. A list of forbidden ones would be outdated with each new kernel.
 //! io_uring and userfaultfd are not allowed, because many security holes were found in them. A forbidden call fails
-//! with EPERM. A call that is newer than this list fails with ENOSYS, so that programs use an older one instead.
+//! with EPERM. A call that is newer than this build fails with ENOSYS, so that programs fall back to an older call.
 
 use super::profile::{Argument, Entry, Profile, Requirements};
 
-/// Allowed in every container.
+/// The system calls that every container may make.
 #[rustfmt::skip]
 const ALLOWED: &[&str] = &[
     "accept", "accept4", "access", "adjtimex", "alarm", "bind", "brk", "cachestat", "capget", "capset", "chdir",
@@ -58,7 +58,8 @@ const ALLOWED: &[&str] = &[
     "arm_sync_file_range", "sync_file_range2", "breakpoint", "cacheflush", "set_tls",
 ];
 
-/// Allowed in containers with the capability. Most of these calls would fail without it anyway.
+/// Each capability with the system calls that a container may make only if it has that capability. Most of these calls
+/// would fail without the capability anyway.
 #[rustfmt::skip]
 const WITH_CAPABILITY: &[(&str, &[&str])] = &[
     ("DAC_READ_SEARCH", &["open_by_handle_at"]),
@@ -96,7 +97,7 @@ const AF_ALG: u64 = 38;
 const AF_VSOCK: u64 = 40;
 const ENOSYS: u16 = 38;
 
-/// The profile.
+/// Builds the profile for RuntimeDefault.
 pub fn profile() -> Profile {
     let allow = |names: &[&str]| Entry {
         names: names.iter().map(|name| (*name).to_owned()).collect(),

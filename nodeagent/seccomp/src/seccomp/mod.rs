@@ -1,8 +1,8 @@
 //! Limits the system calls that a container may make.
 //!
 //! [`default`] has the profile for RuntimeDefault, and [`profile`] reads the profiles of the node's operator
-//! (Localhost). Both produce rules by system call number, and [`bpf`] compiles these to a filter for the kernel. The
-//! pod's supervisor (podshim) loads the filter directly before exec.
+//! (Localhost). Both produce rules by system call number, and [`bpf`] compiles these rules to a filter for the kernel.
+//! The pod's supervisor (podshim) loads the filter directly before exec.
 //!
 //! If a container's filter cannot be built, the container does not start. It never runs without its filter.
 
@@ -35,7 +35,8 @@ pub enum Choice {
     Localhost(String),
 }
 
-/// The profile for a container: its own, else the pod's, else the node's default. A privileged container has none.
+/// The profile for a container: its own, else the pod's, else the node's default. `node_default` says whether the
+/// node's default is RuntimeDefault instead of Unconfined. A privileged container is always unconfined.
 #[must_use]
 pub fn choice(pod: &Pod, container: &Container, node_default: bool) -> Choice {
     let own = container.security_context.as_deref();
@@ -97,12 +98,12 @@ pub struct Profiles {
     dir: PathBuf,
     kernel: (u32, u32),
     /// The compiled filters for RuntimeDefault, by the container's capabilities. The pods of a node usually need two or
-    /// three.
+    /// three different filters.
     defaults: Mutex<HashMap<u64, Arc<Vec<u8>>>>,
 }
 
 impl Profiles {
-    /// `dir` has the profiles of the node's operator.
+    /// `dir` is the directory with the profiles of the type Localhost, which the node's operator provides.
     #[must_use]
     pub fn new(dir: PathBuf) -> Self {
         Self { dir, kernel: kernel(), defaults: Mutex::default() }

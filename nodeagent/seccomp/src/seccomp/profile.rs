@@ -61,7 +61,7 @@ pub struct Entry {
     /// Conditions for the arguments. All must be fulfilled.
     #[serde(deserialize_with = "list")]
     pub args: Vec<Argument>,
-    /// A text for people. The agent does not use it.
+    /// A comment by the profile's author. The agent does not use it.
     pub comment: String,
     /// The entry applies only if all of these conditions are fulfilled.
     pub includes: Requirements,
@@ -87,18 +87,18 @@ pub struct Argument {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Requirements {
-    /// The container has these capabilities.
+    /// Capabilities of the container. Each capability is a separate condition.
     #[serde(deserialize_with = "list")]
     pub caps: Vec<String>,
-    /// The node has one of these architectures, with Go's names (amd64, arm64).
+    /// The condition that the node has one of these architectures. The names are Go's (amd64, arm64).
     #[serde(deserialize_with = "list")]
     pub arches: Vec<String>,
-    /// The kernel has at least this version, `major.minor`.
+    /// The condition that the kernel has at least this version, `major.minor`.
     pub min_kernel: Option<String>,
 }
 
 /// Reads a list that can be `null`. The profiles of Docker and Podman contain `null` for some empty lists, because Go
-/// writes them so.
+/// encodes a nil slice as `null`.
 fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
@@ -173,7 +173,7 @@ impl Profile {
     /// Parses a profile.
     ///
     /// # Errors
-    /// When the format is wrong. The text has the line and the column.
+    /// When the format is wrong. The error's text names the line and the column.
     pub fn parse(text: &[u8]) -> Result<Self, ProfileError> {
         serde_json::from_slice(text).map_err(|error| ProfileError::Format(error.to_string()))
     }
@@ -181,7 +181,7 @@ impl Profile {
     /// The rules that apply to a container, one table for each architecture.
     ///
     /// # Errors
-    /// When the profile has an unknown value. It is never ignored silently.
+    /// When the profile has an unknown value. Such a value is never ignored silently.
     pub fn tables(&self, facts: Facts) -> Result<Vec<Table>, ProfileError> {
         // Flags change how the filter is loaded. TSYNC makes no difference, because the loading process has a single
         // thread. The other flags are refused: some of them make programs faster and less safe.
@@ -310,8 +310,8 @@ fn condition(argument: &Argument) -> Result<Condition, ProfileError> {
     })
 }
 
-/// Refuses an error's name (`EPERM`) without its number. The agent reads only the number, and must not silently use
-/// another error than the profile names.
+/// Refuses an error's name (`EPERM`) without its number. The agent reads only the number, and must not silently use a
+/// different error from the one that the profile names.
 fn must_have_number(field: &'static str, name: &str, number: Option<u16>) -> Result<(), ProfileError> {
     if name.is_empty() || number.is_some() {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Checks whether a pod's disk use is within the limits of its manifest. Pure.
+//! Checks whether a pod's disk use is within the limits of its manifest. The functions are pure: the caller measures
+//! the disk use.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ pub struct DiskUse {
     pub containers: BTreeMap<String, u64>,
     /// Bytes by volume, for emptyDir volumes on disk.
     pub volumes: BTreeMap<String, u64>,
-    /// Number of files in all of these.
+    /// Number of files in all containers and volumes together.
     pub inodes: u64,
 }
 

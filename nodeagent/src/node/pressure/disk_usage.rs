@@ -17,12 +17,12 @@ const MAX_DEPTH: usize = 256;
 pub struct Usage {
     /// Bytes of the blocks on the disk.
     pub bytes: u64,
-    /// Number of files, directories and links.
+    /// Number of files, directories and symbolic links.
     pub inodes: u64,
 }
 
 impl Usage {
-    /// The sum of both.
+    /// The sum of `self` and `other`.
     #[must_use]
     pub fn and(self, other: Usage) -> Usage {
         Usage { bytes: self.bytes.saturating_add(other.bytes), inodes: self.inodes.saturating_add(other.inodes) }
@@ -43,7 +43,7 @@ pub fn measure(path: &Path) -> Usage {
 
 struct Walk {
     device: u64,
-    /// Files with several hard links that were already counted.
+    /// The inode numbers of files that have several hard links and were already counted.
     counted_inodes: HashSet<u64>,
     total: Usage,
 }

@@ -1,5 +1,6 @@
-//! Decides what a node does when memory, disk or process ids run short. Pure: the input is the thresholds, the measured
-//! values and the pods; the output is the node's conditions and at most one pod to evict.
+//! Decides what a node does when memory, disk or process ids run short. The functions make no system calls. Their input
+//! is the thresholds, the measured values and the pods. Their output is the node's conditions and at most one pod to
+//! evict.
 //!
 //! A "signal" is a measured free amount, such as `memory.available`. A threshold, such as `memory.available<100Mi`, is
 //! "crossed" while less than that is free.
@@ -8,8 +9,9 @@
 //! after the shortage. A hard threshold evicts a pod at once. A soft threshold first has to stay crossed for its grace
 //! period.
 //!
-//! Pods that use more than they requested go first, then those with a lower priority, then those that exceed their
-//! request by the most. Only one pod is evicted at a time, because the effect can be measured only after it has ended.
+//! Pods that use more than they requested are evicted first, then those with a lower priority, then those that exceed
+//! their request by the most. Only one pod is evicted at a time, because the effect can be measured only after the pod
+//! has ended.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +45,7 @@ pub struct Use {
 /// A pod's use of the node's resources, and what else its eviction depends on.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PodUse {
-    /// Namespace and name. It decides between pods that are otherwise equal.
+    /// `namespace/name`. It breaks ties between pods that are otherwise equal.
     pub name: String,
     /// `spec.priority`.
     pub priority: i32,
@@ -57,7 +59,7 @@ pub struct PodUse {
     pub inodes: u64,
     /// Number of processes and threads.
     pub tasks: u64,
-    /// By container: its name, its use of memory and of disk.
+    /// For each container: its name, its use of memory, and its use of disk space.
     pub containers: Vec<(String, Use, Use)>,
 }
 
@@ -122,8 +124,8 @@ pub struct Eviction {
 /// How long the agent waits for an evicted pod to end, after its grace period (the kubelet's podCleanupTimeout).
 const CLEANUP_TIMEOUT_MS: u64 = 30_000;
 
-/// Evicted pods that have not ended yet. Their resources will become free soon, so the agent evicts no other pod before
-/// that.
+/// Evicted pods that have not ended yet. Their resources will become free soon, so the agent evicts no other pod until
+/// they have ended.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PendingEvictions {
     /// The time at which the agent stops waiting for a pod, by pod.
@@ -137,8 +139,8 @@ impl PendingEvictions {
         self.until_ms.insert(eviction.uid.clone(), until_ms);
     }
 
-    /// Whether the agent still has to wait for an evicted pod. First drops the pods that have freed their resources,
-    /// according to `uses_resources`, and those whose time limit has passed.
+    /// Forgets the evicted pods that have freed their resources, according to `uses_resources`, and those whose time
+    /// limit has passed. Returns whether any evicted pod remains to wait for.
     pub fn is_awaited(&mut self, now_ms: u64, uses_resources: impl Fn(&Uid) -> bool) -> bool {
         self.until_ms.retain(|uid, until_ms| now_ms < *until_ms && uses_resources(uid));
         !self.until_ms.is_empty()
@@ -150,7 +152,7 @@ impl PendingEvictions {
 pub struct Rules {
     /// Hard and soft thresholds.
     pub thresholds: Vec<Threshold>,
-    /// How long a condition stays after its last threshold was crossed.
+    /// How long a condition stays after the last measurement at which one of its thresholds was crossed.
     pub transition_ms: u64,
     /// The longest grace period of a pod that is evicted because of a soft threshold.
     pub max_pod_grace_ms: u64,
@@ -202,7 +204,7 @@ pub fn observe(
     (conditions, due.into_iter().next())
 }
 
-/// The pod to evict for a crossed threshold. `None` if there are only critical pods.
+/// The pod to evict for a crossed threshold. `None` if `pods` is empty or has only critical pods.
 #[must_use]
 pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, PodUse>) -> Option<Eviction> {
     let signal = crossed.threshold.signal;
@@ -216,8 +218,8 @@ pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, Po
         pods.iter().filter(|(_, pod)| pod.priority < CRITICAL_PRIORITY).collect();
     candidates.sort_by_key(|(_, pod)| {
         let Use { used, requested } = of(pod);
-        // `false` sorts first, so pods above their request go first. Pods cannot request inodes or process ids, so for
-        // these only the priority and the use decide.
+        // `false` sorts first, so pods above their request are evicted first. Pods cannot request inodes or process
+        // ids, so for these only the priority and the use decide.
         let is_within_request = used <= requested && !matches!(signal.resource(), "inodes" | "pids");
         (is_within_request, pod.priority, std::cmp::Reverse(i128::from(used) - i128::from(requested)), &pod.name)
     });
@@ -277,7 +279,8 @@ mod tests {
     fn conditions_hold_and_soft_thresholds_wait() {
         let rules = rules("memory.available<100,nodefs.available<10%", "memory.available<300", "memory.available=60s");
         let mut history = ThresholdHistory::default();
-        // Seconds, free memory, free disk → MemoryPressure, DiskPressure, the threshold to act for.
+        // Each row has the time in seconds, the free memory and the free disk space. The expected results follow:
+        // MemoryPressure, DiskPressure, and the threshold to act on.
         for (at_s, free, disk, memory_pressure, disk_pressure, acts) in [
             (0, 500, 500, false, false, None),
             // The soft threshold is crossed. The condition is set at once, but pods are evicted only after the grace

@@ -84,7 +84,7 @@ impl fmt::Display for Signal {
 pub enum Amount {
     /// Bytes, files, or processes.
     Units(u64),
-    /// A share of the total amount, in thousandths of a percent.
+    /// A fraction of the total amount, in thousandths of a percent.
     MilliPercent(u64),
 }
 
@@ -141,7 +141,8 @@ fn parse_amount(text: &str) -> Result<Amount, String> {
     u64::try_from(quantity.value_ceil()).map(Amount::Units).map_err(|_| format_error())
 }
 
-/// Grace periods as `SIGNAL=DURATION`, separated by commas: `memory.available=1m30s`.
+/// Grace periods as `SIGNAL=DURATION`, separated by commas: `memory.available=1m30s`. The map's values are
+/// milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Graces(pub BTreeMap<Signal, u64>);
 
@@ -164,7 +165,7 @@ impl FromStr for Graces {
 /// Reads a duration such as `90s`, `1m30s` or `500ms`. Returns milliseconds.
 ///
 /// # Errors
-/// A description of the right format.
+/// When the text is not such a duration. The error describes the right format.
 pub fn parse_duration_ms(text: &str) -> Result<u64, String> {
     let format_error = || format!("{text:?}: want a duration such as 30s, 1m30s or 500ms");
     let (mut rest, mut total) = (text, 0_u64);

@@ -1,4 +1,5 @@
-//! Builds a container's environment variables: first those of the image, then those of the manifest.
+//! Builds a container's environment variables: first the defaults for `PATH` and `HOSTNAME`, then the image's
+//! variables, the `KUBERNETES_*` variables, and the manifest's variables. A later value replaces an earlier one.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddrV4;
@@ -132,8 +133,8 @@ fn resolve_value_from(
     }
 }
 
-/// Reads a value from a file that an earlier container has written (KEP-3721). If the file exists it must be valid,
-/// even if the reference is optional.
+/// Reads a value from a file that a previously started container has written (`fileKeyRef`, KEP-3721). If the file
+/// exists it must be valid, even if the reference is optional.
 fn from_file(name: &str, file: &FileKeySelector, facts: &PodFacts) -> Result<Option<String>, ConfigError> {
     let (volume, path) = (file.volume_name.clone(), file.path.clone());
     let wrong = |why: String| ConfigError::EnvFile { variable: name.to_owned(), volume, path, why };

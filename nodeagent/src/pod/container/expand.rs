@@ -1,5 +1,5 @@
 //! Expands `$(NAME)` in command, args and env values by Kubernetes' rules: `$$` becomes `$`, and a reference to an
-//! unknown name does not change.
+//! unknown name is left as it is.
 
 /// Expands `text`. `lookup` returns the value of a name.
 pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> String {

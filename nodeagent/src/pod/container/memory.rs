@@ -17,7 +17,7 @@ const MIN_MEMORY_BYTES: u64 = 6 << 20;
 
 /// The container's `oom_score_adj`, by Kubernetes' rules (pkg/kubelet/qos/policy.go). It depends on the pod's quality
 /// of service. In a Burstable pod it also depends on the share of the node's memory that the container requests. A pod
-/// that the node itself needs has the value of a Guaranteed pod.
+/// of the priority class `system-node-critical` has the value of a Guaranteed pod.
 #[must_use]
 pub fn oom_score_adj(spec: &PodSpec, container: &Container, node_memory_bytes: u64) -> i32 {
     if spec.priority_class_name == NODE_CRITICAL && spec.priority.unwrap_or(0) >= CRITICAL_PRIORITY {
@@ -47,7 +47,7 @@ fn effective_request_bytes(spec: &PodSpec, container: &Container) -> u64 {
     request(container).max(min_request).saturating_add(surplus_share_bytes(spec))
 }
 
-/// The container's share of the memory that the pod requests beyond the requests of its containers.
+/// Each container's equal share of the memory that the pod requests beyond the requests of its containers.
 fn surplus_share_bytes(spec: &PodSpec) -> u64 {
     let Some(of_pod) = Resources::of(spec.resources.as_deref()).memory_request_bytes else { return 0 };
     let containers_only = PodSpec { resources: None, overhead: BTreeMap::new(), ..spec.clone() };

@@ -100,7 +100,7 @@ pub(super) fn all(
         let made = volume_mount(volume, mount, &paths.volume(&mount.name), environment)?;
         let made = Mount { devices: privileged, ..made };
         // A mount from the manifest replaces the agent's own mount at the same path. It also replaces the kernel's file
-        // systems below that path.
+        // systems at or below that path.
         kernels.retain(|other| !Path::new(&other.target).starts_with(&made.target));
         others.retain(|other| other.target != made.target);
         volumes.push(made);
@@ -124,7 +124,7 @@ pub(super) fn all(
 fn is_in_way_of_token(mount: &Mount) -> bool {
     let target = Path::new(&mount.target);
     let forbids_submount = mount.readonly || mount.propagation() == Propagation::Bidirectional;
-    // In most images /var/run is a link to /run, so the token has two possible paths.
+    // In most images /var/run is a symbolic link to /run, so the token has two possible paths.
     let places = [TOKEN_PATH, TOKEN_PATH.trim_start_matches("/var")].map(Path::new);
     places.iter().any(|token| target.starts_with(token) || forbids_submount && token.starts_with(target))
 }

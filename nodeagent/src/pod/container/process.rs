@@ -26,7 +26,8 @@ const DEFAULT_CAPABILITIES: [&str; 14] = [
     "AUDIT_WRITE",
 ];
 
-/// The argument vector. `command` replaces the image's entrypoint and cmd. `args` replaces only the image's cmd.
+/// The argument vector. The container's `command` replaces the image's entrypoint and cmd. `args` replaces only the
+/// image's cmd.
 ///
 /// # Errors
 /// When neither the container nor the image has a command.
@@ -127,8 +128,8 @@ pub fn capabilities(context: Option<&SecurityContext>) -> Result<u64, ConfigErro
     Ok(set)
 }
 
-/// The signal that asks a container to end: the container's own, else the image's, else SIGTERM. Each can be a name,
-/// with or without `SIG`, or a number.
+/// The signal that asks a container to end: the container's own, else the image's, else SIGTERM. `own` and `image` can
+/// each be a name, with or without `SIG`, or a number.
 #[must_use]
 pub fn stop_signal(own: &str, image: &str) -> i32 {
     [own, image].into_iter().find_map(parse_signal).unwrap_or(libc::SIGTERM)

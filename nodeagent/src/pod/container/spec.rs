@@ -1,5 +1,5 @@
-//! Builds the specs of a sandbox and of a container's run for the pod's supervisor (podshim). Pure: a spec depends only
-//! on the pod, the image and the given facts.
+//! Builds the specs of a sandbox and of a container's run for the pod's supervisor (podshim). A spec depends only on
+//! the pod, the image, the given facts, and the files that `fileKeyRef` variables refer to.
 //!
 //! The sandbox is the set of namespaces that the pod's containers share. An idle process, the infra container
 //! (`pause`), keeps them alive. A run is one start of a container, and `attempt` is its number.
@@ -67,9 +67,9 @@ pub struct Input<'a> {
     pub log: LogSpec,
     /// The number of this run.
     pub attempt: u32,
-    /// The seccomp filter. Empty for none.
+    /// The seccomp filter. Empty if the container has no filter.
     pub seccomp_filter: Vec<u8>,
-    /// The name of the AppArmor profile. Empty for none.
+    /// The name of the AppArmor profile. Empty if the container has no profile.
     pub apparmor_profile: String,
     /// The ids of the pod's user namespace. `None` if the pod uses the node's users.
     pub users: Option<IdRange>,
@@ -77,7 +77,7 @@ pub struct Input<'a> {
     pub memory: SharedMemory,
     /// The node's memory in bytes, for the OOM score.
     pub node_memory_bytes: u64,
-    /// Soft and hard limit for open files. `None` for the same limits as the supervisor's.
+    /// Soft and hard limit for open files. With `None`, the container inherits the supervisor's limits.
     pub open_files: Option<(u64, u64)>,
 }
 
@@ -147,8 +147,8 @@ pub fn sandbox(
 }
 
 /// Sysctls that let all users of the pod listen on ports below 1024 and send pings, as in Docker and containerd 2. This
-/// affects nobody else, because the pod has its own network. Capabilities are no alternative, because a process that is
-/// not root does not get them.
+/// affects nobody else, because the pod has its own network. Capabilities would not help, because a process that is not
+/// root does not get them.
 fn default_sysctls(spec: &PodSpec) -> Vec<Sysctl> {
     let sysctl = |name: &str, value: &str| Sysctl { name: name.to_owned(), value: value.to_owned() };
     let (ports, pings) =
@@ -228,8 +228,8 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
     })
 }
 
-/// Refuses fields that this agent does not support. The API server already refuses them. If it lets one through, the
-/// container must not start without that field.
+/// Refuses fields that this agent does not support. The API server already refuses them. If such a field still arrives,
+/// the start must fail instead of ignoring the field.
 fn check_supported(
     spec: &PodSpec,
     container: &Container,

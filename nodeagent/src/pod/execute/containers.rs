@@ -1,4 +1,4 @@
-//! Starts containers, removes the files of earlier runs, and changes the resources of running containers.
+//! Starts and kills containers, removes the files of earlier runs, and changes the resources of running containers.
 //!
 //! A *run* is one execution of a container, and `attempt` is its number. Its root file system is an overlay of the
 //! image's layers and a writable upper directory. The *supervisor* (`shim`) is the process that starts the pod's
@@ -39,8 +39,8 @@ pub(super) fn make_run_dirs(job: &Job, name: &str, attempt: u32) -> Result<(), F
 }
 
 /// Creates, in the directory `top`, the mount points that most images lack, such as `/etc/resolv.conf`. This directory
-/// is the lowest layer of each container's root file system. Without it, the supervisor would have to create the
-/// missing files in the upper layer of each container. `has_token` adds the mount point for the service account's
+/// is the lowest layer of each container's root file system. Without this layer, the supervisor would have to create
+/// the missing files in the upper layer of each container. `has_token` adds the mount point for the service account's
 /// token.
 ///
 /// # Errors
@@ -50,8 +50,8 @@ pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
     let permit = |place: &Path, mode| std::fs::set_permissions(place, std::fs::Permissions::from_mode(mode));
     let mut dirs = Vec::from(["", "dev", "proc", "sys", "etc"].map(Path::new));
     if has_token {
-        // The token's path is below /var/run, which in most images is a link to /run. So both places get the mount
-        // point.
+        // The token's path is below /var/run, which in most images is a symbolic link to /run. So both places get the
+        // mount point.
         let both = ["/", "/var/"].map(|prefix| Path::new(TOKEN_PATH.trim_start_matches(prefix)));
         dirs.extend(both.into_iter().flat_map(Path::ancestors));
     }
@@ -160,8 +160,8 @@ pub(super) async fn start_container(job: Job, name: &str, attempt: u32) -> Resul
     Ok(StepOutput::Started { sandbox: job.sandbox, wall_ms: started.started_wall_ms, process, timing: started.timing })
 }
 
-/// Removes the root file systems of earlier runs, and all logs except the newest two. This runs in the background and
-/// does not delay the start.
+/// Removes the root file systems of earlier runs, and the logs of all runs except the newest two. This runs in the
+/// background and does not delay the start.
 fn forget_old_attempts(job: &Job, name: &str, attempt: u32) {
     let roots = job.host.paths.pod(&job.uid).attempts(name);
     let logs = job.host.paths.log_file(&job.pod, &job.uid, name, attempt).parent().map(Path::to_owned);
@@ -194,8 +194,8 @@ fn older_than(dir: &Path, attempt: u32) -> Vec<PathBuf> {
 pub(super) async fn kill_container(job: &Job, name: &str, grace_ms: u64) -> Result<StepOutput, StepError> {
     let process = job.record.containers.get(name).and_then(|container| container.process.as_ref());
     let signal = match process.map(|process| process.stop_signal).filter(|signal| *signal > 0) {
-        // The stop signal that was recorded when the run started. By now the manifest may name another image, which can
-        // have another stop signal.
+        // Prefer the stop signal that was recorded when the run started. By now the manifest may name another image,
+        // which can have another stop signal.
         Some(signal) => signal,
         None => {
             let container = container(job, name)?;

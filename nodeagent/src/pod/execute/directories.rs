@@ -14,7 +14,7 @@ pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
     let paths = job.host.paths.pod(&job.uid);
     // This step runs only if the pod has no run directory, so the pod has not run since the last boot. If there are
     // root file systems, they belong to runs before the boot. The API server may not know of these runs, so the next
-    // run can get the number of an old one. It must not start with the files of that old run.
+    // run can get the number of an old one. The new run must not start with the files of that old run.
     remove_tree(&paths.roots())?;
     for dir in [&paths.run, &paths.data, &paths.etc(), &job.host.paths.logs_of(&job.pod, &job.uid)] {
         std::fs::create_dir_all(dir).map_err(file_error("create", dir))?;

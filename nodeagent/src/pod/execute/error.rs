@@ -86,7 +86,7 @@ pub enum StepError {
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The worker gave up the step, because nobody needs its result any more.
+    /// The worker has cancelled the step, because nobody needs its result any more.
     #[error("given up")]
     GivenUp,
     /// The agent is shutting down and has stopped the thread of this step.

@@ -42,7 +42,7 @@ pub(super) fn write(job: &Job) -> Result<(), StepError> {
     Ok(())
 }
 
-/// The content of the pod's resolv.conf. Problems with it become events.
+/// The content of the pod's resolv.conf. Reports problems with the DNS settings as events of the pod.
 fn resolv_conf(job: &Job) -> String {
     let spec = job.pod.spec();
     let (namespace, _) = key_of(&job.pod);
