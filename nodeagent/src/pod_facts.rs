@@ -36,7 +36,8 @@ pub struct PodFacts {
     pub volumes: BTreeMap<String, PathBuf>,
 }
 
-/// The value of a fieldRef. A missing label or annotation gives an empty value.
+/// The value of a fieldRef, such as `metadata.name` or `metadata.labels['app']`. A missing label or annotation gives an
+/// empty value. `None` if the field is unknown or the pod has no metadata.
 #[must_use]
 pub fn field_ref(pod: &Pod, path: &str, facts: &PodFacts) -> Option<String> {
     let meta = pod.metadata.as_ref()?;
@@ -61,8 +62,9 @@ pub fn field_ref(pod: &Pod, path: &str, facts: &PodFacts) -> Option<String> {
     })
 }
 
-/// The value of a resourceFieldRef, in units of `divisor` and rounded up. If the container does not have the limit, the
-/// pod's limit for CPU or memory counts (KEP-2837), and then `node`, the node's allocatable resources.
+/// The value of a resourceFieldRef, in units of `divisor` and rounded up. `resource` is a name such as `limits.cpu`. If
+/// the container does not have the limit, the pod's limit for CPU or memory applies (KEP-2837). If the pod has none
+/// either, the value comes from `node`, the node's allocatable resources.
 #[must_use]
 pub fn resource_field_ref(
     (pod, container): (&PodSpec, &Container),
@@ -90,7 +92,7 @@ pub fn resource_field_ref(
     let divisor = divisor.parse::<Quantity>().ok().filter(|divisor| divisor.sign() > 0);
     let divisor = divisor.unwrap_or_else(|| Quantity::from_units(1));
     let in_milli = |quantity: Quantity| i128::from(quantity.milli_value_ceil());
-    // In thousandths, values from about 9 PB on would overflow 64 bits. Whole units are precise enough for these.
+    // In thousandths, values from about 9 PB on would overflow 64 bits. Whole units are precise enough for such values.
     let (value, by) = if quantity.value_ceil() < i64::MAX / 1000 {
         (in_milli(quantity), in_milli(divisor))
     } else {

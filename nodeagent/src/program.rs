@@ -1,5 +1,6 @@
 //! The agent's process. It locks its directories, takes over the pods that are running, and connects to the API server.
-//! When it ends, the containers run on. Only the signal PWR, which announces the machine's shutdown, ends them too.
+//! When the agent ends, the containers keep running. Only SIGPWR, which announces the machine's shutdown, makes the
+//! agent stop the containers first.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -19,8 +20,8 @@ use minipod_daemon::{http, telemetry};
 use minipod_podshim::cgroup::Cgroups;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// How long an exiting agent waits for running operations on pods, such as the start of a container. The next agent
-/// repeats the unfinished ones.
+/// How long an exiting agent waits for running operations on pods, such as the start of a container. After its next
+/// start, the agent repeats the unfinished operations.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The definition of the command line.
@@ -104,7 +105,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     let until_end = async {
         tokio::select! {
             biased;
-            // A first TERM does not interrupt the shutdown of the pods. A second one ends the process.
+            // The first SIGTERM does not interrupt the shutdown of the pods. A second SIGTERM ends the process.
             _ = power_off.recv() => {
                 agent.shut_down(periods).await;
                 is_shut_down = true;

@@ -1,5 +1,5 @@
-//! `--reset` removes everything that an agent has made on the machine.
-//! It needs no API server. The agent must not run.
+//! Implements `--reset`, which removes the pods and the pod network from the machine, and optionally the agent's data.
+//! It needs no API server, and fails if the agent is running.
 
 use std::error::Error;
 use std::fs;
@@ -29,7 +29,7 @@ pub fn run(config: &Config, extent: ResetExtent) -> Result<(), String> {
 
 fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     let paths = Paths::new(&config.run_dir, &config.data_dir);
-    // The lock fails if an agent runs.
+    // Taking the lock fails if an agent is running.
     let _lock = config.run_dir.is_dir().then(|| lock_dir(&config.run_dir)).transpose()?;
     kill_pods(&paths, &config.cgroup_root)?;
     paths.dns_lock().exists().then(|| dns::stop(&paths.dns_lock())).transpose()?;
@@ -44,7 +44,7 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
 }
 
 fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
-    // The supervisors go first, so that none of them starts a process meanwhile.
+    // The supervisors are killed first, so that none of them starts a process meanwhile.
     if let Ok(pods) = paths.pods_run().canonicalize() {
         for (pid, _) in running_supervisors(&pods)? {
             // An error means that the process has ended already.
@@ -60,7 +60,7 @@ fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
     Ok(all_pods.remove_when_empty()?)
 }
 
-/// Removes the agent's entries of a directory. The directory may have other files too, and stays in that case.
+/// Removes `entries`, the agent's files in `dir`, and then `dir` itself. If `dir` has other files too, it stays.
 fn remove(dir: &Path, entries: &[PathBuf]) -> Outcome {
     for entry in entries {
         match entry.symlink_metadata() {

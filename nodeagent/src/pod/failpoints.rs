@@ -62,7 +62,7 @@ failpoints! {
     "remove-pod-dir:before-run",
 }
 
-/// Reads `FAILPOINTS`. The failpoints are active until the returned value is dropped.
+/// Reads the environment variable `FAILPOINTS`. The failpoints are active until the returned value is dropped.
 #[cfg(feature = "failpoints")]
 #[must_use]
 pub fn arm() -> impl Sized {
@@ -74,7 +74,7 @@ pub fn arm() -> impl Sized {
 #[must_use]
 pub fn arm() -> impl Sized {}
 
-/// Kills the agent here if `FAILPOINTS` says so.
+/// Kills the agent if the environment variable `FAILPOINTS` activates the failpoint `name`.
 pub fn failpoint(name: &str) {
     debug_assert!(FAILPOINTS.contains(&name), "{name} is not in the list");
     #[cfg(feature = "failpoints")]

@@ -62,7 +62,7 @@ pub struct PodHost {
     pub tokens: Arc<Tokens>,
     /// Held while volumes are updated, so that older contents never replace newer ones.
     pub refreshing: Mutex<()>,
-    /// Takes the reports and events of pods.
+    /// Queues the reports and events of pods for the API server.
     pub outbox: Arc<Outbox>,
     /// The node's images.
     pub images: Arc<Images>,
@@ -74,15 +74,15 @@ pub struct PodHost {
     pub steps: StepPermits,
     /// The time-limited permissions to run, for the pods that move when their node is lost.
     pub leases: Arc<Leases>,
-    /// The pods' states, as their workers show them to other tasks.
+    /// The pods' states, which their workers publish for other tasks.
     pub states: Arc<PodStates>,
     /// Signals that images were loaded or that ConfigMaps or Secrets have changed. Pods whose start failed then check
     /// whether another attempt makes sense.
     pub start_inputs: watch::Sender<()>,
     /// The agent's metrics.
     pub metrics: Arc<Metrics>,
-    /// The lock that keeps a second agent away from these pods. Every running step shares this `PodHost`, so the lock
-    /// is held until the last step has ended.
+    /// The file lock that prevents a second agent from managing these pods. Every running step shares this `PodHost`,
+    /// so the lock is held until the last step has ended.
     pub lock: File,
 }
 
@@ -110,9 +110,9 @@ impl PodHost {
         }
     }
 
-    /// Updates the volumes that show ConfigMaps, Secrets, tokens or fields of the pod, for pods that `concerns` selects.
-    /// Call this after a change of one of these objects. Also wakes the pods whose start has failed, so that they check
-    /// whether another attempt makes sense. Blocks.
+    /// Updates the volumes that contain ConfigMaps, Secrets, tokens or fields of the pod, for pods that `concerns`
+    /// selects. Call this after a change of one of these objects. Also wakes the pods whose start has failed, so that
+    /// they check whether another attempt makes sense. Blocks.
     pub fn refresh_volumes(&self, pods: &Pods, concerns: impl Fn(&Pod) -> bool) {
         let _guard = self.refreshing.lock().unwrap_or_else(PoisonError::into_inner);
         for uid in pods.uids() {
@@ -143,8 +143,8 @@ pub(super) mod tests {
     use crate::seccomp::Profiles;
     use crate::security::users::{Span, UserRanges};
 
-    /// The parts of an agent with its directories below `dir`. Pods cannot start, because `/bin/true` stands in for the
-    /// helper programs.
+    /// A `PodHost` whose directories are below `dir`. Pods cannot start, because `/bin/true` stands in for the helper
+    /// programs.
     pub(in crate::pod) fn host_in(dir: &Path) -> Arc<PodHost> {
         let data_dir = dir.join("data-dir");
         let paths = Paths::new(&dir.join("run-dir"), &data_dir);

@@ -1,4 +1,4 @@
-//! The node's images. Removes images that no pod uses.
+//! Removes images that no pod uses, and announces new images to waiting pods and to the API server.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ pub struct Images {
     pub puller: Puller,
     /// The directory of the image store, for error messages.
     pub dir: PathBuf,
-    /// The pods, which say what images they use.
+    /// The states of the pods, which list the images in use.
     pub pods: Arc<PodStates>,
     /// The node, whose status lists the images.
     pub node: Arc<LocalNode>,
@@ -35,7 +35,7 @@ pub struct Images {
 }
 
 impl Images {
-    /// Waits until it is known which images the pods use. Blocks.
+    /// Returns the images that the pods use. Blocks until the agent knows them, and fails after `STATE_PATIENCE`.
     fn wait_for_images_in_use(&self) -> Result<HashSet<Digest>, ImageError> {
         let began = Instant::now();
         loop {
@@ -55,7 +55,7 @@ impl Images {
     }
 
     /// Removes the unused images that `choose` selects from all images of the node. Returns each removed image with the
-    /// bytes of the layers that were removed with it. Blocks.
+    /// size in bytes of the layers that were removed with it. Blocks.
     ///
     /// # Errors
     /// At the first image that cannot be removed, and when the agent cannot find out which images the pods use.
@@ -91,8 +91,8 @@ impl Images {
 
     /// Removes a name from an image. If it is the last name, or if `reference` is a digest, removes the whole image.
     ///
-    /// Returns the image with the removed names, and the bytes of the layers that were removed with it. `None` if there
-    /// is no such image. Blocks.
+    /// Returns the image with the removed names, and the size in bytes of the layers that were removed with it. `None`
+    /// if there is no such image. Blocks.
     ///
     /// # Errors
     /// [`ImageError::InUse`] when the whole image would be removed but a pod uses it. Also when the agent cannot find

@@ -2,10 +2,10 @@
 //!
 //! - [`pods`]: the set of the node's pods. Each has a [`worker`].
 //! - [`plan`] decides the next steps of a pod, from its desired and its observed state. Pure.
-//! - [`execute`] performs the steps. [`host`] has the parts of the agent that it needs.
+//! - [`execute`] performs the steps. [`host`] has the parts of the agent that the steps need.
 //! - [`container`] builds the specs of sandboxes and containers, and [`shim`] sends them to the pod's supervisor.
 //! - [`probe`] checks whether containers work.
-//! - [`record`] saves the state of a pod for the next agent, and [`recover`] finds it again.
+//! - [`record`] saves the state of a pod on disk, and [`recover`] finds the pods again after a restart of the agent.
 //! - [`stages`] records how long the parts of a pod's start take. Pure.
 //! - [`state`] and [`status`]: the pod as other tasks and as the API server see it.
 

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::manifest::{Uid, key_of, same_but_status};
 use crate::pod::plan::model::Evicted;
 
-/// The wanted state of a pod. It is always replaced as a whole, and the worker sees only the newest one.
+/// The desired state of a pod. It is always replaced as a whole, and the worker sees only the newest value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Desired {
     /// The newest version of the pod.
@@ -60,8 +60,8 @@ struct Inner {
     live: HashMap<Uid, WorkerHandle>,
     /// Pods that wait for the end of another pod with the same name.
     waiting: HashMap<Uid, Arc<Pod>>,
-    /// Ended pods that the API server has not deleted yet. Until it has, it may send an old version of such a pod
-    /// again, which must not start a new worker.
+    /// Ended pods that the API server has not deleted yet. Until then, the API server may send an old version of such a
+    /// pod again, which must not start a new worker.
     ended: HashSet<Uid>,
     /// Whether the machine shuts down, so that new pods must not start.
     is_shutting_down: bool,
@@ -106,8 +106,8 @@ impl Pods {
         }
     }
 
-    /// Takes a new or changed pod. Returns whether the pod already had a worker and has changed in more than its
-    /// status.
+    /// Adds a new pod or updates a known pod. Returns whether the pod already had a worker and has changed in more than
+    /// its status.
     pub fn upsert(&self, pod: Pod) -> bool {
         let mut inner = self.lock();
         let live = Uid::of(&pod).and_then(|uid| inner.live.get(&uid));
@@ -127,8 +127,8 @@ impl Pods {
         }
     }
 
-    /// Takes a pod that the agent has found on the node at its start. The next snapshot of the API server decides
-    /// whether it stays.
+    /// Starts a worker for a pod that the agent has found on the node at startup. The next snapshot of the API server
+    /// decides whether the pod stays.
     pub fn adopt(&self, uid: Uid, desired: Desired) {
         let mut inner = self.lock();
         if !inner.live.contains_key(&uid) {
@@ -179,8 +179,8 @@ impl Pods {
         }
     }
 
-    /// Stops the selected pods until `deadline_ms` on the boot clock, because the machine shuts down. Returns their
-    /// uids. A pod keeps the deadline of an earlier call. Pods that arrive from now on do not start.
+    /// Tells the selected pods to stop by `deadline_ms` on the boot clock, because the machine shuts down. Returns
+    /// their uids. A pod keeps the deadline of an earlier call. Pods that arrive from now on do not start.
     pub fn shut_down(&self, deadline_ms: u64, selects: impl Fn(&Pod) -> bool) -> Vec<Uid> {
         let mut inner = self.lock();
         inner.is_shutting_down = true;

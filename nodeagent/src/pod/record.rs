@@ -40,9 +40,9 @@ pub struct Record {
     pub pod_ip: String,
     /// Number of the newest sandbox that has got its /etc files.
     pub etc_attempt: u32,
-    /// The pod's volumes exist.
+    /// Whether the pod's volumes exist.
     pub volumes: bool,
-    /// Volumes and root file systems were removed; only logs are left.
+    /// Whether the pod's volumes and root file systems were removed, so that only its logs are left.
     pub data_removed: bool,
     /// The pod's final phase, if it has one.
     pub terminal: Option<Terminal>,
@@ -66,9 +66,11 @@ pub struct ContainerRecord {
     pub previous: Option<Ended>,
     /// The id of the container's newest image.
     pub image_id: String,
-    /// The repository and digest under which a registry provides this image; empty: it did not come from a registry.
+    /// The repository and digest under which a registry provides this image. Empty if the image did not come from a
+    /// registry.
     pub image_pulled_as: String,
-    /// User, groups and stop signal of the newest run; `None`: an older version of the agent started it.
+    /// User, groups and stop signal of the newest run. `None` before the first run, or if an older version of the agent
+    /// started the run.
     #[serde(rename = "begun")]
     pub process: Option<Box<ProcessSettings>>,
     /// The results of hooks and probes for the newest run.
@@ -154,13 +156,13 @@ impl Record {
             observed.started_from.clone_from(&container.started_from);
             observed.backoff = container.backoff;
             observed.backoff_ms = container.backoff_ms;
-            // The boot clock begins at 0 again after a reboot. If the record has survived one, `retry_ms` can be far in
-            // the future. So the container waits at most for its full delay, counted from now.
+            // The boot clock begins at 0 again after a reboot. If the record has survived a reboot, `retry_ms` can be
+            // far in the future. So the container waits at most for its full delay, counted from now.
             observed.retry_ms = container.retry_ms.min(now_ms + container.backoff_ms);
         }
     }
 
-    /// Copies the facts that must be saved from `observed`.
+    /// Copies the facts that must be saved from `observed` into this record.
     pub fn note(&mut self, observed: &ObservedPod) {
         self.sandbox_attempt = observed.sandbox_attempt;
         self.network_attempt = observed.network_attempt;
@@ -206,7 +208,7 @@ fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), FileError> {
     replaced.map_err(file_error("replace", &file))
 }
 
-/// Fills `observed` for a pod that has begun according to the API server, but of which this node has no record: the
+/// Fills `observed` for a pod that has started according to the API server, but of which this node has no record: the
 /// node was rebooted, or its state was lost. Containers that were running according to the API server count as ended.
 pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_ms): (u64, u64)) {
     let Some(status) = &pod.status else { return };
@@ -247,7 +249,7 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             (None, None, None) => continue,
         };
         let attempt = u32::try_from(container.restart_count).unwrap_or(0);
-        // This number stands for the lost sandbox. The next one gets a higher number.
+        // The number 1 stands for the lost sandbox. The next sandbox gets a higher number.
         observed.sandbox_attempt = 1;
         let entry: &mut ObservedContainer = observed.containers.entry(container.name.clone()).or_default();
         entry.run =

@@ -18,7 +18,7 @@ use crate::report::chain;
 use crate::volumes::claims;
 use crate::volumes::removal::remove_tree;
 
-/// Starts a worker for every pod that is found. Returns their number.
+/// Starts a worker for every pod that has a run directory on this node. Returns the number of these pods.
 pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
     // A deliberate bug that the chaos tests must find. Only a build with the feature `failpoints` has it.
     fail::fail_point!("bug:pods-forgotten", |_| 0);
@@ -39,8 +39,8 @@ pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
     count
 }
 
-/// The uids of the pods that ask to move when their node is lost, but that an older version has started without a
-/// deadline. Nothing would end them on a lost node, so the API server must not move them.
+/// The uids of the pods that ask to move when their node is lost, but that an older version of the agent has started
+/// without a deadline. Nothing would end them on a lost node, so the API server must not move them.
 #[must_use]
 pub fn without_deadline(paths: &Paths) -> BTreeSet<String> {
     let is_movable_without_deadline = |uid: &Uid| {

@@ -10,7 +10,7 @@ use crate::manifest::resources::Resources;
 use crate::manifest::{DEFAULT_GRACE_S, find_container, grace_ms, key_of};
 use crate::pod::plan::model::{ContainerSpecView, Gates, Kind, PodSpecView, ResizePolicy, RestartPolicy, RestartRule};
 
-/// The planner's view of the wanted pod. The worker adds the deletion, the deadline, the eviction, the shutdown and
+/// The planner's view of the desired pod. The worker adds the deletion, the deadline, the eviction, the shutdown and
 /// the refusal, because they depend on this node.
 #[must_use]
 pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
@@ -56,7 +56,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
 
 /// The pod with the resources that it may use now.
 ///
-/// While the node has no room for a change of resources, each container keeps its old resources. They come from
+/// While the node lacks the capacity for a change of resources, each container keeps its old resources. They come from
 /// `former`, the pod before the change. If `former` does not have the container, they come from the pod's status.
 #[must_use]
 pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
@@ -81,7 +81,7 @@ fn init_spec_view(container: &Container, pod_restart: RestartPolicy) -> Containe
     let restart = match own.unwrap_or(pod_restart) {
         _ if sidecar => RestartPolicy::Always,
         RestartPolicy::Never => RestartPolicy::Never,
-        // An init container that has succeeded never runs again. One that has failed does.
+        // An init container restarts only after a failure, never after it has succeeded.
         RestartPolicy::Always | RestartPolicy::OnFailure => RestartPolicy::OnFailure,
     };
     let kind = if sidecar { Kind::Sidecar } else { Kind::Init };

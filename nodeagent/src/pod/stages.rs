@@ -1,8 +1,8 @@
 //! Records the stages of a pod's first start, such as the pull of an image, with their times. `minictl timeline` shows
 //! them, and each becomes a span in the pod's trace. Pure.
 //!
-//! A stage begins with its first step, and goes on through all failed attempts. The record is closed when the pod is
-//! ready or ends, so later restarts add nothing. All times are microseconds since 1970.
+//! A stage begins with its first step, and continues through all failed attempts. Recording stops (the record is
+//! "closed") when the pod is ready or ends, so later restarts add nothing. All times are microseconds since 1970.
 
 use minipod_podshim::protocol::Timing;
 use minipod_proto::v1::pod_stage::Kind;
@@ -19,14 +19,14 @@ const MAX_DETAIL_BYTES: usize = 300;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Stage {
-    /// The number of the [`Kind`]. With a number, an older agent can read the record of a newer one.
+    /// The [`Kind`] as a number. So an older version of the agent can read a record with kinds that it does not know.
     kind: i32,
     /// The container; empty for a stage of the whole pod.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub container: String,
     /// The beginning of the first attempt.
     pub began_us: u64,
-    /// The end; `None` while the stage goes on.
+    /// The end; `None` while the stage is in progress.
     pub ended_us: Option<u64>,
     /// Number of failed attempts.
     #[serde(skip_serializing_if = "is_default")]
@@ -81,7 +81,7 @@ pub struct Progress<'a> {
     pub observed: &'a ObservedPod,
     /// The states of the containers.
     pub view: &'a PodView,
-    /// Whether the pod is ready, with its readiness gates.
+    /// Whether the pod is ready, taking its readiness gates into account.
     pub is_ready: bool,
 }
 
@@ -94,7 +94,7 @@ impl Stages {
         stages
     }
 
-    /// Whether the pod's first start goes on.
+    /// Whether the pod's first start is still in progress.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.is_open
@@ -122,13 +122,14 @@ impl Stages {
         }
     }
 
-    /// Notes that a step has got an image, and returns the stage that ends with it. `origin` says how the node got it.
+    /// Notes that a step has got an image, and returns the stage that ends with it. `origin` says how the node got the
+    /// image.
     pub fn image_found(&mut self, step: &Step, spec: &PodSpecView, origin: &str, now_us: u64) -> Option<Stage> {
         self.running(step, spec).map(|stage| stage.end(now_us, origin))
     }
 
-    /// Ends the stages whose goal the pod has reached, and returns them. It looks at the pod's state and not at the
-    /// outcomes of steps, because a container may start or end while no agent runs.
+    /// Ends the stages whose goal the pod has reached, and returns them. This function looks at the pod's state and not
+    /// at the outcomes of steps, because a container may start or end while no agent runs.
     pub fn follow(&mut self, progress: Progress<'_>, now_us: u64) -> Vec<Stage> {
         let mut ended = Vec::new();
         if !self.is_open {
@@ -136,7 +137,8 @@ impl Stages {
         }
         let Progress { spec, observed, is_ready, .. } = progress;
         for stage in self.list.iter_mut().filter(|stage| stage.ended_us.is_none()) {
-            // A running step may still bring the supervisor's times.
+            // The stage stays open while one of its steps runs, because that step may still report the supervisor's
+            // times.
             let key = Some((stage.kind(), stage.container.as_str()));
             if !observed.in_flight.iter().any(|step| stage_of(step, spec) == key)
                 && let Some(at_us) = reached(stage, progress, now_us)
@@ -154,7 +156,8 @@ impl Stages {
                 self.is_open = false;
             }
         }
-        // A short job can end before the step that has started it.
+        // A short job can end before its `StartContainer` step returns. The record stays open until the step has
+        // returned.
         let is_starting = observed.in_flight.iter().any(|step| matches!(step, Step::StartContainer { .. }));
         if (spec.deletion.is_some() || observed.terminal.is_some()) && !is_starting {
             self.is_open = false;
@@ -173,7 +176,7 @@ impl Stages {
         ended
     }
 
-    /// The stages as the API has them.
+    /// Converts the stages to the API's type.
     #[must_use]
     pub fn to_api(&self) -> Vec<PodStage> {
         let one = |stage: &Stage| PodStage {
@@ -203,13 +206,13 @@ impl Stages {
         self.list.iter_mut().find(|stage| (stage.kind(), stage.container.as_str()) == key && stage.ended_us.is_none())
     }
 
-    /// The stage of a step, if that stage goes on.
+    /// The stage of a step, if that stage is in progress.
     fn running(&mut self, step: &Step, spec: &PodSpecView) -> Option<&mut Stage> {
         self.open_stage(stage_of(step, spec)?)
     }
 }
 
-/// A time of a [`Stage`] in the form of the standard library.
+/// Converts a time of a [`Stage`], in microseconds since 1970, to a `SystemTime`.
 #[must_use]
 pub fn system_time(wall_us: u64) -> std::time::SystemTime {
     std::time::UNIX_EPOCH + std::time::Duration::from_micros(wall_us)

@@ -1,4 +1,4 @@
-//! The states of this node's pods, as their workers show them to other tasks.
+//! The states of this node's pods, which their workers publish for other tasks.
 //!
 //! A worker is the agent's task for one pod. A supervisor is the process that runs the pod's containers, and survives a
 //! restart of the agent. A run is one start of a container.
@@ -31,7 +31,8 @@ pub struct PodState {
     pub runs: BTreeMap<String, LatestRun>,
     /// Whether the agent has found out the pod's state on this node. Before that, the other fields are incomplete.
     pub is_known: bool,
-    /// Whether the machine shuts down, the pod has no process any more, and its report is in the outbox.
+    /// Whether the pod is stopped for a shutdown of the machine: it has no process any more, and its status report is
+    /// queued for the API server.
     pub is_stopped: bool,
     /// Ids of the images that the pod uses.
     pub images: BTreeSet<String>,
@@ -46,7 +47,7 @@ pub struct LatestRun {
     pub attempt: u32,
     /// Whether the container's process is alive.
     pub running: bool,
-    /// The run that the container's status shows as its last state.
+    /// The number of the run that the container's status shows as its last state.
     pub previous: Option<u32>,
 }
 
@@ -73,7 +74,8 @@ impl PodStates {
         self.lock().remove(uid);
     }
 
-    /// Notes that a snapshot of the API server has arrived. Returns whether it is the first one.
+    /// Notes that a snapshot of the API server has arrived. Returns whether it is the first snapshot since the agent
+    /// started.
     pub fn note_snapshot(&self) -> bool {
         !self.has_snapshot.swap(true, Ordering::Relaxed)
     }

@@ -17,7 +17,7 @@ use crate::pod::plan::model::{Ended, Kind};
 use crate::pod::plan::view::{ConditionView, ContainerView, PodView, StateView};
 use crate::pod::record::ProcessSettings;
 
-/// Maximum length of all termination messages in one pod's status together, in bytes. Each container has the same
+/// Maximum length of all termination messages in one pod's status together, in bytes. Each container gets an equal
 /// share.
 const MAX_MESSAGES_BYTES: usize = 12 << 10;
 
@@ -99,7 +99,7 @@ fn conditions(
                 _ => condition.clone(),
             };
             let status = if condition.status { "True" } else { "False" };
-            // The last report comes first, because the stored status may be older.
+            // The agent's previous report takes precedence, because the status from the API server may be older.
             let mut reported = previous.conditions.iter().chain(&stored.conditions);
             let before =
                 reported.find(|before| before.r#type == condition.kind).filter(|before| before.status == status);
@@ -222,7 +222,7 @@ fn max_message_bytes(pod: &Pod) -> usize {
     MAX_MESSAGES_BYTES / pod.spec.as_ref().map_or(1, count).max(1)
 }
 
-/// The beginning of a text, without a partial character.
+/// The first `max_bytes` bytes of `text`, or fewer if the cut would split a character.
 fn truncate(text: &str, max_bytes: usize) -> &str {
     &text[..text.floor_char_boundary(max_bytes)]
 }

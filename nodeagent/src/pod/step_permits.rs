@@ -15,15 +15,15 @@ const MAX_STEPS: usize = 512;
 /// The permits for steps.
 #[derive(Debug)]
 pub struct StepPermits {
-    /// A permit for each step. Closed when the agent ends.
+    /// Each running step holds one of these permits. The semaphore is closed when the agent ends.
     all: Semaphore,
     /// Like `all`, but only steps that create something take a permit. So it shows whether such a step is running.
     creating: Semaphore,
-    /// Whether a step has run since the last call of [`Self::take_has_worked`].
+    /// Whether a step has asked for a permit since the last call of [`Self::take_has_worked`].
     has_worked: AtomicBool,
 }
 
-/// The permission for a step to run. It ends when this value is dropped.
+/// The permission for a step to run. Dropping this value releases the permit.
 #[derive(Debug)]
 pub struct StepPermit<'a> {
     _creating: Option<SemaphorePermit<'a>>,
@@ -52,15 +52,16 @@ impl StepPermits {
         self.creating.available_permits() < MAX_STEPS
     }
 
-    /// Whether a step has run since the last call.
+    /// Returns whether a step has asked for a permit since the last call, and resets that flag.
     pub fn take_has_worked(&self) -> bool {
         self.has_worked.swap(false, Ordering::Relaxed)
     }
 
-    /// Allows no new steps, and waits at most for `time_limit` until the running ones have ended.
+    /// Allows no new steps, and waits at most for `time_limit` until the running steps have ended.
     pub async fn drain(&self, time_limit: Duration) {
         let all = u32::try_from(MAX_STEPS).unwrap_or(u32::MAX);
-        // The semaphore serves requests in their order. So later requests for a permit wait behind this one.
+        // The semaphore serves requests in their order. So later requests for a permit wait behind this request for all
+        // permits.
         let drained = tokio::time::timeout(time_limit, self.all.acquire_many(all)).await;
         if drained.is_err() {
             tracing::warn!("steps are still under way: the next start finds what they leave");

@@ -1,4 +1,5 @@
-//! Reads the message that a container leaves when it ends: its termination log, or else the end of its log.
+//! Reads the message that a container leaves when it ends: the file at its `terminationMessagePath` (the "termination
+//! log"), or as a fallback the end of its normal log.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};

@@ -22,8 +22,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Gives the calling thread this identity for its access to files. Other threads keep theirs. The thread cannot
-    /// change back, so it must end after its work.
+    /// Gives the calling thread this identity for its access to files. Other threads keep their identity. The thread
+    /// cannot change back, so it must end after its work.
     ///
     /// # Errors
     /// When the agent has no right to do this. The thread must then stop.
@@ -45,7 +45,7 @@ impl Identity {
     }
 }
 
-/// _LINUX_CAPABILITY_VERSION_3.
+/// The kernel's `_LINUX_CAPABILITY_VERSION_3`: the format of `capget` and `capset` with 64 capability bits.
 const CAP_VERSION: u32 = 0x2008_0522;
 
 /// Limits the capabilities of the calling thread to `wanted`. This never adds a capability.

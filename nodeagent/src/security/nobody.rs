@@ -1,7 +1,8 @@
 //! Opens the connections for `port-forward`, probes and hooks as the user `nobody`.
 //!
 //! An API server on this machine has a port without TLS, at which it gives all rights to sockets that root owns. The
-//! agent runs as root, and users choose where these connections go. With a socket of root they would get those rights.
+//! agent runs as root, and users choose where these connections go. If root owned the socket, a user could direct the
+//! connection to that port and get those rights.
 
 use std::io;
 use std::net::IpAddr;
@@ -25,7 +26,8 @@ pub fn socket(to: IpAddr) -> io::Result<TcpSocket> {
 /// Connects as the user `nobody`. Tries the host's addresses in order until one accepts the connection.
 ///
 /// # Errors
-/// The error of the last address.
+/// When the host cannot be resolved, or no address accepts the connection. In the second case, this is the error of the
+/// last address.
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut outcome = Err(io::Error::other("the host has no address"));
     for address in lookup_host((host, port)).await? {

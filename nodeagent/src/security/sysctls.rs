@@ -23,7 +23,8 @@ const SAFE: [&str; 12] = [
     "net.ipv4.tcp_wmem",
 ];
 
-/// Sysctls that the node's operator allows in addition: a name, or the beginning of names with `*` after it.
+/// Sysctls that the node's operator allows in addition to the safe ones: a name such as `net.core.somaxconn`, or a
+/// prefix followed by `*`, such as `kernel.msg*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern(String);
 

@@ -3,8 +3,8 @@
 //!
 //! [`choose`] picks a free range. [`UserRanges`] keeps the assignments on disk, in `<data-dir>/users`: a file for each
 //! range, with the first id as its name and the pod's uid as its content. The agent creates this file before the pod
-//! gets the ids, in the same way as for addresses in [`crate::net`]. So no assignment is lost, whenever the agent dies.
-//! The agent releases a range when nothing of the pod is left.
+//! gets the ids, in the same way as for addresses in [`crate::net`]. So no assignment is lost, no matter when the agent
+//! dies. The agent releases a range when nothing of the pod is left.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
@@ -75,8 +75,8 @@ impl FromStr for Span {
 
 /// The first id of the next free range. The search begins at the range with the index `cursor` and wraps around.
 ///
-/// `owners` has the first id of each assigned range. An earlier start of the agent may have had another span, so an
-/// assigned range can overlap two ranges of this span.
+/// `owners` has the first id of each assigned range. The agent may have had a different span before its last restart,
+/// so an assigned range can overlap two ranges of this span.
 fn choose(span: Span, owners: &BTreeMap<u32, String>, cursor: u32) -> Option<u32> {
     let is_free = |first: u32| {
         let reach = IDS_PER_POD - 1;
@@ -150,7 +150,7 @@ impl UserRanges {
         Some(IdRange { first, count: IDS_PER_POD })
     }
 
-    /// The ids of a pod. Assigns new ones if it has none.
+    /// The ids of a pod. Assigns a new range if the pod has none.
     ///
     /// # Errors
     /// When no range is free, or a file cannot be written.
@@ -181,7 +181,7 @@ impl UserRanges {
         Ok(())
     }
 
-    /// Releases the ids of all pods that are not in `live`, and returns these pods.
+    /// Releases the ids of all pods that are not in `live`, and returns the uids of these pods.
     ///
     /// # Errors
     /// When a file cannot be removed.
@@ -256,8 +256,8 @@ mod tests {
         let mut ranges = open();
         let (a, b) = (ranges.hold("a").expect("hold").first, ranges.hold("b").expect("hold").first);
         assert_eq!((a, b), (65_536, 131_072));
-        // Files that can be left: a draft whose link is missing, a draft whose link exists, an empty file after a power
-        // failure, a second range for the same pod, and an unrelated file.
+        // Files that can be left: a draft whose hard link is missing, a draft whose hard link exists, an empty file
+        // after a power failure, a second range for the same pod, and an unrelated file.
         for (name, text) in [(".draft-c", "c"), (".draft-a", "a"), ("196608", ""), ("999999", "b"), ("notes", "x")] {
             fs::write(dir.path().join(name), text).expect("write");
         }

@@ -4,8 +4,8 @@
 //! directory of the container's first process. So it sees the container's mounts, and no symlink leads out of the
 //! container.
 //!
-//! The files travel on a tunnel, the connection to the API server for this request, as a series of `Part`s. `users` is
-//! the range of the node's ids that the pod's user namespace maps to, if the pod has one.
+//! The files travel on a tunnel, the connection to the API server for this request, as a series of `Part`s. In this
+//! file, `users` is the range of the node's ids that the pod's user namespace maps to, if the pod has one.
 
 use std::os::fd::OwnedFd;
 
@@ -74,7 +74,7 @@ async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Ide
 const NOBODY: u32 = 65_534;
 
 /// The container's user and groups as ids of the node. The copying thread stays in the node's user namespace, because a
-/// process with several threads cannot enter another one.
+/// process with several threads cannot enter another user namespace.
 fn to_node_identity(users: Option<IdRange>, identity: Identity) -> Result<Identity, Status> {
     let Some(users) = users else { return Ok(identity) };
     let id = |id: u32| {
@@ -84,7 +84,7 @@ fn to_node_identity(users: Option<IdRange>, identity: Identity) -> Result<Identi
     Ok(Identity { uid: id(identity.uid)?, gid: id(identity.gid)?, groups, ..identity })
 }
 
-/// Converts an entry's owner from the node's id to the one that the container sees.
+/// Converts an entry's owner from the node's id to the id that the container sees.
 fn owner_to_container(users: Option<IdRange>, part: Part) -> Part {
     match (users, part) {
         (Some(users), Part::Entry(mut entry)) => {
@@ -109,7 +109,7 @@ fn owner_to_node(users: Option<IdRange>, part: Part) -> Part {
     }
 }
 
-/// Runs `work` on a separate thread with another identity.
+/// Runs `work` on a separate thread that accesses files as `identity`.
 fn spawn_as_user<T: Send + 'static>(
     identity: Identity,
     work: impl FnOnce() -> Result<T, TransferError> + Send + 'static,

@@ -21,7 +21,8 @@ pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, star
     if let Err(error) = &start_result
         && let Some(code) = error.shells_code()
     {
-        // Written like a shell's error and with a shell's exit code, so that scripts recognise it.
+        // The agent reports this error as a shell would, on stderr and with exit code 126 or 127, so that scripts
+        // recognise it.
         let end = if start.tty { "\r\n" } else { "\n" };
         let text = format!("error: {}{end}", crate::report::chain(error));
         tunnel.send(exec_frame(exec_frame::Frame::Stderr(text.into()))).await?;
@@ -70,7 +71,8 @@ async fn forward_streams(tunnel: &mut Tunnel, start_result: Result<ExecProcess, 
                 }
                 None => return Err(Status::unavailable("the pod's supervisor ended")),
             },
-            // Cancel safe: input is read only after there is room for it, and `message` keeps a partly read frame.
+            // Cancel safe: input is read only after a slot in the input queue is reserved, and `message` keeps a partly
+            // read frame.
             input = next_input(&inputs, &mut tunnel.incoming) => match input {
                 Some((permit, input)) => {
                     let bytes = if let ExecInput::Stdin(data) = &input { data.len() } else { 0 };
@@ -96,14 +98,15 @@ fn window(size: TerminalSize) -> Window {
     Window { rows: size.rows, columns: size.columns }
 }
 
-/// Waits for room for input, and then for the user's next input. `None` when the user is gone.
+/// Waits for a free slot in the process's input queue, and then for the user's next input. `None` when the user is
+/// gone.
 async fn next_input<'a>(
     inputs: &'a ExecInputs,
     incoming: &mut Streaming<TunnelFrame>,
 ) -> Option<(mpsc::Permit<'a, ExecInput>, ExecInput)> {
     let permit = match inputs.reserve().await {
         Some(permit) => permit,
-        // The process accepts no more input, but it may still have output. So the request goes on, and the user's
+        // The process accepts no more input, but it may still have output. So the request continues, and the user's
         // frames are ignored until the user is gone.
         None => loop {
             incoming.message().await.ok().flatten()?;

@@ -24,7 +24,7 @@ use crate::pod::images::Images;
 const PIECE_BYTES: usize = 64 << 10;
 /// Shortest time between two progress messages of a pull.
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-/// Longest time between two progress messages, so that the user sees that the pull goes on.
+/// Longest time between two progress messages, so that the user sees that the pull is still running.
 const MAX_PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Loads images from an archive that the user sends in pieces.
@@ -41,7 +41,7 @@ pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -
     while let Ok(Some(message)) = tunnel.incoming.message().await {
         match message.frame {
             Some(Frame::Data(data)) => {
-                // An error means that the load has already failed. Its own error follows below.
+                // An error means that the load has already failed. The load's own error is returned below.
                 let sent = sender.send(Ok(data.to_vec())).await;
                 if sent.is_err() {
                     break;
@@ -82,7 +82,7 @@ pub async fn list(images: &Images, tunnel: &Tunnel) -> Result<(), Status> {
     tunnel.send(Frame::Images(ImageListResponse { images: list })).await
 }
 
-/// Removes images that no pod uses: those without a name, or with `all` every one.
+/// Removes images that no pod uses: only those without a name, or every unused image if `all` is set.
 pub async fn prune(images: &Arc<Images>, tunnel: &Tunnel, all: bool) -> Result<(), Status> {
     images.puller.drop_kept_blobs();
     let task_images = images.clone();
@@ -109,7 +109,8 @@ pub async fn remove(images: &Arc<Images>, tunnel: &Tunnel, names: Vec<String>) -
     tunnel.send(Frame::Images(ImageListResponse { images: removed_images.iter().map(removed).collect() })).await
 }
 
-/// The error for an image that cannot be removed. It also names the requested images that were removed before.
+/// The error for an image that cannot be removed. It also names the requested images that were removed before the
+/// error.
 fn removal_status(error: &ImageError, removed_images: &[(ImageRecord, u64)]) -> Status {
     let status = load_status(error);
     let names: Vec<&str> = removed_images.iter().flat_map(|(image, _)| &image.names).map(String::as_str).collect();
@@ -141,7 +142,7 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
                 let pulled = pulled.map_err(|error| Status::internal(error.to_string()))?;
                 let image = pulled.map_err(|error| pull_status(&error))?;
                 images.note_loaded();
-                // Read again, because the image may have more names on this node.
+                // Reads the image's record again, because the image may have more names on this node.
                 let image = images.store.get(image.id.as_str()).unwrap_or(image);
                 return tunnel.send(Frame::Images(ImageListResponse { images: vec![info(&image)] })).await;
             }

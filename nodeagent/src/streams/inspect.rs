@@ -1,5 +1,6 @@
-//! Tells `minictl check` what the node's kernel and disk have of pods. This module does not ask the agent's workers,
-//! so it also finds a pod that the agent has forgotten. It changes nothing.
+//! Lists for `minictl check` the directories, mounts, processes, cgroups and network resources of the pods on this
+//! node. This module does not ask the agent's workers, so it also finds a pod that the agent has forgotten. It changes
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -24,9 +25,9 @@ use crate::pod::shim::find::running_supervisors;
 use crate::report::chain;
 use crate::volumes::removal::mounts_below;
 
-/// The most processes that the answer names for one cgroup. A container can have thousands.
+/// Maximum number of processes that the answer lists for one cgroup. A container can have thousands.
 const MAX_PROCESSES: usize = 8;
-/// The cgroup of the process that holds a pod's namespaces.
+/// The name of the cgroup of the process that holds a pod's namespaces.
 const PAUSE: &str = "pause";
 
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +38,7 @@ enum InspectError {
     Network(#[from] NetError),
 }
 
-/// The things that were found, by the pod's uid.
+/// The directories, mounts, processes and other resources that were found for each pod, by the pod's uid.
 #[derive(Default)]
 struct Found(BTreeMap<String, PodRemains>);
 
@@ -144,7 +145,7 @@ impl Found {
         for pod in self.0.values_mut() {
             let pause = pod.cgroups.iter().find(|cgroup| cgroup.name == PAUSE);
             let Some(pause) = pause.and_then(|cgroup| cgroup.processes.first()) else { continue };
-            // The process may have ended meanwhile, and another one may have got its id.
+            // The process may have ended meanwhile, and another process may have got its pid.
             let netns = Netns::of_pid(pause.pid).ok().filter(|_| start_ticks(pause.pid) == Some(pause.start_ticks));
             let addresses = netns.and_then(|netns| network.addresses_in(&netns).ok()).unwrap_or_default();
             pod.addresses = addresses.iter().map(ToString::to_string).collect();

@@ -66,7 +66,7 @@ impl Default for StreamLimits {
 }
 
 impl StreamLimits {
-    /// Takes a permit for a request. Dropping the permit frees it.
+    /// Takes a permit for a request. Dropping the permit releases it.
     ///
     /// # Errors
     /// `RESOURCE_EXHAUSTED` when all permits for this kind of request are taken.

@@ -1,4 +1,4 @@
-//! Serves the requests of users for logs, exec, attach, file copies, ports and images. The API server passes on a
+//! Serves the requests of users for logs, exec, attach, file copies, ports, images and more. The API server passes on a
 //! request on the *session*, the agent's permanent stream. The agent then opens a *tunnel*, which is a separate
 //! connection to that API server, and serves the request there. The messages on a tunnel are called frames.
 
@@ -186,7 +186,8 @@ impl Streams {
         Ok((uid, pod))
     }
 
-    /// Finds a container of a pod. If `name` is empty, the pod must have a single app container, and this one is meant.
+    /// Finds a container of a pod. If `name` is empty, the pod must have exactly one app container, and the function
+    /// returns that container.
     async fn find(&self, uid: &str, name: &str) -> Result<FoundContainer, Status> {
         let (uid, pod) = self.find_pod(uid).await?;
         if !name.is_empty() {

@@ -25,7 +25,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of bytes that are read from a connection at a time. They become one frame of the tunnel.
 const READ_BYTES: usize = 64 << 10;
 
-/// Connects to the port on the pod's loopback interface, and passes data on in both directions until both have ended.
+/// Connects to the port on the pod's loopback interface, and passes data on in both directions until both directions
+/// have ended.
 pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortStart) -> Result<(), Status> {
     let wrong = || Status::invalid_argument(format!("port: {} is not between 1 and 65535", start.port));
     let port = u16::try_from(start.port).ok().filter(|port| *port != 0).ok_or_else(wrong)?;
@@ -44,14 +45,15 @@ pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortSta
     tokio::try_join!(to_user(reader, sender), to_program(incoming, writer, sender)).map(|_| ())
 }
 
-/// The network namespace of the pod's `pause` process, which holds the pod's namespaces. `None` if it has ended.
+/// The network namespace of the pod's `pause` process, which holds the pod's namespaces. `None` if that process does
+/// not run.
 async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
     let failed = |error: ShimError| Status::unavailable(crate::report::chain(&error));
     let before = shim.state().await.map_err(failed)?;
     let Some(pause) = before.pause_pid else { return Ok(None) };
     let netns = Netns::of_pid(pause);
     // `pause` may have ended just now, and another process may have got its pid. The pod's supervisor (`shim`) is the
-    // parent that reaps `pause`. If it still reports the same process, the pid was not reused.
+    // parent that reaps `pause`. If the supervisor still reports the same process, the pid was not reused.
     let after = shim.state().await.map_err(failed)?;
     if (after.pause_pid, after.sandbox_attempt) != (before.pause_pid, before.sandbox_attempt) {
         return Ok(None);
@@ -115,11 +117,11 @@ async fn to_program(
                 tokio::select! {
                     // Writing comes first, so that the program gets its data even if the user is already gone.
                     biased;
-                    // Not cancel safe. That does not matter here, because nothing more is written after the other
-                    // branch has won.
+                    // Not cancel safe. That does not matter here, because the function returns if the other branch
+                    // completes first.
                     written = writer.write_all(&data) => if written.is_err() {
-                        // The program has closed the connection. The other direction still passes on its last output,
-                        // and then its end.
+                        // The program has closed the connection. The other direction still passes on the program's last
+                        // output, and then the end of its stream.
                         return Ok(());
                     },
                     // Cancel safe: a closed channel stays closed. If the program reads nothing and the other direction

@@ -32,13 +32,13 @@ impl Tunnel {
         let mut client =
             NodesClient::new(connected.map_err(|error| Status::unavailable(crate::report::chain(&error)))?);
         let (sender, receiver) = mpsc::channel(FRAME_QUEUE);
-        // The channel is new, so it has room.
+        // The channel is new and empty, so this neither waits nor fails.
         let _ = sender.send(frame(Frame::Open(id))).await;
         let response = client.tunnel(ReceiverStream::new(receiver)).await?;
         Ok(Self { sender, incoming: response.into_inner() })
     }
 
-    /// Tells the API server that this many bytes of input were passed on, so that it can send more.
+    /// Tells the API server that this many bytes of input were passed on, so that the API server can send more.
     pub(super) async fn taken(&self, bytes: usize) -> Result<(), Status> {
         if bytes == 0 { Ok(()) } else { self.send(Frame::Taken(bytes as u64)).await }
     }

@@ -1,5 +1,5 @@
-//! Measures the use of CPU and memory for `minictl top`. The agent does this only on request, so it costs nothing at
-//! rest.
+//! Measures the use of CPU and memory for `minictl top`. The agent does this only on request, so measuring costs
+//! nothing at other times.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,8 @@ use crate::node::machine::{self, CpuTimes};
 use crate::pod::state::PodStates;
 use crate::report::chain;
 
-/// The use of CPU is the average over this time. It contains five periods of a CPU limit.
+/// The reported use of CPU is the average over this time. The time covers five of the 100 ms periods in which the
+/// kernel enforces a CPU limit.
 const WINDOW: Duration = Duration::from_millis(500);
 
 /// Measures the machine and the running containers of the requested pods, and sends the result.

@@ -32,9 +32,10 @@ pub fn has_token_volume(pod: &Pod, paths: &PodPaths) -> bool {
     find(paths).is_some() || projected.any(|volume| is_published(&paths.volume(&volume.name)))
 }
 
-/// Creates the volume, if the pod wants it. The token must stay off the disk. On most machines the pod's run directory
-/// (`paths.run`) is a tmpfs, so a plain directory there is enough. Only otherwise does the volume get its own tmpfs,
-/// because each additional mount on the node slows the start of all containers.
+/// Creates the volume, unless the pod opts out of the token or has no service account. The token must stay off the
+/// disk. On most machines the pod's run directory (`paths.run`) is a tmpfs, so a plain directory there is enough. Only
+/// otherwise does the volume get its own tmpfs, because each additional mount on the node slows the start of all
+/// containers.
 pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Result<(), FileError> {
     if !mounts_token(pod.spec()) {
         return Ok(());
@@ -50,7 +51,7 @@ pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Resul
     write(pod, &dir, inputs)
 }
 
-/// Writes the pod's newest token into the volume. If the agent has not fetched one yet, the volume keeps its files.
+/// Writes the pod's newest token into the volume. If the agent has not fetched a token yet, the volume keeps its files.
 pub(super) fn refresh(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Result<(), FileError> {
     let (facts, ..) = inputs;
     if !facts.tokens.contains_key(&TokenSpec::AUTOMATIC) {

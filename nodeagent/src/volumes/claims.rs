@@ -46,7 +46,7 @@ pub enum RemoveError {
     /// A pod still uses the claim. The pod may be ending, or it has ended and is not removed yet.
     #[error("pod {0} still uses it")]
     Used(String),
-    /// The file system refuses.
+    /// The directory could not be renamed for its removal.
     #[error("put {} aside", path.display())]
     Io {
         /// The directory.
@@ -58,8 +58,8 @@ pub enum RemoveError {
 }
 
 /// The name of a claim's directory. `None` if the namespace, the name or the uid is not valid. None of them can contain
-/// an underscore, so the underscore separates them. The uid alone would be unique; the namespace and the name are there
-/// for people.
+/// an underscore, so the underscore separates them. The uid alone would be unique; the namespace and the name help
+/// people to find the directory.
 fn file_name(namespace: &str, name: &str, uid: &str) -> Option<String> {
     let is_safe = |text: &&str| !text.is_empty() && !text.starts_with('.') && !text.contains(['/', '_', '\0']);
     let is_valid = [namespace, name].iter().all(is_safe) && Uid::parse(uid).is_some();
@@ -80,15 +80,15 @@ pub fn claim_dir(
     Some(claims.join(file_name(pod.namespace(), &source.claim_name, uid)?))
 }
 
-/// Creates the claim's directory `dir` if it does not exist, and makes `link`, the pod's volume, point to it. If the
-/// pod has an fsGroup (`group`), the directory and its files get this group once, when the link is created. The agent
-/// does not change files that pods create later.
+/// Creates the claim's directory `dir` if it does not exist, and makes the pod's volume `link` a symbolic link to it.
+/// If the pod has an fsGroup (`group`), the directory and its files get this group once, when the link is created. The
+/// agent does not change files that pods create later.
 ///
 /// `creation_lock` is held while the directory is created, because two new pods may use the same claim. Without the
 /// lock, the second pod could replace the first pod's directory, and the first pod's data would be lost.
 ///
 /// # Errors
-/// When the file system refuses.
+/// When a file operation fails.
 pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mutex<()>) -> Result<(), FileError> {
     let existing_gid = {
         let _guard = creation_lock.lock().unwrap_or_else(PoisonError::into_inner);
@@ -119,8 +119,9 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
     symlink(dir, link).map_err(file_error("link", link))
 }
 
-/// Gives all files in a claim's directory to the group of the next pod. The directory itself comes last. If the agent
-/// dies before that, the directory still has its old group, so the agent's next attempt does all of it again.
+/// Changes the group of all files in a claim's directory to `group`, the fsGroup of a pod that begins to use the claim.
+/// The directory itself comes last. If the agent dies before that, the directory still has its old group, so the
+/// agent's next attempt does all of it again.
 ///
 /// Programs of other pods may change the files and directories at the same time. So the function opens each file
 /// relative to the descriptor of the claim's directory. Then a changed path cannot lead out of that directory.
@@ -151,7 +152,7 @@ fn change_group_of_tree(claim_dir: &Path, group: u32) -> io::Result<()> {
     change_group_of_file(&top, group).map(drop)
 }
 
-/// Gives a file to a group, which may then read and write it. Returns whether it is a directory.
+/// Changes the group of a file, and lets that group read and write the file. Returns whether the file is a directory.
 fn change_group_of_file(file: &OwnedFd, group: u32) -> io::Result<bool> {
     let mode = fstat(file)?.st_mode;
     fchownat(file, c"", None, Some(Gid::from_raw(group)), AtFlags::AT_EMPTY_PATH)?;
@@ -171,7 +172,7 @@ fn change_group_of_file(file: &OwnedFd, group: u32) -> io::Result<bool> {
 /// directory. A thread then deletes the contents, which may take long.
 ///
 /// # Errors
-/// When a pod still uses the claim, the request is not valid, or the file system refuses.
+/// When a pod still uses the claim, the request is not valid, or the directory cannot be renamed.
 pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveError> {
     let ClaimRemoveRequest { namespace, name, uid } = request;
     let file =

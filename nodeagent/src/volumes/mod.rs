@@ -82,7 +82,7 @@ pub struct VolumeInputs<'a> {
     pub writing: &'a Mutex<()>,
     /// The directory with the data of all claims.
     pub claims: &'a Path,
-    /// For each volume that shows an image: the image's layers, the uppermost first.
+    /// For each image volume: the image's layers, the uppermost first.
     pub images: &'a BTreeMap<String, Vec<PathBuf>>,
     /// The ids of the pod's own user namespace. `None`: the pod uses the node's ids.
     pub users: Option<IdRange>,
@@ -105,10 +105,10 @@ pub fn empty_dirs(pod: &Pod, paths: &PodPaths) -> BTreeMap<String, PathBuf> {
     volumes.map(|volume| (volume.name.clone(), paths.volume(&volume.name))).collect()
 }
 
-/// Creates all volumes of the pod. Existing ones are not changed.
+/// Creates all volumes of the pod. Existing volumes keep their contents, except that generated files are updated.
 ///
 /// # Errors
-/// When a volume cannot be created. The remaining ones are then not tried.
+/// When a volume cannot be created. The remaining volumes are then not tried.
 pub fn prepare(pod: &Pod, paths: &PodPaths, inputs: &VolumeInputs<'_>) -> Result<(), VolumeError> {
     let VolumeInputs { facts, writing, claims: all_claims, images, users } = *inputs;
     account::prepare(pod, paths, (facts, writing, users))?;
@@ -274,20 +274,21 @@ fn prepare_empty_dir(
     if dir.symlink_metadata().is_ok() {
         return Ok(());
     }
-    // No volume's name contains a dot, so this path is free.
+    // No volume's name contains a dot, so `<name>.new` cannot be the path of another volume.
     Ok(make_on_disk(dir, &dir.with_extension("new"), group)?)
 }
 
-/// Creates a directory on disk that all users of a pod may write to. It gets its final name last, because the agent may
-/// be killed before the owner and the mode are set.
+/// Creates a directory on disk that all users of a pod may write to. The directory is created as `draft` and renamed to
+/// `dir` at the end, because the agent may be killed before the owner and the mode are set.
 fn make_on_disk(dir: &Path, draft: &Path, group: Option<u32>) -> Result<(), FileError> {
     std::fs::create_dir_all(draft).map_err(file_error("create", draft))?;
-    // The mode is set separately, because the umask restricts the one at creation.
+    // The mode is set separately, because the umask restricts the mode at creation.
     own(draft, memory_owner(None, group), open_mode(group))?;
     std::fs::rename(draft, dir).map_err(file_error("create", dir))
 }
 
-/// With a group, the set-group-id bit makes new files in the volume belong to that group.
+/// The mode of a directory that all users may write to. With a group, the set-group-id bit makes new files in the
+/// volume belong to that group.
 fn open_mode(group: Option<u32>) -> u32 {
     if group.is_some() { 0o2777 } else { 0o777 }
 }

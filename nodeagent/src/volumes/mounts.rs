@@ -1,4 +1,4 @@
-//! Mounts the volumes that are in memory or show an image.
+//! Mounts image volumes and volumes in memory.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -17,8 +17,8 @@ pub(super) fn mount_image(dir: &Path, lowers: &[PathBuf]) -> Result<(), FileErro
     if is_mount_point(dir)? {
         return Ok(());
     }
-    // Without an upper directory overlayfs needs two lower ones, but an image may have one layer or none. So empty
-    // directories are added.
+    // Without an upper directory overlayfs needs two lower directories, but an image may have one layer or none. So
+    // empty directories are added.
     let empty = [".empty", ".empty-too"].map(|name| dir.with_file_name(name));
     let empty = &empty[..if lowers.is_empty() { 2 } else { 1 }];
     for dir in empty {
@@ -59,11 +59,11 @@ pub(super) fn mount_memory(dir: &Path, options: &str) -> Result<(), FileError> {
     mounted.map_err(|errno| file_error("mount tmpfs on", dir)(errno.into()))
 }
 
-/// Whether the directory is on another file system than its parent. This is enough to detect a tmpfs, and cheaper than
-/// reading the list of all mounts.
+/// Whether the directory is on a different file system from its parent. This is enough to detect a tmpfs, and cheaper
+/// than reading the list of all mounts.
 ///
 /// # Errors
-/// When one of the two directories cannot be looked at.
+/// When the metadata of the directory or of its parent cannot be read.
 pub fn is_mount_point(dir: &Path) -> Result<bool, FileError> {
     use std::os::unix::fs::MetadataExt;
     let device = |path: &Path| path.symlink_metadata().map(|meta| meta.dev()).map_err(file_error("look at", path));

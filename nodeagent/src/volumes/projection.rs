@@ -220,8 +220,8 @@ fn quoted(text: &str) -> String {
     out
 }
 
-/// Combining marks count as printable. `escape_debug` escapes them only at the beginning of a text, so an `x` stands
-/// before the character.
+/// Whether `c` needs no escape. Combining marks count as printable. `escape_debug` escapes them only at the beginning
+/// of a text, so this function puts an `x` before the character.
 fn is_printable(c: char) -> bool {
     if c.is_ascii() { matches!(c, ' '..='~') } else { String::from_iter(['x', c]).escape_debug().count() == 2 }
 }

@@ -6,10 +6,10 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown, symlink};
 use std::path::{Component, Path};
 
-/// Name of the symbolic link to the directory with the present files. The names that containers see are links through
-/// it, such as `key` → `..data/key`.
+/// Name of the symbolic link to the directory with the present files. The names that containers see are symbolic links
+/// through it, such as `key` → `..data/key`.
 const DATA: &str = "..data";
-/// Name of the next such link until it replaces the old one.
+/// Temporary name of a new `..data` link, until it is renamed over the old link.
 const DATA_DRAFT: &str = "..data_tmp";
 
 /// A file of a volume.
@@ -27,22 +27,22 @@ pub type Files = BTreeMap<String, File>;
 /// The owner of a volume's files, as ids of the node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Owner {
-    /// `None`: the agent's user.
+    /// The user id. `None` for the agent's user.
     pub user: Option<u32>,
-    /// `None`: the agent's group.
+    /// The group id. `None` for the agent's group.
     pub group: Option<u32>,
-    /// The group is the pod's fsGroup. Then new files in the volume's directories belong to it too.
+    /// Whether the group is the pod's fsGroup. Then new files in the volume's directories belong to that group too.
     pub shared: bool,
 }
 
-/// Replaces the files that the directory shows. Returns whether they have changed.
+/// Replaces the files of the volume in `dir`. Returns whether they have changed.
 ///
-/// The files are written to a new directory. Then the link `..data` is changed to that directory in one step, so that
-/// no reader sees a mix of old and new files. The visible names are links through `..data`. They change only when files
-/// are added or removed.
+/// The files are written to a new directory. Then the link `..data` is switched to that directory atomically, so that
+/// no reader sees a mix of old and new files. The visible names are links through `..data`. These links change only
+/// when files are added or removed.
 ///
 /// # Errors
-/// When a file cannot be written. The directory then still shows the old files.
+/// When a file operation fails. If the new files could not be written, the volume keeps its old files.
 pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
     let data = dir.join(DATA);
     let current = std::fs::read_link(&data).ok();
@@ -150,7 +150,8 @@ fn read_all(root: &Path, below: &Path) -> io::Result<Files> {
     Ok(out)
 }
 
-/// Creates a link through `..data` for the first part of each path, and removes links that are not needed any more.
+/// Creates a symbolic link through `..data` for the first component of each path, and removes links that are not needed
+/// any more.
 fn show_names(dir: &Path, files: &Files) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
     for name in &wanted {

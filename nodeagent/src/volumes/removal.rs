@@ -14,7 +14,7 @@ use minipod_podshim::file_error::{FileError, file_error};
 /// # Errors
 /// When something is still mounted, or a file cannot be removed. A missing directory is not an error.
 pub fn remove_tree(dir: &Path) -> Result<(), VolumeError> {
-    // Checked first, because the list of mounts is long on a node with many pods.
+    // Returns early for a missing directory, because reading the list of mounts is slow on a node with many pods.
     match dir.symlink_metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         _ => {}

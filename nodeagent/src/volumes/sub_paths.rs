@@ -10,8 +10,9 @@ use super::projection::is_projection;
 use super::publish::{names, shows};
 use crate::paths::PodPaths;
 
-/// A message for each mounted `subPath` that its volume does not contain, with the names that the volume has. Only for
-/// volumes with generated files (configMap, secret and so on), because containers fill the other ones themselves.
+/// Returns a message for each mounted `subPath` that its volume does not contain. The message lists the names that the
+/// volume does contain. Checks only volumes with generated files (configMap, secret and so on), because containers fill
+/// other volumes themselves.
 #[must_use]
 pub fn missing_parts(pod: &Pod, paths: &PodPaths, mounts: &[Mount]) -> Vec<String> {
     let mut missing = Vec::new();

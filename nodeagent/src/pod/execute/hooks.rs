@@ -19,8 +19,8 @@ pub(super) async fn run_hook(mut job: Job, name: &str, attempt: u32, pre_stop: b
     tokio::select! {
         // If the run ends first, this drops the hook.
         outcome = hook(&target, &handler) => Ok(StepOutput::Hooked(outcome)),
-        // Cancel safe: a run that has ended stays so. An error means that the task that runs the pod is gone, and this
-        // ends the hook too.
+        // Cancel safe: a run that has ended never runs again. An error means that the task that runs the pod is gone,
+        // and this ends the hook too.
         _ = job.state.wait_for(has_run_ended) => Ok(StepOutput::Hooked(Ok(()))),
     }
 }

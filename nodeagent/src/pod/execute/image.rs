@@ -20,7 +20,7 @@ const FIRST_PROGRESS_DELAY: Duration = Duration::from_secs(2);
 pub enum ImageOrigin {
     /// The image was already on the node.
     Present,
-    /// The image was already on the node, and the registry has confirmed that it is the current one.
+    /// The image was already on the node, and the registry has confirmed that it is up to date.
     Confirmed,
     /// The agent has pulled the image.
     Pulled {
@@ -54,8 +54,9 @@ pub(super) async fn prepare_image(job: &Job, name: &str) -> Result<StepOutput, S
 
 /// Provides an image according to `policy`, the imagePullPolicy. `Never` does not contact the registry, and
 /// `IfNotPresent` pulls only a missing image. With `Always` the agent asks the registry whether the image on the node
-/// is still the current one, and pulls only if it is not. The agent also asks the registry if the image was pulled with
-/// credentials that this pod does not have, because the registry decides whether the pod may use the image.
+/// is still up to date, and pulls only if it is not. The agent also asks the registry if the image was pulled with
+/// credentials that this pod does not have, because the registry decides whether the pod may use the image. `name` is
+/// the container that the events refer to, or empty for the image of a volume.
 pub(super) async fn obtain_image(
     job: &Job,
     image: &str,
@@ -104,8 +105,8 @@ pub(super) async fn obtain_image(
     };
     let record = pulled.map_err(pull_error)?;
     job.host.images.note_loaded();
-    // `get_for_use` marks the image as used now. It may have been on the node before, under another name, and unused
-    // for a long time.
+    // `get_for_use` marks the image as used now. The image may have been on the node before, under another name, and
+    // unused for a long time.
     let record = images.get_for_use(record.id.as_str()).unwrap_or(record);
     Ok((record, ImageOrigin::Pulled { ms: boot_ms() - began_ms }))
 }

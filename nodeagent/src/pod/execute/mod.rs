@@ -53,7 +53,7 @@ pub struct Job {
     pub pod: Arc<Pod>,
     /// The connection to the pod's supervisor, if there is one.
     pub shim: Option<Shim>,
-    /// The pod's address. Empty before it has one.
+    /// The pod's IP address. Empty until the pod has one.
     pub pod_ip: String,
     /// The image that was prepared for the step's container.
     pub image: Option<ImageRecord>,
@@ -80,12 +80,12 @@ pub enum StepOutput {
     Sandbox {
         /// The pod's network, if the step has attached it too.
         network: Option<PodNetwork>,
-        /// The supervisor's work, if the supervisor reports it.
+        /// When the supervisor began and ended its part of the step, if it reports these times.
         timing: Option<Timing>,
     },
     /// The pod's network.
     Network(PodNetwork),
-    /// The volumes exist. For volumes that show an image: the image's id, by volume name.
+    /// The volumes exist. The map has the image id of each image volume, by volume name.
     Volumes(BTreeMap<String, String>),
     /// A container's image, and how the node got it.
     Image(Box<ImageRecord>, ImageOrigin),
@@ -93,10 +93,11 @@ pub enum StepOutput {
     Resized {
         /// The pod's new resources.
         pod: Resources,
-        /// The new resources of these runs, with the container's name and the run's number.
+        /// For each resized run: the container's name, the run's number and the new resources.
         runs: Vec<(String, u32, Resources)>,
     },
-    /// A hook has ended, with its error if it has failed. Or the container's run has ended before the hook.
+    /// A hook has ended. `Err` says why the hook failed. If the container's run ended before the hook did, this is
+    /// `Ok`.
     Hooked(Result<(), String>),
     /// The container's process has started. It may have ended already, which the supervisor reports as an event.
     Started {
@@ -106,7 +107,7 @@ pub enum StepOutput {
         wall_ms: u64,
         /// The user and the stop signal of the process.
         process: Box<ProcessSettings>,
-        /// The supervisor's work, if the supervisor reports it.
+        /// When the supervisor began and ended its part of the step, if it reports these times.
         timing: Option<Timing>,
     },
 }
@@ -122,7 +123,7 @@ impl Job {
 /// Performs a step.
 ///
 /// # Errors
-/// See [`StepError`]. The results of a failed step stay, and the next attempt uses them.
+/// See [`StepError`]. A failed step is not rolled back: the next attempt reuses its partial results.
 pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     let host = job.host.clone();
     // Permits limit the number of running steps. The agent also waits for steps with a permit before it exits or starts
@@ -196,7 +197,7 @@ fn container<'a>(job: &'a Job, name: &str) -> Result<Cow<'a, Container>, StepErr
     any_container(&job.pod, name).ok_or_else(|| StepError::Config(format!("container {name} is not in the pod's spec")))
 }
 
-/// Fetches the images and tokens that volumes show, and then creates all volumes.
+/// Fetches the images and tokens that the pod's volumes contain, and then creates all volumes.
 async fn prepare_volumes(job: Job) -> Result<StepOutput, StepError> {
     let (mut images, mut lowers) = (BTreeMap::new(), BTreeMap::new());
     for volume in &job.pod.spec().volumes {

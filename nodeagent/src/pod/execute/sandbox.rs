@@ -45,15 +45,15 @@ pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput
         // follows and reports its own error.
         return Ok(StepOutput::Sandbox { network: None, timing });
     };
-    // The network counts as attached only if the sandbox really uses the prepared namespace. A sandbox that an earlier
-    // request has created may have another namespace, and then the step `AttachNetwork` follows. The check also fails
-    // if the infra container has already ended, which the supervisor reports as an event.
+    // The network counts as attached only if the sandbox really uses the prepared namespace. If an earlier attempt of
+    // this step created the sandbox, it may have a different namespace, and then the step `AttachNetwork` follows. The
+    // check also fails if the infra container has already ended, which the supervisor reports as an event.
     let uses_prepared_netns = netns_of(pause_pid).is_ok_and(|netns| netns.is(&prepared_netns).unwrap_or(false));
     Ok(StepOutput::Sandbox { network: uses_prepared_netns.then_some(network), timing })
 }
 
-/// If the kernel has refused memory and the pod has a memory limit that is too small for any process, adds this limit
-/// to the error.
+/// If the kernel has refused memory and the pod has a memory limit that is too small for any process, names this limit
+/// in the error as the probable cause.
 pub(super) fn blame_limit(job: &Job, error: ShimError) -> ShimError {
     match (error, tiny_memory_limit(job.pod.spec())) {
         (ShimError::Refused(refused), Some(detail)) if refused.errno == libc::ENOMEM => {

@@ -1,8 +1,9 @@
-//! Computes the delays before the agent tries something again. The first restart of a container is immediate, and the
-//! second one comes after 10 s. Then the delay doubles with each restart, up to 300 s. A long run resets the delay.
+//! Records the starts and ends of container runs, and computes the delays before the agent tries something again. The
+//! first restart of a container is immediate, and the second one comes after 10 s. Then the delay doubles with each
+//! restart, up to 300 s. A long run resets the delay.
 //!
-//! Attempts to get an image have the same delays, without the immediate one. Other failed steps have much shorter
-//! delays.
+//! Attempts to get an image have the same delays, except that the first retry already waits 10 s. Other failed steps
+//! have much shorter delays.
 
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +37,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// For a container that has not ended yet.
+    /// The initial state, for a container that has never ended.
     pub const NONE: Self = Self { last_delay_ms: None };
 
     /// Notes that a run ended after `ran_ms`. Returns the delay before the next start.
@@ -62,8 +63,8 @@ pub fn note_started(observed: &mut ObservedContainer, attempt: u32, sandbox: u32
     true
 }
 
-/// Notes in `observed` that the run `attempt` has ended or could not start. Returns `false` and changes nothing if that
-/// is already known. Also computes the delay before the container's next start.
+/// Notes in `observed` that the run `attempt` has ended or could not start. Returns `false` and changes nothing if this
+/// end or a newer run is already known. Also computes the delay before the container's next start.
 pub fn note_ended(
     observed: &mut ObservedContainer,
     (attempt, sandbox): (u32, u32),
@@ -110,7 +111,7 @@ pub fn step_delay_ms(failures: u32) -> u64 {
 }
 
 /// Reason and message of a container that waits for its image, after this many consecutive failures. After the first
-/// failed pull the reason is `ErrImagePull`, and after further ones it is `ImagePullBackOff`.
+/// failed pull the reason is `ErrImagePull`, and after later failures it is `ImagePullBackOff`.
 #[must_use]
 pub fn waiting_for_image(reason: &'static str, failures: u32, why: &str) -> (&'static str, String) {
     match (reason, failures) {

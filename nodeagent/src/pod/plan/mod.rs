@@ -1,4 +1,4 @@
-//! The planner, which decides what to do for a pod. Its input is the wanted pod, the observed state of the pod on this
+//! The planner, which decides what to do for a pod. Its input is the desired pod, the observed state of the pod on this
 //! node, and the time. Its output is the next steps with their reasons, the status to report, and the time of the next
 //! plan.
 //!
@@ -46,12 +46,12 @@ pub struct Plan {
     /// Set when the pod reaches a terminal phase with this plan. The worker must store it in [`ObservedPod::terminal`]
     /// before the next plan.
     pub terminal: Option<Terminal>,
-    /// All containers of the pod have to restart, and none of them runs any more. The worker must call
+    /// Whether all containers of the pod have to restart, and none of them runs any more. If so, the worker must call
     /// [`sandbox_restart::begin`] before the next plan.
     pub begins_round: bool,
     /// The status to report.
     pub view: PodView,
-    /// Nothing of the pod is left on the node.
+    /// Whether the pod is removed, so that nothing of it is left on the node.
     pub finished: bool,
 }
 
@@ -78,8 +78,8 @@ pub fn plan(spec: &PodSpecView, observed: &ObservedPod, now_ms: u64) -> Plan {
     if let Some(drained_ms) = drained_ms.filter(|drained_ms| now_ms < *drained_ms && terminal.is_none()) {
         planner.wake_at(drained_ms);
     } else if let Some(deletion) = spec.deletion {
-        // A node under pressure also evicts pods that are already being deleted. Then the shorter of the two grace
-        // periods counts.
+        // A node under pressure also evicts pods that are already being deleted. Then the grace period that ends first
+        // applies.
         let evicted = terminal.as_ref().and_then(|terminal| Some(terminal.since_ms.saturating_add(terminal.grace_ms?)));
         let deadline_ms = deletion.since_ms.saturating_add(deletion.grace_ms);
         planner.end_pod(evicted.map_or(deadline_ms, |eviction_ms| eviction_ms.min(deadline_ms)), true);
@@ -131,8 +131,8 @@ impl ObservedPod {
         self.in_flight.iter().any(|step| matches!(step, Step::StartContainer { name: other, .. } if other == name))
     }
 
-    /// Whether the container starts again after this run. It does so if the run's exit code demands it, or if it is an
-    /// init container and the pod has a new sandbox.
+    /// Whether the container starts again after this run. It does so if its restart policy or rules say so, or if it is
+    /// an init container and the pod has a new sandbox. `false` while the run has not ended.
     #[must_use]
     pub fn runs_again(&self, container: &ContainerSpecView, run: &model::Run) -> bool {
         let of_former_sandbox = container.kind == Kind::Init && run.sandbox != self.sandbox_attempt;
@@ -147,7 +147,7 @@ impl ObservedPod {
 }
 
 impl Planner<'_> {
-    /// Adds a step to the plan, unless it is running or has to wait after a failure.
+    /// Adds a step to the plan, unless the step is already planned, is running, or has to wait after a failure.
     fn emit(&mut self, step: Step, why: &'static str) {
         let is_planned = self.out.steps.iter().any(|planned| planned.step == step);
         if is_planned || self.observed.in_flight.contains(&step) {
@@ -193,7 +193,7 @@ impl Planner<'_> {
         let of_kind = |kind| self.spec.containers.iter().filter(move |container| container.kind == kind);
         let failed_init =
             of_kind(Kind::Init).any(|init| ended(init).is_some_and(|run| run.exit_code != 0 && !init.restarts(run)));
-        // A pod that the shutdown has ended has not done its work, whatever its exit codes are.
+        // A pod that the machine's shutdown has ended has not finished its work, whatever its exit codes are.
         let is_cut_short = shutdown::has_cut_short(self.spec, self.observed);
         let terminated = || terminal(false, shutdown::TERMINATED.0, shutdown::TERMINATED.1);
         if failed_init {
@@ -223,8 +223,8 @@ impl Planner<'_> {
         None
     }
 
-    /// Plans the clean-up after a dead supervisor. Running steps that talk to it have to end first, so that they do not
-    /// reach the next supervisor. Steps that fetch images go on.
+    /// Plans the clean-up after a dead supervisor. Running steps that create something have to end first, so that they
+    /// do not reach the next supervisor. The clean-up does not wait for steps that fetch images.
     fn clean_up(&mut self, why: &'static str) {
         if !self.observed.in_flight.iter().any(|step| step.makes_something() && !step.fetches()) {
             self.emit(Step::CleanUpShim, why);
@@ -269,7 +269,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans the steps for volumes and images. They need no sandbox, so they run while it is created.
+    /// Plans the steps for volumes and images. They need no sandbox, so they run while the sandbox is being created.
     fn prepare_volumes_and_images(&mut self) {
         if !self.observed.volumes {
             self.emit(Step::PrepareVolumes, "volumes are missing");
@@ -284,7 +284,7 @@ impl Planner<'_> {
             match &observed.image {
                 Image::Ready => {}
                 // As with the kubelet, the image is looked up when the container starts again, not when its last run
-                // ended. Its name may stand for another image by then.
+                // ended. The image's name may refer to a different image by then.
                 Image::Unknown if observed.run.is_some() && observed.retry_ms > self.now_ms => {
                     self.wake_at(observed.retry_ms)
                 }
@@ -305,7 +305,7 @@ impl Planner<'_> {
         match self.observed.sandbox {
             SandboxState::Up => {}
             // The supervisor kills the containers of a dead sandbox. The next sandbox has to wait until they have
-            // ended, and until no step works on the old one any more.
+            // ended, and until no step works on the old sandbox any more.
             SandboxState::Ended if self.anything_live() || self.is_setting_up_sandbox() => return false,
             SandboxState::Ended => {
                 self.emit(Step::CreateSandbox { attempt: attempt + 1 }, "the sandbox ended");
@@ -366,7 +366,7 @@ impl Planner<'_> {
             || (running && !observed.health.post_started && observed.pending_kill.is_none())
     }
 
-    /// Starts the init list strictly in order, then the apps.
+    /// Starts new debug containers at once, the init list strictly in order, and then the apps.
     fn run_containers(&mut self) {
         // Debug containers do not wait for others. Users add them to find out why other containers do not start.
         for debug in self.spec.containers.iter().filter(|container| container.kind == Kind::Debug) {
@@ -422,7 +422,7 @@ impl Planner<'_> {
         false
     }
 
-    /// Starts the sidecar if needed. Returns whether it has started up.
+    /// Starts the sidecar if needed. Returns whether it runs, and has passed its postStart hook and startup probe.
     fn drive_sidecar(&mut self, container: &ContainerSpecView) -> bool {
         match self.observed.container(&container.name).run.as_ref().filter(|run| self.is_in_current_sandbox(run)) {
             Some(run) if run.is_running() => {
@@ -451,7 +451,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Starts the container if its back-off is over and its image is ready.
+    /// Plans the start of the container if it is not live, its back-off is over, its image is ready, and it does not
+    /// have to wait for a higher memory limit of the pod.
     fn start(&mut self, container: &ContainerSpecView, why: &'static str) {
         let observed = self.observed.container(&container.name);
         if self.observed.is_live(&container.name) || resize::waits_for_room(container, self.spec, self.observed) {

@@ -1,4 +1,4 @@
-//! The planner's data: the wanted pod, the observed state of the pod on this node, and the steps that the planner can
+//! The planner's data: the desired pod, the observed state of the pod on this node, and the steps that the planner can
 //! ask for.
 //!
 //! Times for decisions are milliseconds of the boot clock (`*_ms`), which no clock adjustment changes. Times that are
@@ -31,7 +31,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether it belongs to the init list.
+    /// Whether containers of this kind belong to the init list.
     #[must_use]
     pub fn is_of_init_list(self) -> bool {
         matches!(self, Self::Init | Self::Sidecar)
@@ -61,7 +61,7 @@ impl RestartPolicy {
     }
 }
 
-/// A container as it should be.
+/// The desired state of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerSpecView {
     /// The name, unique within the pod.
@@ -73,18 +73,18 @@ pub struct ContainerSpecView {
     /// The container's own restart policy if it has one, else the pod's. An init container of an `Always` pod has
     /// `OnFailure`.
     pub restart: RestartPolicy,
-    /// Exit codes after which it starts again, whatever the policy is.
+    /// The container's restartPolicyRules: exit codes after which it starts again, whatever the policy is.
     pub rules: Vec<RestartRule>,
     /// The container's probes and hooks.
     pub gates: Gates,
     /// CPU and memory that it should have.
     pub resources: Resources,
-    /// How its resources can change.
+    /// Which changes of its resources need a restart.
     pub resize: ResizePolicy,
 }
 
 impl ContainerSpecView {
-    /// Whether the container starts again after this end, in the same sandbox.
+    /// Whether the container starts again after a run that ended with `ended`, in the same sandbox.
     #[must_use]
     pub fn restarts(&self, ended: &Ended) -> bool {
         match self.kind {
@@ -99,7 +99,8 @@ impl ContainerSpecView {
         }
     }
 
-    /// Whether all containers of the pod restart after this end. The first rule that matches the exit code decides.
+    /// Whether all containers of the pod restart after a run of this container ended with `ended`. The first rule that
+    /// matches the exit code decides.
     #[must_use]
     pub fn restarts_all(&self, ended: &Ended) -> bool {
         self.kind != Kind::Debug
@@ -130,22 +131,22 @@ impl RestartRule {
 /// The resources whose change needs a restart of the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ResizePolicy {
-    /// A change of CPU needs a restart.
+    /// Whether a change of CPU needs a restart.
     pub cpu_restarts: bool,
-    /// A change of memory needs a restart.
+    /// Whether a change of memory needs a restart.
     pub memory_restarts: bool,
 }
 
 /// The probes and hooks of a container that matter for the planner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Gates {
-    /// The container has a postStart hook. The hook has to succeed before the container counts as started.
+    /// Whether the container has a postStart hook. The hook has to succeed before the container counts as started.
     pub post_start: bool,
-    /// The container has a preStop hook, which runs before the stop signal.
+    /// Whether the container has a preStop hook, which runs before the stop signal.
     pub pre_stop: bool,
-    /// The container has a startup probe. The probe has to succeed before the container counts as started.
+    /// Whether the container has a startup probe. The probe has to succeed before the container counts as started.
     pub startup: bool,
-    /// The container has a readiness probe, which decides whether the container is ready.
+    /// Whether the container has a readiness probe, which decides whether the container is ready.
     pub readiness: bool,
 }
 
@@ -153,11 +154,11 @@ pub struct Gates {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Health {
-    /// The postStart hook has succeeded.
+    /// Whether the postStart hook has succeeded.
     pub post_started: bool,
-    /// The startup probe has succeeded.
+    /// Whether the startup probe has succeeded.
     pub startup_passed: bool,
-    /// The newest result of the readiness probe.
+    /// Whether the container is ready according to its readiness probe.
     pub ready: bool,
 }
 
@@ -166,7 +167,7 @@ pub struct Health {
 pub struct PendingKill {
     /// The reason, for the event.
     pub why: String,
-    /// The end of its grace period.
+    /// The end of the run's grace period.
     pub deadline_ms: u64,
 }
 
@@ -175,7 +176,7 @@ pub struct PendingKill {
 pub struct Evicted {
     /// The message in the pod's status.
     pub message: String,
-    /// The grace period of its containers.
+    /// The grace period of the pod's containers.
     pub grace_ms: u64,
 }
 
@@ -186,11 +187,12 @@ pub struct Deletion {
     pub since_ms: u64,
     /// The grace period of the containers.
     pub grace_ms: u64,
-    /// The first part of the grace period, in which the pod still takes the connections of Services.
+    /// The first part of the grace period, in which the pod keeps running and still accepts connections through
+    /// Services.
     pub drain_ms: u64,
 }
 
-/// The pod as it should be.
+/// The desired state of the pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodSpecView {
     /// namespace/name, for messages.
@@ -210,16 +212,16 @@ pub struct PodSpecView {
     pub evicted: Option<Evicted>,
     /// Set when the machine shuts down: the end of the containers' grace period.
     pub shutdown_ms: Option<u64>,
-    /// Set when the node refuses the pod. The pod then never starts, but a pod that has already started goes on.
+    /// Set when the node refuses the pod. The pod then never starts, but a pod that has already started keeps running.
     pub refusal: Option<Refusal>,
-    /// The pod uses the node's network instead of its own.
+    /// Whether the pod uses the node's network instead of its own.
     pub host_network: bool,
     /// CPU and memory that the whole pod should have.
     pub resources: Resources,
 }
 
 impl PodSpecView {
-    /// The wanted container with this name.
+    /// The desired state of the container with this name.
     #[must_use]
     pub fn container(&self, name: &str) -> Option<&ContainerSpecView> {
         self.containers.iter().find(|container| container.name == name)
@@ -233,7 +235,7 @@ pub struct Ended {
     pub exit_code: i32,
     /// The signal that killed the process, or 0.
     pub signal: i32,
-    /// `Completed`, `Error`, `OOMKilled`, `StartError`.
+    /// The reason in the container's status, such as `Completed`, `Error`, `OOMKilled` or `StartError`.
     pub reason: String,
     /// Details for users. May be empty.
     pub message: String,
@@ -241,9 +243,9 @@ pub struct Ended {
     pub started_wall_ms: u64,
     /// When the run ended.
     pub finished_wall_ms: u64,
-    /// The container starts again, whatever its policy says about the exit code. Set if the run ended because its image
-    /// or resources changed, a probe failed, the whole pod restarts, [`ObservedPod::lease_until_ms`] passed, or the
-    /// machine shut down.
+    /// Whether the container starts again, whatever its policy says about the exit code. Set if the run ended because
+    /// its image or resources changed, a probe failed, the whole pod restarts, [`ObservedPod::lease_until_ms`] passed,
+    /// or the machine shut down.
     #[serde(default)]
     pub restart: bool,
 }
@@ -290,10 +292,10 @@ impl Run {
 /// The state of a container's image on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Image {
-    /// The agent has not looked for the image since the last start.
+    /// The agent has not looked for the image yet, or not since the container's last run ended.
     #[default]
     Unknown,
-    /// The image is here, and everything else that a start needs.
+    /// The image is on the node, and everything else that a start needs is prepared.
     Ready,
     /// The container cannot start.
     Failed {
@@ -309,7 +311,7 @@ pub enum Image {
 /// The observed state of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ObservedContainer {
-    /// The container's image.
+    /// The state of the container's image.
     pub image: Image,
     /// The newest run.
     pub run: Option<Run>,
@@ -325,13 +327,15 @@ pub struct ObservedContainer {
     pub kill_at_ms: Option<u64>,
     /// The results of hooks and probes for the newest run.
     pub health: Health,
-    /// The preStop hook of the newest run has ended, with or without success.
+    /// Whether the preStop hook of the newest run has ended, with or without success.
     pub pre_stopped: bool,
     /// Set when the newest run has to end. The container then starts again if its policy allows it.
     pub pending_kill: Option<PendingKill>,
-    /// CPU and memory of the newest run, or of the start that is in progress. `None` if an older agent started it.
+    /// CPU and memory of the newest run, or of the start that is in progress. `None` before the first start, or if an
+    /// older version of the agent started the run.
     pub applied: Option<Resources>,
-    /// The reference of the image from which the newest run was started. Empty if an older agent started the run.
+    /// The reference of the image from which the newest run was started. Empty before the first start, or if an older
+    /// version of the agent started the run.
     pub started_from: String,
 }
 
@@ -377,7 +381,7 @@ pub enum SandboxState {
 /// A terminal phase of the pod, which never changes again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terminal {
-    /// The phase is Succeeded. Otherwise it is Failed.
+    /// Whether the phase is Succeeded. Otherwise it is Failed.
     pub succeeded: bool,
     /// The reason in the pod's status, such as `DeadlineExceeded`. Mostly empty.
     pub reason: String,
@@ -385,7 +389,7 @@ pub struct Terminal {
     pub message: String,
     /// When the pod reached the phase. The grace period for ending the remaining containers starts here.
     pub since_ms: u64,
-    /// Replaces the pod's own grace period.
+    /// If set, this replaces the pod's own grace period. An eviction sets it.
     #[serde(default)]
     pub grace_ms: Option<u64>,
 }
@@ -393,11 +397,11 @@ pub struct Terminal {
 /// The observed state of the pod on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ObservedPod {
-    /// The pod's directory and its spec file exist.
+    /// Whether the pod's directory and its spec file exist.
     pub dir: bool,
-    /// Volumes or root file systems of the pod may exist.
+    /// Whether volumes or root file systems of the pod may exist.
     pub data: bool,
-    /// Logs of the pod may exist. They stay until the pod is removed.
+    /// Whether logs of the pod may exist. They stay until the pod is removed.
     pub logs: bool,
     /// The state of the supervisor.
     pub shim: Shim,
@@ -407,9 +411,9 @@ pub struct ObservedPod {
     pub sandbox: SandboxState,
     /// The number of the sandbox that has a network. 0 if none has.
     pub network_attempt: u32,
-    /// The pod may have an address, a network interface or a network namespace.
+    /// Whether the pod may have an address, a network interface or a network namespace.
     pub network_held: bool,
-    /// All volumes of the pod are ready.
+    /// Whether all volumes of the pod are ready.
     pub volumes: bool,
     /// Why an image of the pod's volumes is missing: the reason of the waiting state in Kubernetes, and the message for
     /// users. Both are empty if no image is missing.
@@ -425,7 +429,8 @@ pub struct ObservedPod {
     pub blocked: BTreeMap<Step, u64>,
     /// Set when the pod has reached a terminal phase.
     pub terminal: Option<Terminal>,
-    /// CPU and memory of the pod's cgroup. `None` if an older agent created it.
+    /// CPU and memory of the pod's cgroup. `None` before the cgroup exists, or if an older version of the agent created
+    /// it.
     pub pod_applied: Option<Resources>,
     /// Why the newest change of resources has failed. Empty if it has not.
     pub resize_error: String,
@@ -441,7 +446,7 @@ pub enum Step {
     EnsurePodDir,
     /// Start the supervisor and connect to it.
     SpawnShim,
-    /// Kill the processes that a dead supervisor has left, and remove its other remains.
+    /// Kill the processes that a dead supervisor has left, and remove the pod's cgroups and the supervisor's files.
     CleanUpShim,
     /// Create the pod's volumes.
     PrepareVolumes,
@@ -495,7 +500,7 @@ pub enum Step {
         /// The grace period in milliseconds.
         grace_ms: u64,
     },
-    /// Change the CPU and memory of these runs, and of the whole pod, to the wanted values.
+    /// Change the CPU and memory of these runs, and of the whole pod, to the desired values.
     Resize {
         /// Containers, each with the number of its run.
         runs: Vec<(String, u32)>,
@@ -511,8 +516,8 @@ pub enum Step {
 }
 
 impl Step {
-    /// The step as a key for its failures. Each attempt to end a container has another grace period, so the key does
-    /// not contain the grace period.
+    /// The step as a key for its failures. Each attempt to end a container has a different grace period, so the key
+    /// does not contain the grace period.
     #[must_use]
     pub fn without_grace(&self) -> Self {
         match self {
@@ -521,8 +526,8 @@ impl Step {
         }
     }
 
-    /// Whether the step fetches images. Such a step can take hours. It needs no supervisor, and leaves nothing when it
-    /// is cancelled.
+    /// Whether the step fetches images. Such a step can take hours. It needs no supervisor, and leaves nothing behind
+    /// when it is cancelled.
     #[must_use]
     pub fn fetches(&self) -> bool {
         matches!(self, Self::PrepareImage { .. } | Self::PrepareVolumes)

@@ -1,14 +1,14 @@
-//! Compares the CPU and memory of running containers with the wanted values, and plans the changes (KEP-1287).
+//! Compares the CPU and memory of running containers with the desired values, and plans the changes (KEP-1287).
 
 use super::Planner;
 use super::model::{
     ContainerSpecView, ObservedContainer, ObservedPod, PodSpecView, Resources, Run, SandboxState, Step,
 };
 
-/// How a running container gets its wanted CPU and memory.
+/// How a running container gets its desired CPU and memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// The container already has the wanted values.
+    /// The container already has the desired values.
     None,
     /// The agent can change the container's limits while it runs.
     InPlace,
@@ -16,7 +16,7 @@ pub enum Change {
     Restart,
 }
 
-/// How the newest run of a container gets its wanted resources. Nothing changes if its present resources are unknown.
+/// How the newest run of a container gets its desired resources. Nothing changes if its present resources are unknown.
 #[must_use]
 pub fn change(container: &ContainerSpecView, observed: &ObservedContainer) -> Change {
     let Some(current) = observed.applied else { return Change::None };
@@ -65,7 +65,7 @@ pub fn is_in_progress(spec: &PodSpecView, observed: &ObservedPod) -> bool {
 }
 
 impl Planner<'_> {
-    /// Plans a single step that changes all limits of the containers and of the pod that differ from the wanted ones.
+    /// Plans a single step that changes all limits of the containers and of the pod that differ from the desired ones.
     /// While this step runs, the planner asks for no second one.
     pub(super) fn resize(&mut self) {
         if self.observed.in_flight.iter().any(|step| matches!(step, Step::Resize { .. })) {

@@ -6,9 +6,9 @@ use super::resize::{Change, change};
 /// A change that cannot be applied to a running container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartReason {
-    /// The container has another image.
+    /// The container's spec names a different image.
     Image,
-    /// The container has other resources, and its resizePolicy demands a restart for them.
+    /// The container's spec has different resources, and its resizePolicy demands a restart for them.
     Resources,
 }
 
@@ -67,7 +67,7 @@ mod tests {
             (Kind::App, "a:1", "a:1", None),
             (Kind::App, "a:2", "a:1", Some(RestartReason::Image)),
             (Kind::Sidecar, "a:2", "a:1", Some(RestartReason::Image)),
-            // An older agent started the container and did not save its image.
+            // An older version of the agent started the container and did not save its image.
             (Kind::App, "a:2", "", None),
             (Kind::Init, "a:2", "a:1", None),
             (Kind::Debug, "a:2", "a:1", None),

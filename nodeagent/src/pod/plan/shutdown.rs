@@ -9,7 +9,8 @@ use super::model::{ContainerSpecView, Kind, ObservedPod, PodSpecView, RestartPol
 pub const TERMINATED: (&str, &str) = ("Terminated", "the node has shut down before the pod was done");
 
 /// Whether a container that the shutdown has ended starts again. Its exit code does not matter, because its work was
-/// not done. A movable pod starts again with any policy, as it would on another node.
+/// not done. A movable pod (one that moves when its node is lost) starts again with any policy, as it would on another
+/// node.
 #[must_use]
 pub fn restarts(container: &ContainerSpecView, is_movable: bool) -> bool {
     is_movable || container.restart != RestartPolicy::Never
@@ -22,7 +23,8 @@ pub(super) fn has_cut_short(spec: &PodSpecView, observed: &ObservedPod) -> bool 
     ends.any(|ended| ended.reason == SHUTDOWN)
 }
 
-/// Whether the machine shuts down, the pod has no process, and this agent starts none any more.
+/// Whether the pod is stopped for a shutdown: the machine is shutting down, the pod has no process, and no running step
+/// can create one.
 #[must_use]
 pub fn is_stopped(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     spec.shutdown_ms.is_some()

@@ -26,7 +26,7 @@ impl Planner<'_> {
 
     /// Plans the next steps to end the pod's containers, its sandbox and its supervisor. Returns whether they are gone.
     pub(super) fn end_processes(&mut self, deadline_ms: u64) -> bool {
-        // The machine does not wait for a longer grace period of a pod that was already ending.
+        // If the machine shuts down, its deadline also shortens the grace period of a pod that was already ending.
         let deadline_ms = self.spec.shutdown_ms.map_or(deadline_ms, |shutdown_ms| shutdown_ms.min(deadline_ms));
         self.cancel_fetches(|_| true);
         // Running steps that create something end within milliseconds. The sandbox ends only after them, so that
@@ -49,8 +49,8 @@ impl Planner<'_> {
         true
     }
 
-    /// Ends all containers at once, except for the sidecars. These end after the apps, one by one in reverse order.
-    /// When the grace period is over, the remaining sidecars end at once.
+    /// Ends all containers at once, except for the sidecars. The sidecars end after the apps, one by one in reverse
+    /// order. When the grace period is over, the remaining sidecars end at once.
     fn end_containers(&mut self, deadline_ms: u64) {
         let (sidecars, others): (Vec<&ContainerSpecView>, Vec<&ContainerSpecView>) =
             self.spec.containers.iter().partition(|container| container.kind == Kind::Sidecar);
@@ -79,8 +79,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans the preStop hook if the container has one. Returns whether the stop signal has to wait for it. It waits at
-    /// most until the grace period is over. Without a grace period no hook runs.
+    /// Plans the preStop hook if the container has one. Returns whether the stop signal has to wait for the hook. The
+    /// signal waits at most until the grace period is over. Without a grace period no hook runs.
     fn plan_pre_stop(&mut self, container: &ContainerSpecView, deadline_ms: u64) -> bool {
         let observed = self.observed.container(&container.name);
         let Some(run) = observed.run.as_ref().filter(|run| run.is_running()) else { return false };

@@ -43,7 +43,7 @@ impl Phase {
 pub enum StateView {
     /// The container has not started yet, or waits for its next start.
     Waiting {
-        /// `PodInitializing`, `ContainerCreating`, `CrashLoopBackOff` …
+        /// Why the container waits, such as `PodInitializing`, `ContainerCreating` or `CrashLoopBackOff`.
         reason: String,
         /// Details for users.
         message: String,
@@ -66,9 +66,10 @@ pub struct ContainerView {
     pub kind: Kind,
     /// The container's present state.
     pub state: StateView,
-    /// How the run before the newest one ended.
+    /// How the run before the newest one ended. While the container waits for a restart: how the newest run ended.
     pub last: Option<Ended>,
-    /// Whether its readiness probe succeeds. Without a readiness probe: whether it has started.
+    /// Whether its readiness probe succeeds. Without a readiness probe: whether it has started. An init container is
+    /// ready when it has succeeded.
     pub ready: bool,
     /// Whether its process is alive, and its postStart hook and startup probe have succeeded.
     pub started: bool,
@@ -77,14 +78,14 @@ pub struct ContainerView {
     /// CPU and memory of the running process, if known.
     pub applied: Option<Resources>,
     /// The image's reference. While a process runs, it is the image from which this process was started. Otherwise it
-    /// is the wanted image.
+    /// is the desired image.
     pub image: String,
 }
 
 /// A condition of the pod, without its times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConditionView {
-    /// `Ready`, `Initialized` …
+    /// The condition's type, such as `Ready` or `Initialized`.
     pub kind: &'static str,
     /// Whether the condition is True. Otherwise it is False.
     pub status: bool,
@@ -103,9 +104,9 @@ pub struct PodView {
     pub reason: String,
     /// The message that belongs to `reason`.
     pub message: String,
-    /// In the same order as in Kubernetes.
+    /// The pod's conditions, in the same order as in Kubernetes.
     pub conditions: Vec<ConditionView>,
-    /// In the same order as in [`PodSpecView`]: init list, apps, debug containers.
+    /// The containers, in the same order as in [`PodSpecView`]: init list, apps, debug containers.
     pub containers: Vec<ContainerView>,
 }
 
@@ -153,8 +154,9 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     PodView { phase, reason, message, conditions, containers }
 }
 
-/// Makes the pod not ready, and says whether it is stopped. The API server moves a movable pod that is stopped, so the
-/// pod must have given up its lease by then.
+/// Adjusts the conditions while the machine shuts down. `Ready` becomes False. Once the pod is stopped,
+/// `PodReadyToStartContainers` gets the shutdown as its reason. The API server then moves a movable pod to another
+/// node, so a pod counts as stopped only after it has given up its lease.
 fn note_shutdown(conditions: &mut [ConditionView], spec: &PodSpecView, observed: &ObservedPod) {
     let is_stopped = super::shutdown::is_stopped(spec, observed) && observed.lease_until_ms.unwrap_or(0) == 0;
     for condition in conditions {
@@ -167,7 +169,7 @@ fn note_shutdown(conditions: &mut [ConditionView], spec: &PodSpecView, observed:
     }
 }
 
-/// The state of a container that would start if the machine did not shut down.
+/// The waiting state of a container that does not start because the machine is shutting down.
 fn waiting_for_boot() -> StateView {
     waiting(SHUTDOWN, "the node starts no container until it has booted")
 }
@@ -302,8 +304,8 @@ struct StateCounts {
     restarting: usize,
 }
 
-/// Computes the phase from the container states, like getPhase in Kubernetes. With `is_terminal`, no container starts
-/// any more.
+/// Computes the phase from the container states, like getPhase in Kubernetes. `is_terminal` says that no container will
+/// start any more.
 fn phase(spec: &PodSpecView, containers: &[ContainerView], is_terminal: bool) -> Phase {
     let mut counts = StateCounts::default();
     for (view, container) in containers.iter().zip(&spec.containers) {

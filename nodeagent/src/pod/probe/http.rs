@@ -16,12 +16,12 @@ use crate::security::nobody;
 
 /// How many redirects are followed, as in Kubernetes.
 const MAX_REDIRECTS: usize = 10;
-/// The User-Agent. Some apps recognise probes by its first word, answer them without a login, and do not log them. The
-/// version is that of the Kubernetes release whose pods this agent supports.
+/// The User-Agent. Some apps recognise probes by its first word, answer them without a login, and do not log them.
+/// `1.37` is the Kubernetes release whose pods this agent supports.
 const PROBE_USER_AGENT: &str = concat!("kube-probe/1.37 minipod-probe/", env!("CARGO_PKG_VERSION"));
 
-/// Requests a URL and follows redirects within its host. Returns the status of the last answer. A redirect to another
-/// host is returned and not followed.
+/// Requests a URL and follows redirects within the URL's host. Returns the status of the last answer. A redirect to
+/// another host is returned and not followed.
 ///
 /// # Errors
 /// When there is no answer. The text says why.
@@ -70,7 +70,7 @@ async fn send_without_tls(url: &Url, mut headers: HeaderMap) -> Result<(StatusCo
     let stream = nobody::connect(host.trim_matches(['[', ']']), port).await.map_err(|error| failed(&error))?;
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(WriteFirst::new(stream))).await;
     let (mut sender, connection) = handshake.map_err(|error| failed(&error))?;
-    // If the connection fails, the answer has the error.
+    // If the connection fails, `send_request` returns the error.
     let answer = match select(pin!(sender.send_request(request)), pin!(connection)).await {
         Either::Left((answer, _)) => answer,
         Either::Right((_, answer)) => answer.await,

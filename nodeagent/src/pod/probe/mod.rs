@@ -56,11 +56,12 @@ pub enum Outcome {
 pub enum Verdict {
     /// The startup probe passed.
     Started,
-    /// The container is ready, or not ready. Each further result repeats this verdict, even if nothing has changed.
+    /// The container is ready, or not ready. Each additional equal result repeats this verdict, even if nothing has
+    /// changed.
     Ready(bool),
     /// The container's run has to end.
     Kill {
-        /// The probe's terminationGracePeriodSeconds, in milliseconds. `None` for the pod's grace period.
+        /// The probe's terminationGracePeriodSeconds, in milliseconds. `None` if the pod's grace period applies.
         grace_ms: Option<u64>,
     },
 }
@@ -79,7 +80,7 @@ struct ProbeState {
     streak: Option<(bool, u32)>,
     /// How many times in a row the probe could not run.
     unknown_streak: u32,
-    /// The probe has done its work for this run of the container, and does not run again.
+    /// Whether the probe has done its work for this run of the container, and does not run again.
     is_done: bool,
 }
 
@@ -95,9 +96,9 @@ pub struct Probes {
 /// The state of the run that decides which probes may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gate {
-    /// The postStart hook has ended, or there is none.
+    /// Whether the postStart hook has succeeded, or there is none.
     pub post_started: bool,
-    /// The pod or this run is about to end. Then only readiness probes still run.
+    /// Whether the pod or this run is about to end. Then only readiness probes still run.
     pub ending: bool,
 }
 
@@ -116,7 +117,7 @@ impl Probes {
         (!probes.is_empty()).then_some(Self { attempt, probes, startup_passed })
     }
 
-    /// Returns the probes to run now, and marks them as running. Each is due again only after [`Self::take`] has
+    /// Returns the probes to run now, and marks them as running. A probe is due again only after [`Self::take`] has
     /// received its outcome.
     pub fn due(&mut self, gate: Gate, now_ms: u64) -> Vec<Kind> {
         let startup_passed = self.startup_passed;
@@ -131,7 +132,7 @@ impl Probes {
         due
     }
 
-    /// The time when the next probe is due.
+    /// The time when the next probe is due. `None` if no probe may run at present.
     #[must_use]
     pub fn wake_at_ms(&self, gate: Gate) -> Option<u64> {
         let waiting = self.probes.iter().filter(|probe| probe.may_run(self.startup_passed, gate));

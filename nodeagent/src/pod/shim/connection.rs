@@ -110,7 +110,7 @@ impl Task {
         self.writer.write_all(&bytes).await.map_err(|error| ShimError::Gone(error.to_string()))
     }
 
-    /// Passes an answer to the caller that waits for it. Returns the response only if it is an event.
+    /// Passes an answer to the caller that waits for it. If the response is an event instead, returns the event.
     fn dispatch(&mut self, response: Response) -> Option<ShimEvent> {
         match response.kind? {
             ResponseKind::Event(event) => event_of(event),

@@ -19,9 +19,9 @@ pub enum ShimError {
     /// The supervisor did not answer in time.
     #[error("the pod's supervisor did not {operation} within {} s", patience.as_secs())]
     Silent {
-        /// The request.
+        /// A description of the request.
         operation: &'static str,
-        /// The time that the supervisor had.
+        /// The timeout that has expired.
         patience: Duration,
     },
     /// A message is too long, or the agent cannot read it.
@@ -30,7 +30,7 @@ pub enum ShimError {
     /// The answer does not belong to this kind of request.
     #[error("the pod's supervisor answered {operation} with something else: is it older than this agent?")]
     Unexpected {
-        /// The request.
+        /// A description of the request.
         operation: &'static str,
     },
     /// The supervisor is older than the agent, and would ignore a part of the request.
@@ -48,7 +48,7 @@ pub enum ShimError {
 }
 
 impl ShimError {
-    /// Whether the container's spec, image or program is the problem. Then the same start would fail again.
+    /// Whether the container's spec, image or program has caused the error. Then the same start would fail again.
     #[must_use]
     pub fn is_containers_fault(&self) -> bool {
         matches!(self, Self::Refused(refused) if refused.fault() == Fault::Container)

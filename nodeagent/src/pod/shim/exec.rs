@@ -69,7 +69,7 @@ pub struct ExecOutputs {
     _reader: oneshot::Sender<()>,
 }
 
-/// The input of a process.
+/// A handle that sends input to a process.
 #[derive(Debug, Clone)]
 pub struct ExecInputs {
     sender: mpsc::Sender<ExecInput>,
@@ -138,7 +138,7 @@ impl ExecInputs {
         let _ = self.sender.send(input).await;
     }
 
-    /// Waits until there is room for input. `None` when the process is gone. Cancel safe.
+    /// Waits until the input queue has a free slot, and reserves it. `None` when the process is gone. Cancel safe.
     pub async fn reserve(&self) -> Option<mpsc::Permit<'_, ExecInput>> {
         self.sender.reserve().await.ok()
     }
@@ -165,8 +165,8 @@ async fn write_inputs(
             ExecInput::Kill => put(Input::Signal(libc::SIGKILL)),
         }
         tokio::select! {
-            // Not cancel safe. That does not matter here, because nothing more is written after the other branch has
-            // won.
+            // Not cancel safe. That does not matter here, because the function returns if the other branch completes
+            // first.
             written = writer.write_all(&bytes) => if written.is_err() {
                 return;
             },

@@ -78,7 +78,7 @@ pub struct Process {
     pub pid: u32,
     /// The user as which the process was started. `None` if the supervisor is too old to report it.
     pub user: Option<protocol::User>,
-    /// The capabilities with which the process was started.
+    /// The capabilities with which the process was started, as a bit mask.
     pub capabilities: u64,
     /// The container's working directory. Empty for `/`, or if the supervisor is too old to report it.
     pub cwd: String,
@@ -138,7 +138,7 @@ fn ended_of(ended: &protocol::Ended) -> Ended {
     }
 }
 
-/// `None` for an event of a newer supervisor that this agent does not know.
+/// Converts an event. `None` if this agent does not know the kind of event, because the supervisor is newer.
 pub(super) fn event_of(event: protocol::Event) -> Option<ShimEvent> {
     let kind = match event.kind? {
         EventKind::Started(started) => ShimEventKind::Started {

@@ -47,7 +47,7 @@ pub use supervisors::Supervisors;
 /// Maximum number of requests that wait for the connection. Only a few steps of a pod run at the same time.
 const CALL_QUEUE: usize = 16;
 /// Maximum number of events that wait for the pod's worker. When the queue is full, the agent stops reading from the
-/// connection, and the supervisor keeps further events.
+/// connection, and later events wait in the supervisor.
 const EVENT_QUEUE: usize = 64;
 /// How long the supervisor may take for a request that does not end processes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,11 +67,12 @@ pub struct Launch {
     pub uid: String,
     /// Name of the cgroup that holds all pods.
     pub cgroup_root: String,
-    /// The spare supervisor, if there is one.
+    /// Holds the spare supervisor, if there is one.
     pub spare: Arc<Spare>,
 }
 
-/// A connection to a running supervisor. Clones share the connection. It ends when the last one is dropped.
+/// A connection to a running supervisor. Clones share the connection. The connection ends when the last clone is
+/// dropped.
 #[derive(Clone)]
 pub struct Shim(Arc<Inner>);
 
@@ -79,7 +80,7 @@ struct Inner {
     id: u64,
     launch_socket: PathBuf,
     /// The channel for requests to the task that owns the connection. The items are boxed to save memory: each pod has
-    /// such a channel, and a new channel already allocates room for 32 items.
+    /// such a channel, and a new channel already allocates memory for 32 items.
     calls: mpsc::Sender<Box<Call>>,
     /// The sequence number of the newest event that the agent has saved.
     acknowledged: watch::Sender<u64>,
@@ -136,7 +137,7 @@ impl Shim {
     /// Starts a supervisor and connects to it. If one already runs, this only connects.
     ///
     /// # Errors
-    /// When it cannot be started or does not answer.
+    /// When the supervisor cannot be started or does not answer.
     pub async fn spawn(launch: &Launch) -> Result<(Self, mpsc::Receiver<Box<ShimEvent>>), ShimError> {
         let log_offset = spawn::error_log(launch).len();
         let network = spawn::ensure(launch).await?;
@@ -209,7 +210,7 @@ impl Shim {
         self.network().take()
     }
 
-    /// Identifies the connection.
+    /// A number that is unique to this connection within the agent's process.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.0.id
@@ -258,7 +259,7 @@ impl Shim {
     }
 
     /// Creates a sandbox. Returns the pid of the infra container as soon as the namespaces exist. If the sandbox with
-    /// this number already exists, this only returns its pid.
+    /// this number already exists, this only returns the pid of its infra container.
     ///
     /// # Errors
     /// See [`ShimError`].
@@ -279,7 +280,7 @@ impl Shim {
     }
 
     /// Starts a run of a container, and waits until its program runs. If this run was already started, this returns the
-    /// earlier answer.
+    /// same answer as the first time.
     ///
     /// # Errors
     /// See [`ShimError::is_containers_fault`].
@@ -305,8 +306,8 @@ impl Shim {
         }
     }
 
-    /// Sends a signal to a container, and SIGKILL to all of its processes after the grace period. Returns without
-    /// waiting for this. If the run has already ended or is unknown, this is no error.
+    /// Sends a signal to a container, and SIGKILL to all of its processes after the grace period. Does not wait until
+    /// the container has ended. If the run has already ended or is unknown, this is no error.
     ///
     /// # Errors
     /// When the supervisor does not answer.
@@ -412,7 +413,8 @@ impl Shim {
         began.map_err(|_| ShimError::Silent { operation: "attach to the container", patience: ANSWER_TIMEOUT })?
     }
 
-    /// Tells the supervisor that the agent has saved all events up to this one. The supervisor can then delete them.
+    /// Tells the supervisor that the agent has saved all events up to and including `sequence`. The supervisor can then
+    /// delete them.
     pub fn acknowledge(&self, sequence: u64) {
         self.0.acknowledged.send_if_modified(|known| {
             let newer = sequence > *known;
@@ -423,8 +425,9 @@ impl Shim {
 }
 
 /// Whether the supervisor in a pod's run directory may keep its containers running when the node loses contact with the
-/// API servers. That is so if it is too old for deadlines, or if its sandbox was created without one. A supervisor
-/// whose state cannot be read counts too.
+/// API servers. A deadline prevents that: it is the time at which the supervisor ends the pod unless the pod's lease is
+/// renewed. Returns `true` if the supervisor is too old for deadlines, if its sandbox was created without a deadline,
+/// or if its state cannot be read.
 #[must_use]
 pub fn lacks_deadline(dir: &Path) -> bool {
     match cleanup::saved_state(dir) {

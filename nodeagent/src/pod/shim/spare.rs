@@ -22,8 +22,8 @@ use crate::net::Netns;
 
 /// How long a new spare may take until it is ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Length of the longest uid for which a spare's command line has room. The uid occurs twice in the command line: in
-/// the path of the pod's directory, and as an argument.
+/// Length of the longest uid that fits into a spare's command line. The uid occurs twice in the command line: in the
+/// path of the pod's directory, and as an argument.
 const UID_BYTES: usize = 64;
 
 /// The files that a supervisor gets for its pod.

@@ -23,10 +23,10 @@ use super::{Launch, ShimError};
 use crate::net::Netns;
 use minipod_podshim::file_error::{FileError, file_error};
 
-/// Maximum number of connections that wait until the supervisor accepts them. The agent has one, and each exec needs
-/// another one.
+/// Maximum number of connections that wait until the supervisor accepts them. The agent has one connection, and each
+/// exec needs an additional one.
 const BACKLOG: i32 = 64;
-/// The file with the supervisor's error messages, for people.
+/// The file with the supervisor's error messages, as plain text.
 const ERROR_LOG: &str = "shim.log";
 /// How long the agent waits for the error message of a supervisor that has failed. The supervisor closes its socket
 /// shortly before it writes the message.
@@ -74,8 +74,8 @@ pub(super) fn error_log(launch: &Launch) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The reason why a new supervisor has ended: the last line of the error log, or `error` if it wrote none. The log
-/// before `log_offset` is from earlier supervisors.
+/// The reason why a new supervisor has ended: the last line of the error log, or `error` if the supervisor wrote
+/// nothing. The log before `log_offset` is from earlier supervisors.
 pub(super) async fn reason_of_end(launch: &Launch, log_offset: usize, error: ShimError) -> ShimError {
     if !matches!(error, ShimError::Gone(_)) {
         return error;

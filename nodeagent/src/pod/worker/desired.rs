@@ -1,5 +1,5 @@
 //! Adapts the state of the worker, the task that runs one pod, when the desired pod changes: after a new version from
-//! the API server, a deletion, an eviction or the begin of the machine's shutdown.
+//! the API server, a deletion, an eviction or the start of the machine's shutdown.
 
 use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::v1::Pod;
@@ -16,9 +16,10 @@ use crate::pod::record;
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::security::sysctls;
 
-/// The programs of a deleted endpoint get TERM only after this time, in which all nodes stop sending it connections.
+/// The drain time of a deleted pod that is an endpoint of a Service. Its containers get SIGTERM only after this time,
+/// so that all nodes can first stop sending connections to the pod.
 const DRAIN_MS: u64 = 2_000;
-/// The time grows up to this if the cluster is slow to take the endpoint out.
+/// The longest drain time. The drain time grows up to this if the cluster is slow to remove the endpoint.
 const LONGEST_DRAIN_MS: u64 = 10_000;
 
 impl Worker {
@@ -40,7 +41,7 @@ impl Worker {
         let old = std::mem::replace(&mut self.spec, pod_spec_view(&self.pod));
         self.forget_old_images(&old);
         if has_other_resources(&old, &self.spec) {
-            // The error belongs to the former change of resources.
+            // The error belongs to the previous change of resources.
             self.observed.resize_error.clear();
         }
         let deletion = deletion_of(&self.pod, desired.is_deleted, now_ms).map(|mut deletion| {
@@ -72,8 +73,9 @@ impl Worker {
         }
     }
 
-    /// Delays TERM further while this node still has the deleted pod as a ready endpoint, because the others do too.
-    /// Returns the time of the next check.
+    /// Extends the drain time, and so delays SIGTERM, while this node still lists the deleted pod as a ready endpoint.
+    /// Other nodes then probably still list the pod too. Returns the time of the next check, or `None` if no check is
+    /// needed.
     pub(super) fn keep_draining(&mut self, now_ms: u64) -> Option<u64> {
         let deletion = self.spec.deletion.as_mut().filter(|deletion| deletion.drain_ms > 0)?;
         let passed_ms = now_ms.saturating_sub(deletion.since_ms);
@@ -85,7 +87,7 @@ impl Worker {
     }
 
     /// Records the event about the machine's shutdown. Returns the end of the containers' grace period: the pod's own
-    /// period counts, unless the node's `deadline_ms` comes first.
+    /// grace period applies, unless the node's `deadline_ms` comes first.
     fn begin_shutdown(&self, deadline_ms: u64, now_ms: u64) -> u64 {
         if self.is_ending() {
             return deadline_ms;
@@ -123,8 +125,8 @@ impl Worker {
         self.save();
     }
 
-    /// After a change of a container's image, forgets the failures and the back-off of the old image. So the new one is
-    /// tried at once.
+    /// After a change of a container's image, forgets the failures and the back-off of the old image. So the agent
+    /// tries the new image at once.
     fn forget_old_images(&mut self, old: &PodSpecView) {
         for container in &self.spec.containers {
             let before = old.container(&container.name).map(|before| before.image.as_str());
@@ -139,7 +141,7 @@ impl Worker {
         }
     }
 
-    /// Ends the waits after failures that the old spec may have caused.
+    /// Cancels the retry delays of failures that the old spec may have caused.
     fn retry_with_new_spec(&mut self) {
         for observed in self.observed.containers.values_mut() {
             match &mut observed.image {
@@ -162,7 +164,8 @@ fn has_other_resources(old: &PodSpecView, new: &PodSpecView) -> bool {
     old.resources != new.resources || new.containers.iter().any(changed)
 }
 
-/// The beginning and the length of the pod's grace period, if the pod has to end. `None` if it stays.
+/// The beginning and the length of the pod's grace period, if the pod has to end. `None` if the pod is not being
+/// deleted.
 fn deletion_of(pod: &Pod, is_deleted: bool, now_ms: u64) -> Option<Deletion> {
     let meta = pod.metadata.as_ref();
     if is_deleted {

@@ -1,6 +1,7 @@
 //! Follows the *lease* of a pod that moves when its node is lost: the API server's permission to run until a deadline.
 //! The worker (the pod's task) writes each new deadline into a file for the supervisor, the process that ends the
-//! containers at that time. It also sets `observed.lease_until_ms`, so that it plans no start after the deadline.
+//! containers at that time. The worker also sets `observed.lease_until_ms`, so that the planner starts no container
+//! after the deadline.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use super::Worker;
 use crate::pod::plan::model::{Shim, Step};
 use crate::pod::plan::shutdown;
 
-/// The newest deadline from the API server, while the pod needs one.
+/// The newest deadline from the API server, while the pod needs a lease.
 #[derive(Default)]
 pub(super) struct Lease(Option<watch::Receiver<Deadline>>);
 
@@ -51,8 +52,8 @@ impl Worker {
         }
     }
 
-    /// Erases the saved deadline, because the API server will move the pod before that time. Otherwise the next agent
-    /// could start the pod here without asking.
+    /// Erases the saved deadline, because the API server will move the pod before that time. Otherwise the agent could,
+    /// after its own restart, start the pod here without asking the API server.
     fn give_up_lease(&mut self, dir: &Path) {
         self.lease.0 = None;
         if self.observed.lease_until_ms == Some(0) {

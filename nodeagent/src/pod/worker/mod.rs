@@ -53,8 +53,8 @@ use supervisor::Supervisor;
 
 pub use spawner::WorkerSpawner;
 
-/// The longest sleep. The runtime's timers stop while the machine is suspended, but the boot clock goes on. So the
-/// worker checks at least this often whether something is due.
+/// The longest sleep. The runtime's timers stop while the machine is suspended, but the boot clock keeps running. So
+/// the worker checks at least this often whether something is due.
 const LONGEST_SLEEP_MS: u64 = 60_000;
 
 /// The task of one pod.
@@ -108,7 +108,7 @@ enum Event {
 
 /// Why a worker has ended.
 enum WorkerEnd {
-    /// The agent ends. The pod runs on.
+    /// The agent ends. The pod keeps running.
     AgentEnds,
     /// Nothing of the pod is left.
     PodRemoved {
@@ -119,7 +119,7 @@ enum WorkerEnd {
 
 impl Worker {
     /// Creates the worker and makes the pod visible to other tasks. Until [`Worker::run`] has found out the pod's
-    /// state, they have to wait.
+    /// state, these tasks have to wait.
     fn new(host: Arc<PodHost>, uid: Uid, mut desired: watch::Receiver<Desired>) -> Self {
         let pod = desired.borrow_and_update().pod.clone();
         let state = watch::Sender::new(PodState {
@@ -233,7 +233,8 @@ impl Worker {
             // Puts the restart counts from the API server into the record, which the first step saves. Otherwise, if
             // the agent died right after that step, the next agent would count the restarts from 0.
             self.record.note(&self.observed);
-            // A pod with a start time has been on this node before, as before a reboot. So this is not its first start.
+            // A pod with a start time has been on this node before, for example before a reboot. So this is not its
+            // first start.
             if self.pod.status().start_time.is_none() {
                 self.record.stages = Stages::new(wall_us());
             }
@@ -300,8 +301,8 @@ impl Worker {
         planned
     }
 
-    /// Waits for the next event. Every branch is cancel safe: watch, join set, channel and notification keep an event
-    /// that was not taken.
+    /// Waits for the next event. Every branch is cancel safe: the watch channels, join sets and queues keep an event
+    /// until it is received.
     async fn wait(&mut self, wake_at_ms: Option<u64>) -> Event {
         let wake_at_ms = [wake_at_ms, self.reports.wake_at_ms()].into_iter().flatten().min();
         let sleep = async {
@@ -364,7 +365,7 @@ impl Worker {
         self.spec.deletion.is_some() || self.observed.terminal.is_some()
     }
 
-    /// Whether the pod's processes have to end, for good or until the machine has booted again.
+    /// Whether the pod's processes have to end, permanently or until the machine has booted again.
     fn is_stopping(&self) -> bool {
         self.is_ending() || self.spec.shutdown_ms.is_some()
     }

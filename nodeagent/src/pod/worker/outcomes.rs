@@ -58,7 +58,7 @@ impl Worker {
         if let Step::PrepareImage { name, image } = &step
             && *image != self.image_of(name)
         {
-            // The container has another image by now, so this result is useless.
+            // The container's spec names a different image by now, so this result is useless.
             return;
         }
         self.note_outcome_in_stage(&step, &outcome);
@@ -176,14 +176,14 @@ impl Worker {
         let is_newest_run = !is_ending && observed.run.as_ref().is_some_and(|run| run.attempt == attempt);
         let spec = self.spec.container(name).filter(|_| is_newest_run);
         // Whether the run no longer fits the container's image or resources. Then the container starts again, even if
-        // this agent has not ended the run: an earlier agent may have ended it because of the change.
+        // this agent has not ended the run: the agent may have ended it because of the change before its own restart.
         let changed = spec.is_some_and(|container| restart_reason(container, observed).is_some());
         // A container that was ended because of a failed probe has not finished its work, even if it exits with 0. It
         // starts again unless its policy is `Never`, as with the kubelet.
         let is_cut_short = observed.pending_kill.is_some()
             && spec.is_some_and(|container| container.restart != RestartPolicy::Never && !container.restarts(&ended));
         // The supervisor ends a pod whose lease (the API server's permission to run) has expired. This is not the
-        // container's fault, so it starts again whatever its restart policy is, as it would on another node.
+        // container's fault, so the container starts again whatever its restart policy is, as it would on another node.
         let is_expired = !is_ending && ended.reason == LEASE_EXPIRED;
         let is_by_shutdown = self.spec.shutdown_ms.is_some() && matches!(ended.reason.as_str(), "Completed" | "Error");
         let stopped = spec.filter(|_| is_by_shutdown);
@@ -297,7 +297,7 @@ impl Worker {
     }
 
     /// Forgets that images of the pod's volumes could not be pulled. Call this when the images are on the node, or when
-    /// the newest failure has another reason.
+    /// the newest failure has a different reason.
     fn forget_volume_image(&mut self) {
         self.observed.volume_image = Default::default();
         self.failures.volume_images = 0;

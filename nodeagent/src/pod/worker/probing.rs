@@ -1,5 +1,6 @@
 //! Runs the probes of the pod's containers, and handles the results of probes and hooks. If a run has to end because of
-//! them, it gets a [`PendingKill`], and the planner then ends it. A run is one start of a container.
+//! such a result, or because its image or resources have changed, the run gets a [`PendingKill`]. The planner then ends
+//! the run. A run is one start of a container.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub(super) struct ProbeResult {
 }
 
 impl Worker {
-    /// Starts the probes that are due. Returns when the next one is due.
+    /// Starts the probes that are due. Returns the time at which the next probe is due, if any.
     pub(super) fn begin_probes(&mut self) -> Option<u64> {
         let now_ms = boot_ms();
         let is_stopping = self.is_stopping();
@@ -80,8 +81,8 @@ impl Worker {
         let Some(probes) = probes else { return };
         let (verdict, count) = probes.take(*kind, outcome);
         let kind = kind.as_str();
-        // A probe that always fails must not create events without end. So in a series of equal results, only numbers
-        // 1, 2, 3, 4, 8, 16 and so on get an event.
+        // A probe that always fails must not create events without end. So in a series of equal results, only the 1st,
+        // 2nd, 3rd, 4th, 8th, 16th and so on get an event.
         let has_event = count <= 3 || count.is_power_of_two();
         match outcome {
             Outcome::Failure(why) if has_event => {
@@ -115,7 +116,8 @@ impl Worker {
         &mut self.observed.containers.entry(name.to_owned()).or_default().health
     }
 
-    /// Lets the planner end the container's newest run. If `grace_ms` is `None`, the run has the pod's grace period.
+    /// Marks the container's newest run with a `PendingKill`, so that the planner ends the run. If `grace_ms` is
+    /// `None`, the run has the pod's grace period.
     fn end_run(&mut self, name: &str, why: String, grace_ms: Option<u64>) {
         // If the pod is already ending, the run ends with it.
         let Some(spec) = self.spec.container(name).filter(|_| !self.is_stopping()) else { return };

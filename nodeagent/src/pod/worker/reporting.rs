@@ -24,7 +24,7 @@ use crate::pod::status::{ContainerFacts, StatusFacts, pod_status};
 /// How long the worker delays a report of changes that nobody waits for, so that one report covers several changes.
 const MINOR_REPORT_DELAY_MS: u64 = 50;
 /// The shortest time between a report and a correction. Within this time, a different status from the API server may
-/// just be older than the report. It also limits the rate of corrections.
+/// just be older than the report. This delay also limits the rate of corrections.
 const CORRECTION_DELAY_MS: u64 = 1_000;
 
 /// The worker's reports to the API server.
@@ -45,7 +45,7 @@ pub(super) struct Reports {
     /// Whether the pod's status in the API server already had a terminal phase when the pod arrived on this node. In
     /// that case the worker does not change the status.
     pub was_terminal_on_arrival: bool,
-    /// When the pod arrived. `None` once it runs, and for a pod that was on the node before this agent started.
+    /// When the pod arrived. `None` once the pod runs, and for a pod that was on the node before this agent started.
     pub arrived_at: Option<Instant>,
 }
 
@@ -60,8 +60,8 @@ impl Worker {
     /// Reports the pod's status now, schedules a later report, or does nothing if no report is needed.
     pub(super) fn report(&mut self, plan: &Plan) {
         let now_ms = boot_ms();
-        // No correction while a report is unacknowledged, because the API server's status is then out of date.
-        // `compare_reported` runs again when the API server sends the new status.
+        // The worker sends no correction while a report is unacknowledged, because the API server's status is then out
+        // of date. `compare_reported` runs again when the API server sends the new status.
         let is_correction_due = self.reports.correction_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some()
             && !self.host.outbox.has_report(&self.uid);
         if plan.view.phase == Phase::Running
@@ -78,8 +78,8 @@ impl Worker {
             return;
         }
         if !self.reports.is_from_server && !plan.finished {
-            // Until the API server sends the pod, the worker knows it only from the agent's own files. These lack the
-            // conditions that others have set in the meantime, and the times of the last transitions. So the worker
+            // Until the API server sends the pod, the worker knows it only from the agent's own files. These files lack
+            // the conditions that others have set in the meantime, and the times of the last transitions. So the worker
             // reports nothing yet.
             return;
         }
@@ -89,8 +89,8 @@ impl Worker {
             _ if plan.finished => {}
             _ if self.reports.was_terminal_on_arrival => return,
             _ if is_correction_due => {}
-            // No report, because the API server already has the status of this finished pod. A node that runs jobs
-            // would otherwise send thousands of reports when its agent starts.
+            // The worker sends no report, because the API server already has the status of this finished pod. A node
+            // that runs jobs would otherwise send thousands of reports when its agent starts.
             None if self.observed.terminal.is_some() && is_stored(&self.pod, &status) => {
                 self.reports.last = Some(status);
                 return;
@@ -141,8 +141,9 @@ impl Worker {
         pod_status(&self.pod, &plan.view, &facts, previous, wall_ms())
     }
 
-    /// Compares the pod's status in the API server with the last report, and plans a correction if they differ. They do
-    /// when the API server considered the node lost, or when somebody has written a field that only the node may set.
+    /// Compares the pod's status in the API server with the last report, and plans a correction if they differ. They
+    /// differ when the API server considered the node lost, or when somebody has written a field that only the node may
+    /// set.
     pub(super) fn compare_reported(&mut self) {
         let overwritten = self.reports.last.as_ref().is_some_and(|reported| is_overwritten(&self.pod, reported));
         self.reports.correction_at_ms = overwritten.then(|| self.reports.last_at_ms + CORRECTION_DELAY_MS);
@@ -185,8 +186,8 @@ fn is_stored(pod: &Pod, status: &PodStatus) -> bool {
     stored == *status
 }
 
-/// Whether the phase or a condition that only the node sets differs from the last report. A terminal phase does not
-/// count as different, because it can never change.
+/// Whether the phase or a condition that only the node sets differs from the last report. A terminal phase in the API
+/// server does not count as different, because no report can change it.
 fn is_overwritten(pod: &Pod, reported: &PodStatus) -> bool {
     let stored = pod.status();
     (stored.phase != reported.phase && !pod.is_terminal()) || conditions_of_node(stored) != conditions_of_node(reported)
@@ -197,7 +198,8 @@ fn conditions_of_node(status: &PodStatus) -> BTreeSet<(&str, &str, &str)> {
     all.filter(|(kind, _, _)| is_for_node(kind) && *kind != DISRUPTION_TARGET).collect()
 }
 
-/// Whether somebody may wait for this change: of the phase, of the readiness, or because all containers restart.
+/// Whether somebody may be waiting for this change: a change of the phase, of the `Ready` condition, or of the
+/// condition which says that all containers restart.
 fn is_urgent_change(old: &PodStatus, new: &PodStatus) -> bool {
     let status_of = |status: &PodStatus, kind: &str| {
         status.conditions.iter().find(|condition| condition.r#type == kind).map(|condition| condition.status.clone())

@@ -1,8 +1,8 @@
 //! The inputs of an attempt to start a container or to create the pod's volumes: the images on the node, and the pod's
 //! ConfigMaps and Secrets.
 //!
-//! After a failure the worker waits for the back-off. If the inputs have changed since the attempt began, it tries
-//! again at once.
+//! After a failure the worker waits for the back-off. If the inputs have changed since the attempt began, the worker
+//! tries again at once.
 
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::PodSpec;
@@ -37,8 +37,8 @@ impl RetryInputs {
     }
 }
 
-/// The name of the container that the step is for. It is empty for the pod's volumes. `None` for steps that do not
-/// depend on such inputs.
+/// The name of the container that the step is for. The name is empty for the pod's volumes. `None` for steps that do
+/// not depend on `RetryInputs`.
 fn subject(step: &Step) -> Option<&str> {
     match step {
         Step::PrepareImage { name, .. } | Step::StartContainer { name, .. } => Some(name),

@@ -15,7 +15,7 @@ use crate::pod::execute::{Job, StepError, StepOutput, perform};
 use crate::pod::plan::Plan;
 use crate::pod::plan::model::Step;
 
-/// The steps that run.
+/// The steps that are running.
 #[derive(Default)]
 pub(super) struct RunningSteps {
     /// One task per step. It returns the step with its outcome.
@@ -25,7 +25,7 @@ pub(super) struct RunningSteps {
 }
 
 impl Worker {
-    /// Cancels steps that fetch images which are not needed any more.
+    /// Cancels `steps`, which fetch images that are not needed any more.
     pub(super) fn cancel_fetches(&self, steps: &[Step]) {
         for given_up in steps.iter().filter_map(|step| self.steps.fetching.get(step)) {
             given_up.notify_one();
@@ -42,7 +42,8 @@ impl Worker {
             self.note_retry_inputs(&step);
             self.record.stages.step_began(&step, &self.spec, wall_us());
             match &step {
-                // These are set before the step ends, because a step that fails can leave some of the directories.
+                // These flags are set before the step ends, because a step that fails can leave some of the
+                // directories.
                 Step::EnsurePodDir => (self.observed.data, self.observed.logs) = (true, true),
                 Step::AttachNetwork { .. } => self.observed.network_held = true,
                 Step::KillContainer { name, grace_ms } => self.note_kill(name, now_ms + grace_ms),

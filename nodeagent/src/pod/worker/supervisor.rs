@@ -1,5 +1,5 @@
-//! Handles the events of the pod's supervisor. Connects to it again when the connection is lost, and cleans up the
-//! pod's state when the supervisor has died.
+//! Handles the events of the pod's supervisor. Reconnects to the supervisor when the connection is lost, and cleans up
+//! the pod's state when the supervisor has died.
 //!
 //! The supervisor (`Shim`) is the process that runs the pod's containers. It also creates the sandbox, the set of
 //! namespaces that they share. Sandboxes are numbered from 1.
@@ -61,8 +61,8 @@ impl Worker {
 
     /// Notes that a sandbox has ended. This event can arrive even before the step that creates the sandbox is done.
     ///
-    /// If no container has run in the sandbox, the next sandbox will probably fail too. So the next one has to wait,
-    /// and the delay grows with each such failure.
+    /// If no container has run in the sandbox, the next sandbox will probably fail too. So the next sandbox has to
+    /// wait, and the delay grows with each such failure.
     fn record_sandbox_end(&mut self, sandbox: u32, message: String) {
         if sandbox < self.observed.sandbox_attempt {
             return;
@@ -98,8 +98,8 @@ impl Worker {
         self.observed.blocked.retain(|step, _| !is_over(step));
     }
 
-    /// Adds the container's termination message to its status. If there is none and the container ran out of memory,
-    /// adds a hint when its memory limit is far too small.
+    /// Puts the container's termination message into `ended`. If there is no message, and the container ran out of
+    /// memory with a limit that is far too small, puts a hint about that limit there instead.
     fn add_termination_message(&self, name: &str, attempt: u32, ended: &mut Ended) {
         let Some(container) = any_container(&self.pod, name) else { return };
         let paths = self.host.paths.pod(&self.uid).container(name, attempt);
@@ -118,7 +118,7 @@ impl Worker {
     /// Handles the end of the connection to the supervisor. Connects again if the supervisor is still alive.
     pub(super) async fn handle_lost_connection(&mut self) {
         self.supervisor.events = None;
-        // The supervisor is expected to end.
+        // During `StopSandbox` the supervisor is expected to end. `handle_outcome` deals with a failure of that step.
         if self.observed.in_flight.contains(&Step::StopSandbox) {
             return;
         }

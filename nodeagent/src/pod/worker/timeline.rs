@@ -51,8 +51,8 @@ impl Worker {
         self.has_unsaved_stages |= !ended.is_empty() || !self.record.stages.is_open();
     }
 
-    /// Shows the stages to other tasks, and saves them. The outcome of each step saves the record anyway, so this
-    /// writes only if no step runs or if a step may take long.
+    /// Publishes the stages for other tasks, and saves them. The outcome of each step saves the record anyway, so this
+    /// function writes only if no step runs, or if all running steps fetch images, which may take long.
     pub(super) fn publish_stages(&mut self) {
         if self.has_unsaved_stages && self.observed.in_flight.iter().all(Step::fetches) {
             self.save();
