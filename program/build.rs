@@ -3,20 +3,22 @@
 use std::path::Path;
 use std::process::Command;
 
-/// A build without git's files, as from a source archive, can name its commit in this variable.
+/// The environment variable that names the commit. It is for builds without a git repository, such as from a source
+/// archive.
 const COMMIT: &str = "MINIPOD_COMMIT";
 
-/// Gives the commit to the program, in the variable `BUILT_FROM`.
+/// Passes the commit to the program in the compile-time variable `BUILT_FROM`, and sets the linker's options.
 pub fn main() {
     println!("cargo:rerun-if-env-changed={COMMIT}");
     println!("cargo:rustc-env=BUILT_FROM={}", std::env::var(COMMIT).ok().or_else(commit).unwrap_or_default());
-    // A fifth of the functions are copies of others. Their pages would count as memory of every daemon.
+    // `--icf=all` makes the linker merge identical functions. A fifth of all functions are duplicates, and their pages
+    // would add to the memory use of every daemon.
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") && links_with_lld() {
         println!("cargo:rustc-link-arg-bins=-Wl,--icf=all");
     }
 }
 
-/// Whether rustc takes its own lld for this target. GNU's linker cannot merge equal functions.
+/// Whether rustc links with its bundled lld for this target. GNU's linker cannot merge identical functions.
 fn links_with_lld() -> bool {
     let variable = |name| std::env::var(name).unwrap_or_default();
     let target = variable("TARGET");
@@ -31,9 +33,11 @@ fn links_with_lld() -> bool {
 }
 
 fn commit() -> Option<String> {
-    // A source archive may lie within the repository of another project.
+    // Checks that git tracks this file, because a source archive may be unpacked inside the repository of another
+    // project.
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
-    // The second file gets a line for each commit and checkout. cargo would take a missing file for a changed one.
+    // git appends a line to `logs/HEAD` for each commit and checkout. Missing files are skipped, because cargo would
+    // treat them as changed in every build.
     for file in ["HEAD", "logs/HEAD"] {
         if let Some(path) = git(&["rev-parse", "--git-path", file]).filter(|path| Path::new(path).exists()) {
             println!("cargo:rerun-if-changed={path}");

@@ -1,5 +1,6 @@
-//! The program `minipod`: all daemons and minictl in one file. The name by which it is called chooses the part, as with
-//! a link `minipod-apiserver`. Under its own name, the first argument chooses: `minipod apiserver`.
+//! The program `minipod`: all daemons and minictl in one executable. The name by which it is called selects the part to
+//! run, for example through a symbolic link `minipod-apiserver`. If it is called as `minipod`, the first argument
+//! selects the part: `minipod apiserver`.
 #![forbid(unsafe_code)]
 
 use std::ffi::{CString, OsString};
@@ -10,11 +11,11 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: minipod_daemon::memory::Allocator = minipod_daemon::memory::Allocator;
 
-/// A program within this one.
+/// One of the programs that `minipod` contains.
 struct Part {
-    /// The name of its link.
+    /// The name of the symbolic link that runs this part.
     name: &'static str,
-    /// The first argument that chooses it.
+    /// The first argument of `minipod` that selects this part.
     word: &'static str,
     about: &'static str,
     main: fn(Vec<OsString>) -> ExitCode,
@@ -80,7 +81,8 @@ fn main() -> ExitCode {
 
 /// Runs a part as if it had been called by its name.
 fn start(part: &Part, arguments: &[OsString]) -> ExitCode {
-    // With this, `ps` and `pkill` show the same name as for a link. The name is no reason to fail.
+    // Sets the process name, so that `ps` and `pkill` see the same name as after a start through a symbolic link. An
+    // error is ignored, because the part also works without that name.
     let _ = CString::new(part.name).map(|name| nix::sys::prctl::set_name(&name));
     (part.main)(std::iter::once(part.name.into()).chain(arguments.iter().cloned()).collect())
 }
