@@ -29,7 +29,7 @@ const RUST_NAMES: &[(&str, &str)] = &[("podIPs", "pod_ips"), ("hostIPs", "host_i
 /// Fields that exist only in gRPC and in the store. JSON and manifests do not have them.
 const NOT_IN_JSON: &[&str] = &["ObjectMeta.traceparent", "ObjectMeta.managedFieldsJson"];
 
-/// Fields that hold a quantity, or quantities by resource name.
+/// Fields that hold a quantity, or a map from resource names to quantities.
 const QUANTITIES: &[&str] = &[
     "ResourceRequirements.limits",
     "ResourceRequirements.requests",
@@ -141,7 +141,7 @@ const ALWAYS: &[&str] = &[
 ];
 
 /// Large fields that few objects have. They are put in a `Box`. Otherwise every object would reserve memory for them,
-/// and caches hold many states of every pod.
+/// and caches hold many versions of every pod.
 const BOXED: &[&str] = &[
     "Container.livenessProbe",
     "Container.readinessProbe",
@@ -239,7 +239,7 @@ fn rust_name(field: &str) -> &str {
     RUST_NAMES.iter().find(|(name, _)| *name == field).map_or(field, |(_, rust)| rust)
 }
 
-/// Renames fields for the generated Rust code. The names in JSON stay.
+/// Renames fields for the generated Rust code. The names in JSON do not change.
 fn rename_fields(message: &mut DescriptorProto) {
     for field in &mut message.field {
         field.name = Some(rust_name(field.name()).to_owned());

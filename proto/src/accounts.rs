@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use crate::v1::{PodSpec, ServiceAccountTokenProjection};
 
-/// The service account that every namespace has. New pods that name none get this one.
+/// The service account that every namespace has. New pods that name no account get this account.
 pub const DEFAULT_ACCOUNT: &str = "default";
 /// The directory in which containers find the files `token`, `ca.crt` and `namespace`.
 pub const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// Shortest and longest life of a token, seconds. The limits are those of Kubernetes.
+/// Shortest and longest lifetime of a token, in seconds. The limits are those of Kubernetes.
 pub const LIFE_S: RangeInclusive<i64> = 600..=1 << 32;
 /// Lifetime of a token without `expirationSeconds`, in seconds.
 pub const DEFAULT_LIFE_S: i64 = 3_600;
@@ -17,7 +17,7 @@ pub const DEFAULT_LIFE_S: i64 = 3_600;
 /// A token that a pod asks for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TokenSpec {
-    /// The service that will check the token; empty: the API server.
+    /// The service that will check the token. Empty for the API server.
     pub audience: String,
     /// Seconds until the token expires.
     pub life_s: i64,
@@ -34,7 +34,8 @@ impl TokenSpec {
     }
 }
 
-/// Whether the pod gets a token in [`TOKEN_PATH`]. Version 0.1.0 stored pods without an account, and these get none.
+/// Whether the pod gets a token in [`TOKEN_PATH`]. Version 0.1.0 stored pods without an account, and such pods get no
+/// token.
 #[must_use]
 pub fn mounts_token(spec: &PodSpec) -> bool {
     !spec.service_account_name.is_empty() && spec.automount_service_account_token != Some(false)

@@ -3,7 +3,7 @@
 
 use crate::v1::AppArmorProfile;
 
-/// Beginning of the annotation's key. The container's name follows.
+/// Prefix of the annotation's key. The container's name follows.
 pub const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// Error message that names the valid values of the annotation.
@@ -12,7 +12,7 @@ pub const WANTED: &str = "want runtime/default, unconfined or localhost/PROFILE"
 /// Converts an annotation's value to a value of the field appArmorProfile.
 ///
 /// # Errors
-/// An invalid value. The error names the valid ones.
+/// The value is invalid. The error lists the valid values.
 pub fn from_annotation(value: &str) -> Result<AppArmorProfile, &'static str> {
     let (kind, profile) = match value {
         "runtime/default" => ("RuntimeDefault", ""),

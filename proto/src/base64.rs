@@ -1,4 +1,5 @@
-//! Base64 with the standard alphabet and padding (RFC 4648, section 4), for the few bytes of secrets and config maps.
+//! Base64 with the standard alphabet and padding (RFC 4648, section 4), for the small amounts of data in Secrets and
+//! ConfigMaps.
 
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 

@@ -1,4 +1,5 @@
-//! PersistentVolumeClaims. A claim is a directory that outlives pods. It is on the node of the first pod that uses it.
+//! PersistentVolumeClaims. A claim is a directory that outlives pods. The directory is on the node of the first pod
+//! that uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +11,9 @@ use crate::{
 /// Annotation of a claim: the name of the node that has its directory. Only the API server writes it. Kubernetes uses
 /// the same annotation for the node that its scheduler chooses.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// A finalizer that Kubernetes puts on every claim and removes when no pod uses the claim. minipod does not need it: a
-/// deleted claim always waits for its pods. Defaulting removes it from claims.
+/// A finalizer that Kubernetes puts on every claim and removes when no pod uses the claim. minipod does not need it:
+/// the deletion of a claim always waits until no pod uses the claim. `defaults::apply` removes this finalizer from
+/// claims.
 pub const PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// Access mode: any number of pods may use the claim, all on one node.
 pub const ONE_NODE: &str = "ReadWriteOnce";
@@ -35,8 +37,8 @@ pub fn size(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.resources.as_ref()?.requests.get(STORAGE).map(String::as_str)
 }
 
-/// Error message for a pod that has to wait for a claim of the access mode [`ONE_POD`]. `pod`: the pod that uses the
-/// claim.
+/// Error message for a pod that has to wait for a claim of the access mode [`ONE_POD`]. `pod` is the other pod, which
+/// uses the claim now.
 pub fn taken(claim: &str, pod: &str) -> String {
     format!("persistentvolumeclaim {claim:?} is used by pod {pod:?}, and its access mode {ONE_POD} allows one pod")
 }

@@ -7,7 +7,8 @@ use crate::{disruption::DISRUPTION_TARGET, resize, v1::PodCondition};
 /// Condition of a pod while its containers are killed in order to start all of them again (KEP-5532).
 pub const ALL_RESTARTING: &str = "AllContainersRestarting";
 
-/// The reason in a node's Ready condition when its pods belong to one cluster and its API server to another.
+/// The reason in a node's Ready condition when the node's pods belong to a different cluster than the API server that
+/// it is connected to.
 pub const OTHER_CLUSTER: &str = "OtherCluster";
 
 /// The message of a node's condition Ready with the reason [`OTHER_CLUSTER`].
@@ -30,8 +31,8 @@ pub fn is_for_node(kind: &str) -> bool {
     NODE_OWNED.contains(&kind) || kind == DISRUPTION_TARGET
 }
 
-/// A pod's conditions after a report of its node. The report decides about the node's own conditions. All others stay
-/// as they are stored, because the agent may have reported an old copy of them.
+/// A pod's conditions after a report of its node. The node's own conditions come from the report. All other conditions
+/// stay as they are stored, because the agent may have reported an old copy of them.
 #[must_use]
 pub fn after_report(stored: &[PodCondition], mut reported: Vec<PodCondition>) -> Vec<PodCondition> {
     reported.retain(|condition| is_for_node(&condition.r#type));

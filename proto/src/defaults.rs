@@ -16,7 +16,7 @@ use crate::{
 
 /// The namespace of objects whose manifest names none.
 pub const NAMESPACE: &str = "default";
-/// Label of every namespace. Its value is the namespace's name.
+/// The key of a label that every namespace has. The label's value is the namespace's name.
 const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 /// The scheduler of pods whose manifest names none.
 pub const SCHEDULER: &str = "default-scheduler";
@@ -24,7 +24,7 @@ pub const SCHEDULER: &str = "default-scheduler";
 /// The mode of files from ConfigMaps, Secrets and the downward API.
 const FILE_MODE: i32 = 0o644;
 
-/// Fills in the defaults of any kind of object, with apiVersion, kind and namespace.
+/// Fills in the defaults of any kind of object, including its apiVersion, kind and namespace.
 pub fn apply(object: &mut Object) {
     object.set_type();
     if object.kind_of().is_some_and(|kind| kind.namespaced() && kind != Kind::Custom)
@@ -142,8 +142,8 @@ fn apparmor_from_annotations(pod: &mut Pod) {
     }
 }
 
-/// If the pod has pod-level limits (`spec.resources`, KEP-2837), fills in its missing pod-level requests. Each becomes
-/// the sum of the containers' requests, or the limit if that sum is 0.
+/// If the pod has pod-level limits (`spec.resources`, KEP-2837), fills in its missing pod-level requests. Each missing
+/// request becomes the sum of the containers' requests, or the limit if that sum is 0.
 fn pod_level_requests(spec: &mut PodSpec) {
     if spec.resources.as_ref().is_none_or(|resources| resources.limits.is_empty()) {
         return;
@@ -167,7 +167,8 @@ fn requests_from_limits(resources: &mut ResourceRequirements) {
     }
 }
 
-/// A debug container has no ports, probes, resources or hooks, so it needs no other defaults.
+/// Fills in the defaults of a debug container. It has no ports, probes, resources or hooks, so it needs no defaults for
+/// these.
 fn ephemeral(debug: &mut EphemeralContainer) {
     set_if_empty(&mut debug.image_pull_policy, pull_policy(&debug.image));
     set_if_empty(&mut debug.termination_message_path, "/dev/termination-log");
@@ -266,8 +267,8 @@ fn volume(volume: &mut Volume) {
     }
 }
 
-/// The default pull policy: `Always` for an image with the tag latest or without a tag, `IfNotPresent` for one with
-/// another tag or a digest.
+/// The default pull policy: `Always` for an image with the tag latest or without a tag, `IfNotPresent` for an image
+/// with another tag or a digest.
 pub fn pull_policy(image: &str) -> &'static str {
     if image.contains('@') {
         return "IfNotPresent";

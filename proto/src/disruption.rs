@@ -1,9 +1,10 @@
 //! Arithmetic of PodDisruptionBudgets (policy/v1). A budget limits how many pods of an application may be unavailable
 //! at the same time because of evictions and preemptions. Pure functions.
 //!
-//! minipod has no workload controllers, so it does not know how many pods an application should have. A percentage
-//! therefore refers to the existing pods, including those that are terminating. If nothing replaces evicted pods,
-//! `minAvailable: 50%` lets 4 pods become 2, and later 1. Only a `minAvailable` that is a number keeps a fixed minimum.
+//! A percentage and `maxUnavailable` refer to the number of *expected* pods. For the pods of a controller such as a
+//! Deployment, the API server takes that number from the controller's replicas. Other pods count as they exist,
+//! including those that are terminating. If nothing replaces such pods after an eviction, `minAvailable: 50%` lets 4
+//! pods become 2, and later 1. For them, only a `minAvailable` that is a number keeps a fixed minimum.
 
 use std::fmt;
 
@@ -38,7 +39,7 @@ impl Amount {
     /// Reads `3` or `"25%"`.
     ///
     /// # Errors
-    /// Any other value. The error names the valid ones.
+    /// The value is neither a number from 0 on nor a percentage up to 100%. The error describes the valid values.
     pub fn read(value: &IntOrString) -> Result<Amount, &'static str> {
         const WANTED: &str = "want a number of pods from 0 on, or a percentage from \"0%\" to \"100%\"";
         match &value.value {
@@ -68,14 +69,14 @@ impl Amount {
 /// Counts of the pods that a budget selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counted {
-    /// Pods that have not ended.
+    /// Pods that have not ended. The API server may count a controller's replicas instead of its present pods.
     pub expected: i32,
     /// Pods that are ready and not terminating.
     pub healthy: i32,
 }
 
 impl Counted {
-    /// Counts these pods.
+    /// Counts `pods`.
     pub fn of<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> Counted {
         pods.into_iter().fold(Counted::default(), |all, pod| all.plus(&Counted::one(pod)))
     }
@@ -85,7 +86,7 @@ impl Counted {
         Counted { expected: i32::from(!pod.is_terminal()), healthy: i32::from(is_healthy(pod)) }
     }
 
-    /// Adds other pods.
+    /// Adds the counts of other pods.
     #[must_use]
     pub fn plus(self, others: &Counted) -> Counted {
         Counted {
@@ -94,7 +95,7 @@ impl Counted {
         }
     }
 
-    /// Subtracts some of the pods.
+    /// Subtracts the counts of some of the pods.
     #[must_use]
     pub fn minus(self, some: &Counted) -> Counted {
         Counted { expected: self.expected - some.expected, healthy: self.healthy - some.healthy }
@@ -104,7 +105,7 @@ impl Counted {
 /// The present numbers of a budget: the pods that it has and needs, and the evictions that it allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Standing {
-    /// Selected pods that have not ended.
+    /// Number of expected pods, as in `Counted::expected`.
     pub expected: i32,
     /// Pods that are ready and not terminating.
     pub healthy: i32,
@@ -129,7 +130,7 @@ pub enum Verdict {
 #[derive(Debug, Clone)]
 pub struct Scope {
     namespace: String,
-    /// `None`: no pods.
+    /// The label selector. `None` selects no pods.
     selector: Option<LabelSelector>,
 }
 
@@ -138,7 +139,7 @@ impl Scope {
     /// namespace.
     ///
     /// # Errors
-    /// An invalid selector. Validation refuses such a budget.
+    /// The selector is invalid. Validation refuses such a budget.
     pub fn of(budget: &PodDisruptionBudget) -> Result<Scope, SelectorError> {
         let selector = budget.spec().selector.as_ref().map(LabelSelector::from_message).transpose()?;
         Ok(Scope { namespace: crate::Resource::namespace(budget).to_owned(), selector })
@@ -161,7 +162,7 @@ impl Scope {
     }
 }
 
-/// Whether a pod counts as healthy: it is ready, runs and is not terminating.
+/// Whether a pod counts as healthy: it is ready, is not terminating, and has not ended.
 pub fn is_healthy(pod: &Pod) -> bool {
     pod.condition_true("Ready") && !pod.is_terminating() && !pod.is_terminal()
 }

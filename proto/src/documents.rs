@@ -1,6 +1,6 @@
 //! Objects that the store keeps as JSON instead of as a protobuf message of their own, such as Roles and Leases. A
 //! [`Document`] has apiVersion, kind and metadata as fields, and the rest of the object as JSON text in `content`. A
-//! program reads it into a type of its own, with [`Document::read`].
+//! program reads a document into a type of its own, with [`Document::read`].
 
 use std::sync::LazyLock;
 
@@ -25,7 +25,7 @@ impl Document {
     /// Makes a document from the JSON form of an object.
     ///
     /// # Errors
-    /// The value is no JSON object, or its metadata has wrong types.
+    /// The value is not a JSON object, or its metadata has wrong types.
     pub fn from_json(json: Json) -> Result<Document, serde_json::Error> {
         let Json::Object(mut fields) = json else { return Err(serde_json::Error::custom("want a JSON object")) };
         let mut text = |name: &str| match fields.shift_remove(name) {
@@ -58,7 +58,7 @@ impl Document {
     /// The fields of the content.
     ///
     /// # Errors
-    /// The content is no JSON object.
+    /// The content is not a JSON object.
     pub fn fields(&self) -> Result<Map<String, Json>, serde_json::Error> {
         if self.content.is_empty() { Ok(Map::new()) } else { serde_json::from_str(&self.content) }
     }
@@ -68,7 +68,7 @@ impl Document {
         if !self.collection.is_empty() {
             return Some(Kind::Custom);
         }
-        // A custom resource may have the name of a kind of Kubernetes.
+        // A custom resource may have the same kind name as a built-in kind, so the API group is checked too.
         let is_ours = |kind: &Kind| match self.api_version.split_once('/') {
             Some((group, _)) if group != kind.group() => !Kind::is_custom_group(group),
             _ => true,
@@ -76,12 +76,13 @@ impl Document {
         Kind::from_name(&self.kind).filter(|kind| kind.is_document() && is_ours(kind))
     }
 
-    /// The JSON form of the object. Content that is no JSON object is left out.
+    /// The JSON form of the object. Content that is not a JSON object is left out.
     pub fn to_json(&self) -> Json {
         serde_json::to_value(self).unwrap_or_default()
     }
 
-    /// Takes the content from the JSON form of an object. The keys are sorted, so that equal content has equal text.
+    /// Sets the content from the JSON form of an object: all fields except apiVersion, kind and metadata. Does nothing
+    /// if `json` is not a JSON object. The keys are sorted, so that equal content has equal text.
     pub fn set_content(&mut self, mut json: Json) {
         let Json::Object(fields) = &mut json else { return };
         fields.retain(|name, _| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
@@ -99,7 +100,7 @@ impl Document {
         self.metadata.get_or_insert_default()
     }
 
-    /// Sets apiVersion.
+    /// Sets apiVersion to the value for the document's kind. Does nothing for custom resources and unknown kinds.
     pub fn set_type(&mut self) {
         if let Some(kind) = self.kind_of().filter(|kind| *kind != Kind::Custom) {
             kind.api_version().clone_into(&mut self.api_version);
@@ -124,7 +125,7 @@ impl TryFrom<Object> for Document {
     }
 }
 
-/// The JSON form of the object. Content that is no JSON object is left out.
+/// The JSON form of the object. Content that is not a JSON object is left out.
 impl Serialize for Document {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;

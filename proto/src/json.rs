@@ -1,12 +1,12 @@
 //! Functions that serde calls for the generated types. `build.rs` names them in the types' serde attributes.
 
-/// JSON leaves out numbers that are zero.
+/// Whether a number is zero. JSON leaves out such numbers.
 pub(crate) fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// A quantity as canonical text. The input may also be a plain number. Text that is not a quantity stays as it is, and
-/// validation reports it.
+/// Serializes a quantity as text. Deserializing converts it to the canonical form. The input may also be a plain
+/// number. Text that is not a quantity stays as it is, and validation reports it.
 pub(crate) mod quantity {
     use serde::{Deserialize, Deserializer, Serializer};
 
@@ -19,7 +19,7 @@ pub(crate) mod quantity {
     }
 }
 
-/// Quantities by resource name.
+/// Like `quantity`, for a map from resource names to quantities.
 pub(crate) mod quantity_map {
     use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ pub(crate) mod quantity_map {
     }
 }
 
-/// Values as base64 (RFC 4648, with padding).
+/// Serializes and deserializes a map whose byte values are written as base64 (RFC 4648, with padding).
 pub(crate) mod bytes_map {
     use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The table of kinds. A new kind is a row here. Its fields are in core.proto or documents.proto, or else they are
-//! those of Kubernetes' own definitions, which the crate minipod-kube-schema reads.
+//! The table of all kinds of objects. To add a kind, add a row here. A kind's fields are defined in core.proto or
+//! documents.proto. Otherwise they come from Kubernetes' own definitions, which the crate minipod-kube-schema reads.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ struct Row {
     marks: &'static [Mark],
 }
 
-/// Where the objects of a kind are.
+/// Whether the objects of a kind belong to a namespace or to the whole cluster.
 #[derive(PartialEq, Eq)]
 enum Scope {
     /// Each object belongs to a namespace.
@@ -37,7 +37,7 @@ enum Storage {
 /// A property that some kinds have.
 #[derive(PartialEq, Eq)]
 enum Mark {
-    /// The status of a document changes only by requests of its own.
+    /// The documents have a `status` subresource: only requests to that subresource change their status.
     Status,
     /// `kubectl scale` sets the number of replicas.
     Scale,
@@ -80,7 +80,7 @@ macro_rules! kinds {
     };
 }
 
-/// The real names and the scope of a custom resource are in its definition.
+/// The real names and the scope of a custom resource are in its CustomResourceDefinition.
 const CUSTOM: Row = Row {
     name: "CustomResource",
     plural: "customresources",
@@ -172,7 +172,7 @@ impl Kind {
         self.row().api_version
     }
 
-    /// The API group: `apiVersion` without the version. Empty for Kubernetes' core.
+    /// The API group: `apiVersion` without the version. Empty for Kubernetes' core group (`v1`).
     pub fn group(self) -> &'static str {
         self.api_version().split_once('/').map_or("", |(group, _)| group)
     }
@@ -187,12 +187,13 @@ impl Kind {
         self.row().storage == Storage::Json
     }
 
-    /// Whether this crate lacks the fields of the kind. Then it checks only the metadata of an object.
+    /// Whether this crate has no schema for the kind's fields. Then the crate checks only the metadata of an object.
     pub fn is_open(self) -> bool {
         self.is_document() && crate::schema::message(self.name()).is_none()
     }
 
-    /// Whether the objects are documents whose status changes only by requests of its own.
+    /// Whether the objects are documents with a `status` subresource. Only requests to that subresource change their
+    /// status.
     pub fn has_status(self) -> bool {
         self.row().marks.contains(&Mark::Status)
     }
@@ -213,7 +214,8 @@ impl Kind {
         is_idle.then(|| format!("minipod stores {}, but does not act on them", self.plural()))
     }
 
-    /// Whether an API group may have custom resources. Its name needs a dot, and no kind of the table may be in it.
+    /// Whether an API group may have custom resources. The group's name must contain a dot, and must not be a built-in
+    /// group: a group of a kind in the table, or one of `WITHOUT_ROWS`.
     pub fn is_custom_group(group: &str) -> bool {
         const WITHOUT_ROWS: [&str; 5] =
             ["authentication.k8s.io", "authorization.k8s.io", "events.k8s.io", "metrics.k8s.io", "minipod.dev"];
@@ -235,7 +237,7 @@ impl Kind {
         })
     }
 
-    /// Always `None`. It gave the reason why minipod lacked a kind of Kubernetes.
+    /// The reason why minipod lacks a kind of Kubernetes. At present this is always `None`.
     pub fn missing(_text: &str) -> Option<&'static str> {
         None
     }
@@ -243,7 +245,7 @@ impl Kind {
     /// Checks the name of an object of this kind.
     ///
     /// # Errors
-    /// The form that is valid.
+    /// The name is invalid. The error describes the valid form.
     pub fn check_name(self, name: &str) -> Check {
         match self {
             Kind::Namespace | Kind::Service => names::dns_label(name),

@@ -1,12 +1,12 @@
 //! The API of minipod: its objects, which have the form of Kubernetes v1 objects, and its gRPC services.
 //!
-//! The same types, [`v1`], serve for gRPC, the store and manifests. prost generates them from
+//! The same types, [`v1`], are used for gRPC, the store and manifests. prost generates them from
 //! `proto/minipod/v1/*.proto`. `build.rs` adds serde attributes from the same descriptors, so that JSON and YAML have
 //! exactly the Kubernetes form.
 //!
-//! The way of a new object:
+//! A new object passes through these modules:
 //! 1. [`manifest`] reads it from text, strictly, and reports problems with line numbers.
-//! 2. [`defaults`] completes it.
+//! 2. [`defaults`] fills in its defaults.
 //! 3. [`validate`] checks it. Then the API server stores it.
 //!
 //! Other modules:
@@ -60,5 +60,5 @@ pub mod v1 {
     tonic::include_proto!("minipod.v1");
 }
 
-/// The encoded FileDescriptorSet of all .proto files, for the reflection service.
+/// The encoded FileDescriptorSet of core.proto and api.proto, for the reflection service.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

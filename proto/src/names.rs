@@ -39,13 +39,13 @@ fn is_label_part(text: &str) -> bool {
         && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
 }
 
-/// A DNS label (RFC 1123): names of containers, volumes, namespaces.
+/// Checks a DNS label (RFC 1123). The names of containers, volumes and namespaces have this form.
 pub fn dns_label(text: &str) -> Check {
     require(is_dns_label(text), DNS_LABEL)
 }
 
-/// A DNS subdomain (RFC 1123): names of pods and nodes. A valid name is safe as a file name, because it has no '/' and
-/// is never `..`.
+/// Checks a DNS subdomain (RFC 1123). The names of pods and nodes have this form. A valid name is safe as a file name,
+/// because it has no '/' and is never `..`.
 pub fn dns_subdomain(text: &str) -> Check {
     // Kubernetes limits the whole name to 253 bytes, but not each part to 63.
     let part = |part: &str| {
@@ -59,18 +59,18 @@ pub fn dns_subdomain(text: &str) -> Check {
     require(text.len() <= 253 && text.split('.').all(part), DNS_SUBDOMAIN)
 }
 
-/// A part of a path. Names of roles and of their bindings have this form.
+/// Checks a segment of a URL path. Names of roles and of their bindings have this form.
 pub fn path_segment(text: &str) -> Check {
     let ok = (1..=253).contains(&text.len()) && !matches!(text, "." | "..") && !text.contains(['/', '%']);
     require(ok && !text.contains(char::is_control), PATH_SEGMENT)
 }
 
-/// A value of a label.
+/// Checks the value of a label.
 pub fn label_value(text: &str) -> Check {
     require(text.is_empty() || is_label_part(text), LABEL_VALUE)
 }
 
-/// A key of a label, an annotation, a taint or a condition: `name` or `prefix/name`.
+/// Checks the key of a label, an annotation, a taint or a condition: `name` or `prefix/name`.
 pub fn qualified_name(text: &str) -> Check {
     let ok = match text.split_once('/') {
         Some((prefix, name)) => dns_subdomain(prefix).is_ok() && is_label_part(name),
@@ -79,7 +79,7 @@ pub fn qualified_name(text: &str) -> Check {
     require(ok, QUALIFIED)
 }
 
-/// The name of a port (RFC 6335).
+/// Checks the name of a port (RFC 6335).
 pub fn port_name(text: &str) -> Check {
     let bytes = text.as_bytes();
     let ok = (1..=15).contains(&bytes.len())
@@ -91,12 +91,12 @@ pub fn port_name(text: &str) -> Check {
     require(ok, PORT_NAME)
 }
 
-/// The name of an environment variable.
+/// Checks the name of an environment variable.
 pub fn env_name(text: &str) -> Check {
     require(!text.is_empty() && text.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'='), ENV_NAME)
 }
 
-/// A key in a ConfigMap or Secret. It becomes the name of a file in volumes.
+/// Checks a key in a ConfigMap or Secret. The key becomes the name of a file in volumes.
 pub fn config_key(text: &str) -> Check {
     let ok = (1..=253).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))

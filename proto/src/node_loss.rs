@@ -35,7 +35,7 @@ pub const KILL_AFTER_GRACE: Duration = Duration::from_secs(10);
 /// The API server may move the pod this long after the node's grace period has ended.
 pub const MOVE_AFTER_GRACE: Duration = Duration::from_secs(12);
 
-/// The entry in `status.declaredFeatures` that excepts one pod from [`DEADLINES`]. An older version of minipod has
+/// The entry in `status.declaredFeatures` that exempts one pod from [`DEADLINES`]. An older version of minipod has
 /// started this pod without a deadline, so it must not move.
 pub fn without_deadline(uid: &str) -> String {
     format!("{DEADLINES}/Except/{uid}")
@@ -65,8 +65,8 @@ pub fn are_enough_heard(heard: usize, all: usize) -> bool {
     heard * 2 >= all
 }
 
-/// Whether a taint can end running pods. Version 0.1.0 stored NoExecute taints without `timeAdded`. These end no pods,
-/// so that an upgrade evicts nothing.
+/// Whether a taint can end running pods. Version 0.1.0 stored NoExecute taints without `timeAdded`. Such taints end no
+/// pods, so that an upgrade evicts nothing.
 fn can_evict(taint: &Taint) -> bool {
     taint.effect == NO_EXECUTE && taint.time_added.is_some()
 }
@@ -92,7 +92,7 @@ pub fn clear_unreachable(node: &mut Node) {
 }
 
 /// Sets `timeAdded` of the node's new NoExecute taints to `now`. `stored` has the node's taints before this update;
-/// these keep their `timeAdded`, even if it is unset.
+/// those taints keep their `timeAdded`, even if it is unset.
 pub fn date_taints(node: &mut Node, stored: &[Taint], now: Time) {
     for taint in node.spec.iter_mut().flat_map(|spec| &mut spec.taints).filter(|taint| taint.effect == NO_EXECUTE) {
         let same =
@@ -101,9 +101,9 @@ pub fn date_taints(node: &mut Node, stored: &[Taint], now: Time) {
     }
 }
 
-/// The time until which the pod tolerates a taint; `None`: for ever. The first matching toleration counts, as in
-/// Kubernetes. `tolerationSeconds` counts from the later of two times: when the taint was added, and when the pod was
-/// scheduled.
+/// The time until which the pod tolerates a taint. `None` if the pod tolerates the taint forever, or if the taint has
+/// no `timeAdded`. The first matching toleration counts, as in Kubernetes. `tolerationSeconds` counts from the later of
+/// two times: when the taint was added, and when the pod was scheduled.
 fn tolerated_until(pod: &Pod, taint: &Taint) -> Option<Time> {
     let added = taint.time_added?;
     let Some(toleration) = pod.spec().tolerations.iter().find(|toleration| covers(toleration, taint)) else {
@@ -191,13 +191,13 @@ pub fn is_shut_down(node: &Node) -> bool {
 }
 
 /// Whether an agent reports with this status that the pod has no process any more because the machine shuts down. The
-/// agent has then given up the pod's lease.
+/// agent has then given up the pod's lease, its permission to run the pod until the deadline.
 pub fn is_stopped_by_shutdown(status: &PodStatus) -> bool {
     status.conditions.iter().any(|one| one.r#type == "PodReadyToStartContainers" && one.reason == SHUTDOWN)
 }
 
-/// Whether the pod leaves a node that shuts down as soon as its containers have ended. `false`: the pod tolerates the
-/// loss of its node for some time, and moves only if the node stays away for longer.
+/// Whether the pod leaves a node that shuts down as soon as its containers have ended. `false` means that the pod
+/// tolerates the loss of its node for some time, and moves only if the node stays away for longer.
 ///
 /// # Errors
 /// The reason why the pod does not move at all.

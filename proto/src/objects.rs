@@ -186,7 +186,8 @@ macro_rules! resources {
 resources!(Pod, Node, Namespace, Event, ConfigMap, Secret, PriorityClass, PodDisruptionBudget, PersistentVolumeClaim);
 
 impl Object {
-    /// `namespace/name`, or the name alone without a namespace. A custom resource has `GROUP/PLURAL/` before it.
+    /// `namespace/name`, or the name alone without a namespace. The key of a custom resource has the prefix
+    /// `GROUP/PLURAL/`.
     pub fn key(&self) -> String {
         match self.as_document() {
             Some(document) => document.collection.clone() + &key(self.meta()),
@@ -285,7 +286,7 @@ impl Phase {
         }
     }
 
-    /// Succeeded or Failed.
+    /// Whether the phase is Succeeded or Failed.
     pub fn is_terminal(self) -> bool {
         matches!(self, Phase::Succeeded | Phase::Failed)
     }
@@ -323,7 +324,7 @@ pub enum RestartPolicy {
 }
 
 impl RestartPolicy {
-    /// The policy of that name; `None` for any other text, also the empty one.
+    /// The policy of that name; `None` for any other text, including the empty text.
     pub fn parse(text: &str) -> Option<RestartPolicy> {
         match text {
             "Always" => Some(RestartPolicy::Always),
@@ -334,7 +335,7 @@ impl RestartPolicy {
     }
 }
 
-/// Grace period of a pod whose spec does not have one, seconds.
+/// Grace period of a pod whose spec does not have one, in seconds.
 pub const DEFAULT_GRACE_SECONDS: i64 = 30;
 
 impl Pod {
@@ -390,12 +391,13 @@ impl Pod {
 }
 
 impl PodSpec {
-    /// The pod's restart policy. It is Always if the spec has none or an invalid one, which validation refuses.
+    /// The pod's restart policy. It is Always if the spec has no policy or an invalid policy. Validation refuses an
+    /// invalid policy.
     pub fn restart_policy(&self) -> RestartPolicy {
         RestartPolicy::parse(&self.restart_policy).unwrap_or_default()
     }
 
-    /// Time between the signals TERM and KILL, seconds.
+    /// The pod's grace period: the time between SIGTERM and SIGKILL, in seconds.
     pub fn grace_seconds(&self) -> i64 {
         self.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS).max(0)
     }

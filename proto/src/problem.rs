@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// One problem: its place, and what would be valid there.
+/// One problem: where it is, and what would be valid there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// Line of the manifest, from 1; 0 if the object does not come from a text.
@@ -19,7 +19,7 @@ impl Problem {
         Problem { line: 0, path: path.into(), message: message.into() }
     }
 
-    /// A problem with a value. `wanted` describes a valid one. Long values are cut.
+    /// A problem with a value. `wanted` describes a valid value. A long value is truncated.
     pub fn found(path: impl Into<String>, value: impl AsRef<str>, wanted: impl fmt::Display) -> Problem {
         Problem::new(path, format!("found {}: {wanted}", quoted(value.as_ref())))
     }
@@ -38,8 +38,8 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Writes a text with its control characters escaped. Paths and messages contain names from the input. These must
-/// neither begin a new line nor send commands to a terminal.
+/// Writes a text with its control characters escaped. Paths and messages contain names from the input. Such names must
+/// not be able to begin a new line or to send commands to a terminal.
 fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     for piece in text.split_inclusive(char::is_control) {
         match piece.char_indices().next_back() {
@@ -52,16 +52,16 @@ fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     Ok(())
 }
 
-/// Maximum number of problems that are listed for one input. Nobody reads more, and an answer must fit into a gRPC
-/// status.
+/// Maximum number of problems that are listed for one input. Nobody reads a longer list, and the answer must fit into a
+/// gRPC status.
 pub const MAX_PROBLEMS: usize = 50;
 
-/// The problems of one input, at most [`MAX_PROBLEMS`]. `Display` prints one problem a line.
+/// The problems of one input, at most [`MAX_PROBLEMS`]. `Display` prints one problem per line.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Problems {
-    /// In the order in which they were found.
+    /// The problems, in the order in which they were found.
     pub list: Vec<Problem>,
-    /// Number of further problems that are not in the list.
+    /// Number of additional problems that are not in the list.
     pub more: usize,
 }
 
@@ -117,7 +117,7 @@ impl fmt::Display for Problems {
 
 impl std::error::Error for Problems {}
 
-/// A text in quotes. A long one is cut.
+/// Puts a text in quotes. A text of more than 60 characters is truncated.
 pub(crate) fn quoted(text: &str) -> String {
     const MAX_CHARS: usize = 60;
     match text.char_indices().nth(MAX_CHARS) {
@@ -128,7 +128,7 @@ pub(crate) fn quoted(text: &str) -> String {
 
 /// The candidate that the user probably meant. It differs only in upper and lower case, or in a few letters.
 pub fn near<'a>(text: &str, candidates: impl Iterator<Item = &'a str> + Clone) -> Option<&'a str> {
-    // A longer text is no misspelled name, and comparing it with every candidate would be slow.
+    // A text this long is not a misspelled name, and comparing it with every candidate would be slow.
     if text.len() > 64 {
         return None;
     }

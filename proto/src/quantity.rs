@@ -9,7 +9,8 @@ use std::{cmp::Ordering, fmt, str::FromStr};
 const NANOS: i128 = 1_000_000_000;
 /// Largest magnitude, in nano-units.
 const LIMIT: i128 = i64::MAX as i128 * NANOS;
-/// Maximum number of digits after the point. Nobody needs more, and exact rounding then fits into 128 bits.
+/// Maximum number of digits after the point. Nobody needs more digits, and with this limit the arithmetic for exact
+/// rounding fits into 128 bits.
 const FRACTION_DIGITS: usize = 18;
 
 /// An invalid quantity, or a sum that is out of range.
@@ -132,13 +133,13 @@ impl Quantity {
         (self.nanos * i128::from(parts)) % NANOS == 0
     }
 
-    /// The sum, in the format of the first of the two that is not zero.
+    /// The sum, in the format of `self`, or in the format of `other` if `self` is zero.
     pub fn checked_add(self, other: Quantity) -> Result<Quantity, QuantityError> {
         let format = if self.is_zero() { other.format } else { self.format };
         within_limit(self.nanos + other.nanos, format)
     }
 
-    /// The difference, in the format of the first of the two that is not zero.
+    /// The difference, in the format of `self`, or in the format of `other` if `self` is zero.
     pub fn checked_sub(self, other: Quantity) -> Result<Quantity, QuantityError> {
         let format = if self.is_zero() { other.format } else { self.format };
         within_limit(self.nanos - other.nanos, format)
@@ -257,7 +258,7 @@ impl FromStr for Quantity {
     }
 }
 
-/// Cuts a long input, because error messages quote it.
+/// Truncates a long input, because error messages quote it.
 fn shorten(text: &str) -> String {
     match text.char_indices().nth(64) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -332,7 +333,8 @@ mod tests {
         text.parse().unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Input, canonical form, whole units and thousandths, both rounded away from zero.
+    /// Each row has an input, its canonical form, and its value in whole units and in thousandths. Both values are
+    /// rounded away from zero.
     const TABLE: &[(&str, &str, i64, i64)] = &[
         ("0", "0", 0, 0),
         ("-0", "0", 0, 0),

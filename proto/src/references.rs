@@ -1,5 +1,5 @@
 //! Finds the ConfigMaps, Secrets and PersistentVolumeClaims that a pod refers to. The API server sends a node only the
-//! objects that its pods refer to.
+//! objects that the node's pods refer to.
 
 use std::collections::BTreeSet;
 

@@ -5,9 +5,9 @@
 //! `allocatedResources` has those that the API server has *granted*, and `resources` has those that are *in force* on
 //! the node.
 //!
-//! The API server grants a resize if the node has room, and sets the condition [`PENDING`] until then. It decides by
-//! the node's *ledger*: the stored record of what the node has and what its pods use. The node reports the condition
-//! [`IN_PROGRESS`] until the granted resources are in force.
+//! The API server grants a resize if the node has enough free capacity, and sets the condition [`PENDING`] until then.
+//! The API server decides by the node's *ledger*: the stored record of what the node has and what its pods use. The
+//! node reports the condition [`IN_PROGRESS`] until the granted resources are in force.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +18,9 @@ use crate::{
 
 /// Condition of a pod with a resize that the API server has not granted.
 pub const PENDING: &str = "PodResizePending";
-/// Reason of the condition [`PENDING`]: the node has no room now.
+/// Reason of the condition [`PENDING`]: the node does not have enough free capacity now.
 pub const DEFERRED: &str = "Deferred";
-/// Reason of the condition [`PENDING`]: the node can never have the room.
+/// Reason of the condition [`PENDING`]: the resize can never fit on the node.
 pub const INFEASIBLE: &str = "Infeasible";
 /// Condition of a pod with a resize that its node is carrying out. The reason `Error` says that the node cannot do it
 /// now.
@@ -32,7 +32,7 @@ pub fn pending(pod: &Pod) -> Option<&PodCondition> {
     pod.condition(PENDING).filter(|condition| condition.status == "True")
 }
 
-/// Whether a resize of the pod waits for room on the node.
+/// Whether a resize of the pod waits for free capacity on the node.
 #[must_use]
 pub fn is_deferred(pod: &Pod) -> bool {
     pending(pod).is_some_and(|condition| condition.reason == DEFERRED)
@@ -44,8 +44,8 @@ pub fn container_status<'a>(status: &'a PodStatus, name: &str) -> Option<&'a Con
     status.init_container_statuses.iter().chain(&status.container_statuses).find(|one| one.name == name)
 }
 
-/// The resources that a pod takes of its node. For each container the larger amount counts: the granted or the one in
-/// force.
+/// The resources that a bound pod uses on its node. For each container, the larger of the granted amount and the amount
+/// in force counts.
 ///
 /// # Errors
 /// A quantity is invalid, or a sum is too large.
@@ -53,8 +53,8 @@ pub fn bound_requests(pod: &Pod) -> Result<Resources, ResourceError> {
     largest_requests(pod, pending(pod).is_none())
 }
 
-/// The resources that a scheduler counts for a pod. A resize that waits for room counts already, which keeps room for
-/// it. A resize that can never be granted does not count.
+/// The resources that a scheduler counts for a pod. A resize that waits for free capacity already counts, so that the
+/// scheduler does not give that capacity to other pods. A resize that can never be granted does not count.
 ///
 /// # Errors
 /// A quantity is invalid, or a sum is too large.
@@ -62,14 +62,14 @@ pub fn scheduled_requests(pod: &Pod) -> Result<Resources, ResourceError> {
     largest_requests(pod, pending(pod).is_none_or(|condition| condition.reason != INFEASIBLE))
 }
 
-/// The pod's requests, with the largest of each container's granted, in-force and desired amounts. Without `with_spec`,
-/// the desired CPU and memory of a resize do not count.
+/// The pod's requests, with the largest of each container's granted, in-force and desired amounts. If `with_spec` is
+/// false, the desired CPU and memory of a resize do not count.
 fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceError> {
     let status = pod.status();
     requests_by(pod.spec(), &|container: &Container| {
         let mut largest = container_requests(container)?;
         // Without `allocatedResources`, nothing has changed since the pod was bound, so the spec counts. This rule must
-        // not change: the stored ledgers were computed by it.
+        // not change: the stored ledgers were computed with this rule.
         let Some(found) = container_status(status, &container.name).filter(|one| !one.allocated_resources.is_empty())
         else {
             return Ok(largest);
@@ -90,7 +90,7 @@ fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceErr
 }
 
 /// `allocatedResources` of a container that requested nothing before its pending resize. An empty map cannot say this,
-/// because it means that the spec counts.
+/// because an empty map means that the requests in the spec count.
 const ZERO_ALLOCATION: (&str, &str) = (crate::resources::CPU, "0");
 
 fn zero_allocation() -> BTreeMap<String, String> {
@@ -166,7 +166,7 @@ fn fill_zero_allocations(status: &mut PodStatus, pod: &Pod) {
 }
 
 /// Corrects a status that the node reported. The API server alone decides about the condition [`PENDING`] and the
-/// allocated resources, so both come from `pod`, the stored pod.
+/// allocated resources, so this function takes both from `pod`, the stored pod.
 pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
     let pending_condition = pending(pod);
     reported.conditions.retain(|condition| condition.r#type != PENDING);
@@ -248,7 +248,8 @@ mod tests {
 
     #[test]
     fn a_pod_counts_with_the_most_of_what_may_be_in_force() {
-        // CPU in the spec, allocated and in force, reason of PENDING → CPU that counts as bound and for schedulers.
+        // Inputs: the CPU in the spec, the allocated CPU, the CPU in force, and the reason of `PENDING`. Results, in
+        // thousandths: the CPU of `bound_requests` and of `scheduled_requests`.
         for (spec, allocated, actual, pending, bound, scheduled) in [
             ("1", "", "", "", 1000, 1000),
             ("1", "1", "1", "", 1000, 1000),

@@ -28,7 +28,7 @@ pub struct Resources {
     pub ephemeral_bytes: i64,
     /// Number of pods.
     pub pods: i64,
-    /// Everything else by name (`example.com/gpu`, `hugepages-2Mi`), whole units.
+    /// All other resources by name (`example.com/gpu`, `hugepages-2Mi`), in whole units.
     pub extended: BTreeMap<String, i64>,
 }
 
@@ -43,7 +43,7 @@ pub enum ResourceError {
         /// The error of the quantity.
         source: QuantityError,
     },
-    /// A sum does not fit 63 bits.
+    /// A sum does not fit into an `i64`.
     #[error("the sum of {resource} is too large")]
     Overflow {
         /// Name of the resource.
@@ -97,7 +97,8 @@ impl Resources {
         }
     }
 
-    /// Names and amounts: the four fixed ones, then the extended ones by name.
+    /// The name and amount of each resource: first the four fixed resources, then the extended resources sorted by
+    /// name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i64)> {
         let fixed = [
             (CPU, self.cpu_milli),
@@ -113,7 +114,7 @@ impl Resources {
         self.combine(other, i64::checked_add)
     }
 
-    /// Subtracts the other amount of each resource. The results may be negative.
+    /// Subtracts the amounts in `other`. The results may be negative.
     pub fn checked_sub(&self, other: &Resources) -> Result<Resources, ResourceError> {
         self.combine(other, i64::checked_sub)
     }
@@ -213,7 +214,7 @@ fn requests_or_limits(resources: Option<&ResourceRequirements>, requests: bool) 
     Ok(all)
 }
 
-/// The resources that a pod takes of a node. `pods` is 1.
+/// The resources that a pod needs on a node. The field `pods` of the result is 1.
 ///
 /// For each resource, the peak over the pod's life counts. First each init container runs, together with the sidecars
 /// that started before it. Then the app containers run with all sidecars. For example, a sidecar with 1 CPU, then an
@@ -302,7 +303,8 @@ impl QosClass {
     }
 }
 
-/// The class of a pod. Init containers and sidecars count too. If the pod as a whole has resources, only these count.
+/// The QoS class of a pod. Init containers and sidecars count too. If the pod has pod-level resources
+/// (`spec.resources`), only these count.
 pub fn qos_class(spec: &PodSpec) -> Result<QosClass, ResourceError> {
     let resources_of = |resources: Option<&ResourceRequirements>| -> Result<(Resources, Resources), ResourceError> {
         Ok((requests_or_limits(resources, true)?, requests_or_limits(resources, false)?))

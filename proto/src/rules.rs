@@ -1,7 +1,7 @@
 //! Rules between pods: pod affinity, pod anti-affinity and topology spread constraints. A rule selects pods and limits
 //! how many of them may be in the topology domain that a new pod goes to. A topology domain is a group of nodes with
-//! the same value of a label, such as a zone. Pure functions: the scheduler chooses nodes with them, and the API server
-//! checks every binding with them.
+//! the same value of a label, such as a zone. The functions here are pure. The scheduler uses them to choose nodes, and
+//! the API server uses them to check every binding.
 //!
 //! As in Kubernetes, required terms and `DoNotSchedule` must hold when a pod is bound. Nothing checks them again later.
 
@@ -55,11 +55,11 @@ pub enum RuleError {
 /// The pods that a rule selects.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Who {
-    /// Namespaces by name.
+    /// The names of the selected namespaces.
     pub namespaces: BTreeSet<String>,
-    /// More namespaces, selected by their labels.
+    /// Additional namespaces, selected by their labels.
     pub namespace_selector: Option<LabelSelector>,
-    /// Pods by label; `None` selects none.
+    /// The selector for the pods' labels. `None` selects no pods.
     pub labels: Option<LabelSelector>,
 }
 
@@ -85,7 +85,7 @@ pub struct Term {
 }
 
 impl Term {
-    /// Reads a term of this pod. `field`: its place in the pod's spec, for error messages.
+    /// Reads a term of this pod. `field` is the term's path in the pod's spec, for error messages.
     ///
     /// # Errors
     /// The term has no topology key, or an invalid selector.
@@ -201,7 +201,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Makes a placement from a spec that has only these fields.
+    /// Makes a placement from a spec that has only nodeSelector, affinity.nodeAffinity and tolerations.
     pub fn new(spec: PodSpec) -> Placement {
         let key = spec.encode_to_vec().into_boxed_slice();
         Placement { spec, key }
@@ -237,9 +237,9 @@ impl Hash for Placement {
 /// The nodes that a spread constraint counts.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Inclusion {
-    /// If set, only nodes that this node selector and node affinity allow.
+    /// If set, the constraint counts only nodes that this placement's node selector and node affinity allow.
     pub selected: Option<Placement>,
-    /// If set, only nodes whose taints these tolerations cover.
+    /// If set, the constraint counts only nodes whose taints this placement's tolerations cover.
     pub tolerating: Option<Placement>,
     /// Keys of labels that nodes must have: the topology keys of all the pod's constraints with the same
     /// `whenUnsatisfiable`.
@@ -286,7 +286,7 @@ impl Rules {
         Ok(rules)
     }
 
-    /// Only the required anti-affinity of a pod. This rule also restricts the pods that are bound after it.
+    /// Only the required anti-affinity of a pod. This rule also restricts the pods that are bound later.
     ///
     /// # Errors
     /// A term is invalid.
@@ -310,13 +310,13 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Limits of anti-affinity, both of the pod's own terms and of other pods' terms that select it.
+    /// Limits of anti-affinity, both of the pod's own terms and of other pods' terms that select the pod.
     pub const APART: Bounds = Bounds { least: i64::MIN, most: 0, missing: true };
 
     /// Limits of affinity: the domain needs at least one selected pod.
     ///
-    /// `is_first` lifts this limit, because the first pod of an application could never be placed otherwise. It means
-    /// that the pod's terms select the pod itself, and that no other selected pod exists.
+    /// `is_first` lifts this limit, because the first pod of an application could never be placed otherwise. `is_first`
+    /// means that the pod's terms select the pod itself, and that no other selected pod exists.
     pub const fn near(is_first: bool) -> Bounds {
         Bounds { least: if is_first { 0 } else { 1 }, most: i64::MAX, missing: false }
     }

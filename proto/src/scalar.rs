@@ -21,7 +21,7 @@ impl Time {
         Time { seconds, nanos }
     }
 
-    /// From milliseconds since 1970.
+    /// Makes a time from milliseconds since 1970.
     pub fn from_unix_ms(ms: i64) -> Time {
         Time { seconds: ms.div_euclid(1000), nanos: (ms.rem_euclid(1000) * 1_000_000) as i32 }
     }
@@ -38,7 +38,7 @@ impl Time {
 }
 
 impl MicroTime {
-    /// From milliseconds since 1970.
+    /// Makes a time from milliseconds since 1970.
     pub fn from_unix_ms(ms: i64) -> MicroTime {
         Time::from_unix_ms(ms).into()
     }
@@ -127,7 +127,8 @@ fn parse_rfc3339(text: &str) -> Option<(i64, i32)> {
         expect_byte(index, allowed)?;
     }
     let days = days_from_civil(year, month, day);
-    // A leap second counts as the second before it, as on most clocks.
+    // The round trip through `civil_from_days` refuses dates that do not exist. A leap second (`:60`) is valid, and
+    // counts as the second before it, as on most clocks.
     if civil_from_days(days) != (year, month, day) || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
@@ -137,7 +138,7 @@ fn parse_rfc3339(text: &str) -> Option<(i64, i32)> {
     RANGE.contains(&seconds).then_some((seconds, nanos))
 }
 
-/// Nanoseconds of a fraction such as `.123`, and the text after it. Digits beyond nanoseconds are cut.
+/// Nanoseconds of a fraction such as `.123`, and the text after it. Digits beyond nanoseconds are ignored.
 fn parse_fraction(text: &str) -> Option<(i32, &str)> {
     let Some(fraction) = text.strip_prefix('.') else { return Some((0, text)) };
     let length = fraction.bytes().take_while(u8::is_ascii_digit).count();
@@ -150,7 +151,7 @@ fn parse_fraction(text: &str) -> Option<(i32, &str)> {
     Some((nanos, rest))
 }
 
-/// The offset from UTC, seconds. It is positive east of Greenwich.
+/// The offset from UTC, in seconds. It is positive east of Greenwich.
 fn parse_offset(text: &str) -> Option<i64> {
     let bytes = text.as_bytes();
     match bytes {

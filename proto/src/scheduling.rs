@@ -1,5 +1,5 @@
-//! Matches pods with nodes: tolerations with taints, and node selectors with labels. Pure functions, with which the
-//! scheduler filters nodes.
+//! Matches pods with nodes: tolerations with taints, and node selectors with labels. The functions are pure, and the
+//! scheduler uses them to filter nodes.
 //!
 //! The semantics are those of Kubernetes. A requirement that validation refuses, such as an operator with the wrong
 //! values, matches nothing.
@@ -11,11 +11,12 @@ use crate::{
     v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodSpec, Taint, Toleration},
 };
 
-/// Effect of a taint: new pods stay away.
+/// Effect of a taint: the node gets no new pods that do not tolerate the taint.
 pub const NO_SCHEDULE: &str = "NoSchedule";
-/// Effect of a taint: new pods prefer other nodes.
+/// Effect of a taint: the scheduler prefers other nodes for new pods that do not tolerate the taint.
 pub const PREFER_NO_SCHEDULE: &str = "PreferNoSchedule";
-/// Effect of a taint: new pods stay away, and running pods end, see [`crate::node_loss`].
+/// Effect of a taint: like `NO_SCHEDULE`, and running pods that do not tolerate the taint are evicted, see
+/// [`crate::node_loss`].
 pub const NO_EXECUTE: &str = "NoExecute";
 /// Key of a taint that stands for `spec.unschedulable`: a pod that tolerates it may go to an unschedulable node.
 pub const TAINT_UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";

@@ -33,7 +33,8 @@ pub(super) struct Checker {
     /// Whether the checker is inside a Secret's data. Error messages must not quote these values, because they end up
     /// in logs.
     is_secret: bool,
-    /// If it is set, custom resources are read too, see [`super::parse_all`].
+    /// Additional checks for the kinds whose fields this crate does not know. If this is set, the checker also accepts
+    /// custom resources, see [`super::parse_all`].
     pub more_checks: Option<fn(&Object) -> Vec<Problem>>,
     pub problems: Problems,
 }
@@ -49,7 +50,7 @@ impl Checker {
     }
 
     /// Calls `run` for an object that comes from a running cluster. In such an object, fields that only a server writes
-    /// are left out instead of refused.
+    /// are dropped instead of refused.
     pub(super) fn exported<T>(&mut self, run: impl FnOnce(&mut Checker) -> T) -> T {
         self.exported = Some(self.path.len());
         let result = run(self);
@@ -57,8 +58,9 @@ impl Checker {
         result
     }
 
-    /// Whether an unknown field is left out instead of refused. The server writes the whole status, so any unknown
-    /// field in the status of an exported object is left out.
+    /// Whether an unknown field is dropped instead of refused. In an exported object, that applies to fields that only
+    /// a server writes, and so to every unknown field in the status. In any object, it applies to unsupported fields
+    /// whose value has no effect.
     fn is_left_out(&self, message: &Message, key: &Key, value: &Node) -> bool {
         let within = self.exported.and_then(|start| self.path.get(start..));
         let is_status = within.is_some_and(|path| path.trim_start_matches('.').starts_with("status"));
@@ -215,8 +217,8 @@ impl Checker {
                     };
                     (key.name.clone(), value)
                 };
-                // Manifest templates leave a resource name without an amount if their variable is empty. It counts as
-                // absent.
+                // Manifest templates leave a resource name without an amount if their variable is empty. Such an entry
+                // counts as absent.
                 let is_present =
                     |(_, item): &&(Key, Node)| !matches!(field.value, Value::Quantity) || item.tree != Tree::Null;
                 Json::Object(map.iter().filter(is_present).map(each).collect())

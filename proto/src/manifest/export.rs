@@ -1,5 +1,5 @@
-//! Objects that come from a running cluster (`kubectl get -o yaml`). They contain more than their author wrote, because
-//! the server has added fields.
+//! Handles exports: objects that come from a running cluster (`kubectl get -o yaml`). They contain more than their
+//! author wrote, because the server has added fields.
 //!
 //! Kubernetes adds a volume with the service account's token to each pod's spec. minipod's node agent mounts the token
 //! without such an entry, so this module removes the volume. It recognises the volume by its generated name, such as
@@ -11,7 +11,7 @@ use crate::{accounts::TOKEN_PATH, v1::Object};
 /// Fields of a pod's spec that hold containers.
 const CONTAINERS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
 
-/// Prepares an object from a manifest for its creation. An exported object (`get -o yaml`) has parts that a new one
+/// Prepares an object from a manifest for its creation. An exported object (`get -o yaml`) has parts that a new object
 /// cannot have: its resourceVersion, and for a pod its node and its debug containers.
 pub fn for_creation(mut object: Object) -> Object {
     let is_export = !object.meta().uid.is_empty();
@@ -25,13 +25,14 @@ pub fn for_creation(mut object: Object) -> Object {
     object
 }
 
-/// Whether an object comes from a running cluster. It does if it has a uid, because only servers set one.
+/// Whether an object comes from a running cluster. It does if it has a uid, because only servers set the uid.
 pub(super) fn is_one(node: &Node) -> bool {
     let uid = field(node, "metadata").and_then(|meta| field(meta, "uid"));
     matches!(uid, Some(Node { tree: Tree::Text(uid), .. }) if !uid.is_empty())
 }
 
-/// The exported pod without the volume of the token and without its mounts; `None` if the pod has no such volume.
+/// The exported pod without the volume of the token and without the mounts of that volume; `None` if the pod has no
+/// such volume.
 pub(super) fn without_token(node: &Node) -> Option<Node> {
     let spec = field(node, "spec")?;
     let names: Vec<&str> = CONTAINERS

@@ -1,5 +1,5 @@
 //! Reads JSON into a tree that keeps line numbers and duplicate keys, so that the module `check` can report them.
-//! serde_json keeps neither, and only reads the strings and numbers here.
+//! serde_json keeps neither, so this module uses it only to read single strings and numbers.
 
 use super::tree::{Key, MAX_DEPTH, MAX_DOCUMENTS, Node, Tree, at, max_nodes, too_deep, too_many};
 use crate::problem::Problem;
@@ -17,7 +17,8 @@ pub(super) fn read(text: &str) -> Result<Node, Problem> {
     }
 }
 
-/// Reads several JSON objects in a row, as `jq` prints them; `None` if the text may be YAML.
+/// Reads one or more JSON objects in a row, as `jq` prints them. `None` if the text is not such a sequence, but may be
+/// YAML.
 pub(super) fn several(text: &str) -> Option<Result<Vec<Node>, Problem>> {
     let mut reader = Reader { text, offset: 0, line: 1, nodes: 0 };
     let mut all = vec![reader.value(0).ok()?];
@@ -27,7 +28,7 @@ pub(super) fn several(text: &str) -> Option<Result<Vec<Node>, Problem>> {
         }
         match reader.value(0) {
             Ok(next) => all.push(next),
-            // A second `{` after a complete value is no valid YAML, so the text must be JSON with an error.
+            // A second `{` after a complete value is not valid YAML, so the text must be JSON with an error.
             Err(problem) => return Some(Err(problem)),
         }
     }

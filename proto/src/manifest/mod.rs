@@ -25,7 +25,8 @@ pub use self::{
 pub use crate::problem::{Problem, Problems};
 use crate::{Kind, problem::near, v1::Object};
 
-/// Reads all objects of a YAML or JSON text. It may have several documents and lists (`kind: List`, `kind: PodList`).
+/// Reads all objects of a YAML or JSON text. The text may have several documents, and it may contain lists of objects
+/// (`kind: List`, `kind: PodList`).
 ///
 /// A text without any object gives an empty vector, which the caller may want to report.
 ///
@@ -36,8 +37,9 @@ pub fn parse(text: &str) -> Result<Vec<Object>, Problems> {
     read(text, Checker::default())
 }
 
-/// As [`parse`], and also reads custom resources: they become documents of an unknown kind. `more_checks` gets each
-/// object whose fields this crate lacks ([`Kind::is_open`]), and its problems get their line numbers.
+/// As [`parse`], and also reads custom resources: they become documents of an unknown kind. `more_checks` is called for
+/// each object of a built-in kind whose fields this crate does not know ([`Kind::is_open`]), as long as no problem has
+/// been found. The problems that it returns are reported with their line numbers.
 ///
 /// # Errors
 /// As [`parse`].
@@ -87,8 +89,8 @@ pub fn parse_value(text: &str) -> Result<Json, Problems> {
 }
 
 fn documents(text: &str) -> Result<Vec<Node>, Problem> {
-    // A text that begins with `{` can be JSON or YAML in flow style. If it is neither, the YAML parser's error is
-    // reported.
+    // A text that begins with `{` can be JSON or YAML in flow style. If its first value is neither, the YAML parser's
+    // error is reported.
     if text.trim_start().starts_with('{')
         && let Some(read) = json::several(text)
     {
@@ -203,8 +205,8 @@ fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
             }
             Some(object)
         }
-        // This happens only if the schema and the Rust types disagree, and both are generated from the same .proto
-        // files.
+        // This should not happen: it needs a difference between the schema and the Rust types, but both are generated
+        // from the same .proto files.
         Err(error) => {
             checker.problem(node.line, format!("cannot be read as a {kind}: {error}"));
             None

@@ -3,7 +3,8 @@
 
 use super::tree::Tree;
 
-/// Boolean, null, number or text. `None` for a number that JSON does not have (`.inf`, `.nan`).
+/// Reads an unquoted scalar as a boolean, null, a number or text. `None` for a number that JSON does not have (`.inf`,
+/// `.nan`).
 pub(super) fn resolve(text: &str) -> Option<Tree> {
     let plain = match text {
         "" | "~" | "null" | "Null" | "NULL" => Tree::Null,
@@ -16,7 +17,7 @@ pub(super) fn resolve(text: &str) -> Option<Tree> {
     Some(plain)
 }
 
-/// The number in the form of JSON; `None` if the text is not a number.
+/// The number in JSON's notation, such as `31` for `0x1F`; `None` if the text is not a number.
 fn number(text: &str) -> Option<String> {
     if !text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.')) {
         return None;

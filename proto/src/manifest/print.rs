@@ -41,7 +41,7 @@ fn indent(out: &mut String, depth: usize) {
     (0..depth).for_each(|_| out.push_str("  "));
 }
 
-/// Prints the lines of a map. The caller has already indented the first one.
+/// Prints the lines of a map. The caller has already indented the first line.
 fn print_map(out: &mut String, map: serde_json::Map<String, Value>, depth: usize) {
     for (index, (key, value)) in map.into_iter().enumerate() {
         if index > 0 {
@@ -104,7 +104,7 @@ fn key_text(key: &str) -> String {
     if is_plain(key) { key.to_owned() } else { double_quoted(key) }
 }
 
-/// Whether a text needs no quotes, neither for our own parser nor for stricter and older ones.
+/// Whether a text needs no quotes, neither for minipod's parser nor for stricter or older parsers.
 fn is_plain(text: &str) -> bool {
     let is_safe_first = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '_');
     let is_safe = |c: char| {

@@ -33,7 +33,7 @@ pub(super) fn name(text: &str) -> Option<String> {
     Some(format!("{name} (U+{:04X})", u32::from(space)))
 }
 
-/// Byte offset of the first unusual space at a position where YAML needs a plain one: before the text of the line,
+/// Byte offset of the first unusual space at a position where YAML needs a plain space: before the text of the line,
 /// after a list item's dash, or after a colon.
 fn misplaced_offset(line: &str) -> Option<usize> {
     let mut is_before_text = true;
@@ -66,7 +66,7 @@ pub(super) fn find(text: &str, last_line: usize) -> Option<Found> {
     })
 }
 
-/// Replaces all unusual spaces of one line with plain ones.
+/// Returns `text` with plain spaces instead of the unusual spaces in line number `line`, counted from 1.
 pub(super) fn mended(text: &str, line: usize) -> String {
     let mend = |(index, one): (usize, &str)| -> String {
         if index + 1 == line {
@@ -78,7 +78,8 @@ pub(super) fn mended(text: &str, line: usize) -> String {
     text.split_inclusive('\n').enumerate().map(mend).collect()
 }
 
-/// Removes byte order marks at the beginning of lines. A text that was joined from several files has one for each file.
+/// Removes byte order marks at the beginning of lines. A text that was joined from several files can have such a mark
+/// for each file.
 pub(super) fn without_marks(text: &str) -> Cow<'_, str> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if text.contains("\n\u{feff}") { text.replace("\n\u{feff}", "\n").into() } else { text.into() }

@@ -1,4 +1,4 @@
-//! A manifest as a tree with line numbers, and the limits of every input.
+//! A manifest as a tree with line numbers, and the limits on the size of every input.
 
 use serde_json::Value;
 
@@ -6,9 +6,10 @@ use crate::problem::Problem;
 
 /// Maximum size of a manifest, which may have many objects.
 pub const MAX_FILE_BYTES: usize = 64 << 20;
-/// Maximum size of any other input. An API server accepts messages of up to 4 MiB, so such an object fits.
+/// Maximum size of any other input, such as a patch or a configuration file. An API server accepts messages of up to 4
+/// MiB, so such an object fits.
 pub const MAX_BYTES: usize = 3 << 20;
-/// Maximum depth of nesting. The deepest field of a pod is at about 15.
+/// Maximum depth of nesting. The deepest field of a pod is about 15 levels deep.
 pub const MAX_DEPTH: usize = 64;
 /// Maximum number of documents in one input.
 pub const MAX_DOCUMENTS: usize = 100_000;
@@ -27,7 +28,7 @@ pub(super) fn max_copied_bytes(text: &str) -> usize {
 /// A value with its line number.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Node {
-    /// From 1; 0 if the value does not come from a text.
+    /// The line number, counted from 1. It is 0 if the value does not come from a text.
     pub line: u32,
     pub tree: Tree,
 }
@@ -36,7 +37,7 @@ pub(crate) struct Node {
 pub(crate) enum Tree {
     Null,
     Bool(bool),
-    /// In the form of JSON.
+    /// A number, as text in JSON's notation.
     Number(String),
     Text(String),
     List(Vec<Node>),
@@ -52,7 +53,7 @@ pub(crate) struct Key {
     pub name: String,
 }
 
-/// The value of a key. If there are several, the first one.
+/// The value of a key. If the key occurs several times, returns its first value.
 pub(crate) fn get<'a>(map: &'a Map, name: &str) -> Option<&'a Node> {
     map.iter().find(|(key, _)| key.name == name).map(|(_, node)| node)
 }
@@ -95,7 +96,8 @@ impl Node {
         }
     }
 
-    /// The line of the field with a path such as `spec.ports[0].name`, or else that of the nearest value above it.
+    /// The line of the field with a path such as `spec.ports[0].name`, or, if that field is missing, the line of its
+    /// nearest existing ancestor.
     pub(super) fn line_of(&self, path: &str) -> u32 {
         let (mut node, mut line) = (self, self.line);
         for step in path.split(['.', '[']).map(|step| step.trim_end_matches(']')) {
@@ -121,7 +123,7 @@ impl Node {
         }
     }
 
-    /// Number of values, and number of text bytes.
+    /// The size of this tree: the number of its values, and the total bytes of its texts, numbers and keys.
     pub(super) fn size(&self) -> (usize, usize) {
         let sum = |sizes: &mut dyn Iterator<Item = (usize, usize)>| {
             sizes.fold((1, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::problem::Problem;
 
-/// Reads all documents; empty ones are left out.
+/// Reads all documents; empty documents are left out.
 ///
 /// # Errors
 /// The first syntax error, or a limit that the text exceeds.
@@ -39,7 +39,7 @@ pub(super) fn read(text: &str) -> Result<Vec<Node>, Problem> {
 }
 
 /// Looks for two common mistakes near a syntax error: a comment that begins with `//`, and a code block that was copied
-/// from Markdown together with its marks.
+/// from Markdown together with its fences of backticks.
 fn foreign_line(text: &str, line: usize) -> Option<Problem> {
     // YAML can join such a line and the next lines to one text. Then the parser reports the error at a later line.
     if let Some((index, _)) = text.lines().take(line).enumerate().find(|(_, line)| line.starts_with("//")) {
@@ -226,7 +226,8 @@ impl Reader {
         self.add(Node { line: number, tree }, anchor)
     }
 
-    /// Adds a complete value to its collection, and remembers it if it has an anchor.
+    /// Adds a complete value to its collection. If the value has an anchor (`anchor` is not 0), keeps a copy for its
+    /// aliases.
     fn add(&mut self, node: Node, anchor: usize) -> Result<(), Problem> {
         let line = node.line as usize;
         self.charge(1, 0, line)?;
@@ -290,7 +291,8 @@ fn merge(pairs: &mut Map, merges: Vec<Map>) {
     }
 }
 
-/// The short name of a tag of YAML's core schema. Any other tag is an error.
+/// The short name of a tag, such as `str` for `!!str`. Accepts the tags of YAML's core schema that are in `allowed`,
+/// and the tag `!`. Any other tag is an error.
 fn known_tag<'a>(tag: Option<&'a Tag>, allowed: &[&str], line: usize) -> Result<Option<&'a str>, Problem> {
     let Some(tag) = tag else { return Ok(None) };
     if tag.handle.is_empty() && tag.suffix == "!" || tag.handle == "!" && tag.suffix.is_empty() {
