@@ -5,8 +5,8 @@
 use libfuzzer_sys::fuzz_target;
 use minipod_podshim::protocol::{self, Request, Response};
 
-/// Reads a stream in pieces, up to its end or its first invalid frame. Every message must stay the same when it is
-/// encoded and decoded.
+/// Reads a stream in pieces of `piece` bytes, up to its end or its first invalid frame. Every message must stay the
+/// same when it is encoded and decoded again.
 fn read<M: prost::Message + Default + PartialEq>(stream: &[u8], piece: usize) {
     let mut bytes = Vec::new();
     for part in stream.chunks(piece) {
