@@ -19,7 +19,7 @@ pub const YEAR: Duration = Duration::from_secs(365 * 86_400);
 pub const MONTH: Duration = Duration::from_secs(30 * 86_400);
 /// Validity of the CA's own certificate: 100 years, because all certificates of the cluster would expire with it.
 const AUTHORITY_DAYS: u32 = 36_500;
-/// A certificate is valid from this long before its issue, because the clocks of machines differ.
+/// A certificate's validity begins this long before the time of issue, because the clocks of machines differ.
 const CLOCK_SKEW: Duration = Duration::from_secs(2 * 86_400);
 
 /// Why a certificate could not be issued.
@@ -47,13 +47,13 @@ pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// The contents of a certificate.
+/// The names and the lifetime that the authority writes into a certificate.
 #[derive(Debug, Clone)]
 pub struct Subject {
     /// The name of the user that the certificate identifies.
     pub name: String,
-    /// The user's group; empty: none. There is at most one, because the library rcgen writes only one organization into
-    /// a certificate.
+    /// The user's group, or empty for no group. There is at most one, because the library rcgen writes only one
+    /// organization into a certificate.
     pub group: String,
     /// The host names and IP addresses of a server. Empty: the certificate is only for clients.
     pub hosts: Vec<String>,
@@ -98,7 +98,7 @@ impl Authority {
     /// Reads an authority from the PEM of its certificate and its key.
     ///
     /// # Errors
-    /// When one of them is invalid.
+    /// When the certificate or the key is invalid.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Authority, AuthorityError> {
         let key = KeyPair::from_pem(key).map_err(AuthorityError::Files)?;
         let issuer = Issuer::from_ca_cert_pem(certificate, key).map_err(AuthorityError::Files)?;
@@ -141,7 +141,8 @@ impl Authority {
     }
 }
 
-/// Makes a key and a certificate signing request for it, both as PEM. The authority decides on all names.
+/// Returns a new private key and a certificate signing request for it, both as PEM. The request contains no names,
+/// because the authority chooses them.
 ///
 /// # Errors
 /// When the random generator or the key's algorithm fails.
@@ -184,8 +185,8 @@ fn parse_request(pem: &str) -> Result<CertificateSigningRequestParams, Authority
     CertificateSigningRequestParams::from_der(&der).map_err(|error| invalid(error.to_string()))
 }
 
-/// Makes a serial number: the time of the issue in microseconds, and 8 random bytes. The API server reads the time when
-/// it has to know whether a certificate is older than a revocation.
+/// Makes a serial number: the time of issue in microseconds since 1970, followed by 8 random bytes. The API server
+/// reads the time to find out whether a certificate was issued before a revocation.
 fn serial(now: SystemTime) -> SerialNumber {
     let mut random = [0; 8];
     // Without randomness the number is still unique as long as the clock moves.

@@ -12,9 +12,9 @@ use crate::User;
 pub struct Certificate {
     /// The user. The name is the certificate's common name, the groups are its organizations.
     pub user: User,
-    /// Begin of the validity.
+    /// The time at which the certificate becomes valid.
     pub not_before: SystemTime,
-    /// End of the validity.
+    /// The time at which the certificate expires.
     pub not_after: SystemTime,
     /// The time of issue, which the cluster's CA encodes in the serial number. It has no meaning in certificates that
     /// other tools have made.
@@ -27,10 +27,10 @@ pub struct Certificate {
 pub struct CertificateError(String);
 
 impl Certificate {
-    /// Reads a certificate from its DER form, as a TLS connection has it.
+    /// Reads a certificate in the binary DER encoding, which TLS connections use.
     ///
     /// # Errors
-    /// When it is no certificate, or its common name is missing.
+    /// When the bytes are not a certificate, or the certificate has no common name.
     pub fn from_der(der: &[u8]) -> Result<Certificate, CertificateError> {
         let (_, parsed) = X509Certificate::from_der(der).map_err(|error| CertificateError(error.to_string()))?;
         let subject = parsed.subject();
@@ -57,7 +57,7 @@ impl Certificate {
         Certificate::from_der(&der)
     }
 
-    /// The time at which its owner should ask for a new certificate: two thirds of the lifetime after the issue.
+    /// The time at which the certificate's owner should renew it: when two thirds of its lifetime have passed.
     #[must_use]
     pub fn renew_at(&self) -> SystemTime {
         let lifetime = self.not_after.duration_since(self.issued).unwrap_or_default();
@@ -74,7 +74,7 @@ fn time(time: ASN1Time) -> SystemTime {
 fn issue_time(serial: &[u8]) -> SystemTime {
     let micros = serial.len().checked_sub(8).and_then(|end| serial.get(..end)).unwrap_or_default();
     let micros = micros.iter().fold(0_u64, |sum, byte| sum.wrapping_shl(8) | u64::from(*byte));
-    // Other tools use random serial numbers, so the sum may overflow.
+    // Other tools use random serial numbers, so adding `micros` to the epoch may overflow.
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros)).unwrap_or(SystemTime::UNIX_EPOCH)
 }
 

@@ -15,13 +15,13 @@ pub const AUTHORITY_KEY: &str = "ca-key.pem";
 pub const SECRETS_KEYS: &str = "secrets.key";
 /// The file with the key that signs the tokens of service accounts.
 pub const TOKEN_KEY: &str = "tokens.key";
-/// The file with all four of them as JSON, as `minictl store snapshot` saves them.
+/// The file that holds the contents of the four files above as JSON, in the format of `minictl store snapshot`.
 pub const BACKUP: &str = "backup.keys";
 
 /// Makes the keys of a new cluster.
 ///
 /// # Errors
-/// When the system has no randomness.
+/// When the system's random number generator fails.
 pub fn generate(now: SystemTime) -> Result<SharedFiles, TlsError> {
     let failed = |error: &dyn std::fmt::Display| TlsError::Unusable(format!("make the cluster's keys: {error}"));
     let authority = Authority::create(now).map_err(|error| failed(&error))?;
@@ -42,8 +42,8 @@ pub fn backup(keys: &SharedFiles) -> String {
     format!("{:#}\n", serde_json::Value::Object(texts.collect()))
 }
 
-/// The name and the text of each file, in the order in which to write them. The CA's certificate comes last: a
-/// directory that has it is complete.
+/// The name and the text of each file, in the order in which to write them. The CA's certificate comes last, so a
+/// directory that contains the certificate also contains the other files.
 #[must_use]
 pub fn files(keys: &SharedFiles) -> [(&'static str, &str); 4] {
     [

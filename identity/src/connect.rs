@@ -18,8 +18,9 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-/// Makes a channel to an `https://` address. It connects with the first call. `set_up` sets the endpoint's timeouts and
-/// windows, and `server_name` is the name in the server's certificate if it is not the address's host.
+/// Makes a channel to an `https://` address. The channel connects when the first call is made. `set_up` sets the
+/// endpoint's timeouts and HTTP/2 window sizes. `server_name` is the name in the server's certificate, if that name
+/// differs from the host in `address`.
 ///
 /// # Errors
 /// When the address is invalid.

@@ -1,4 +1,4 @@
-//! The credentials of a client: whom it trusts, and how it logs in.
+//! The credentials of a client: which servers it trusts, and how it logs in.
 
 use std::sync::Arc;
 
@@ -10,20 +10,21 @@ use crate::{
     tls::{self, OwnCertificate, TlsError, Trust},
 };
 
-/// The credentials of a client. Clones share the certificate, so a renewal reaches all connections that begin later.
+/// The credentials of a client. Clones share the certificate, so after a renewal all their new connections use the new
+/// certificate.
 #[derive(Debug, Clone)]
 pub struct Credentials {
     /// The servers that the client trusts.
     pub trust: Trust,
     /// The name in the server's certificate, if it is not the host of the address.
     pub server_name: Option<String>,
-    /// The certificate that the client shows.
+    /// The certificate that the client presents to the server.
     pub own: Option<Arc<OwnCertificate>>,
     /// The bearer token that the client sends.
     pub token: Option<Secret>,
 }
 
-/// A text that does not get into logs.
+/// A string whose `Debug` output hides the content, to keep it out of logs.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub String);
 
@@ -43,7 +44,7 @@ impl Credentials {
     /// The credentials of a kubeconfig's login.
     ///
     /// # Errors
-    /// When its certificate or key is invalid.
+    /// When the login's certificate or key is invalid.
     pub fn of(login: &Login) -> Result<Credentials, TlsError> {
         Ok(Credentials {
             trust: login.trust.clone(),
@@ -53,11 +54,11 @@ impl Credentials {
         })
     }
 
-    /// Makes a channel to an `https://` address. It connects with the first call, and does not send the token by itself.
-    /// `set_up` sets the endpoint's timeouts and windows.
+    /// Makes a channel to an `https://` address. The channel connects when the first call is made. It does not add the
+    /// bearer token to requests. `set_up` sets the endpoint's timeouts and HTTP/2 window sizes.
     ///
     /// # Errors
-    /// When the address or the authorities are invalid.
+    /// When the address or the trusted CA certificates are invalid.
     pub fn channel(&self, address: &str, set_up: impl FnOnce(Endpoint) -> Endpoint) -> Result<Channel, TlsError> {
         let config = tls::client(&self.trust, self.own.clone())?;
         let channel = connect::channel(address, config, self.server_name.clone(), set_up);

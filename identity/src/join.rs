@@ -7,7 +7,7 @@ use std::{fmt, str::FromStr};
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// The letters of bootstrap tokens, as in Kubernetes.
+/// The characters that the id and the secret of a bootstrap token consist of, as in Kubernetes.
 const LETTERS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const ID_LENGTH: usize = 6;
 const SECRET_LENGTH: usize = 16;
@@ -33,19 +33,19 @@ pub struct JoinToken {
     pub servers: Vec<String>,
 }
 
-/// A text that is no token.
+/// Why a text is not a valid token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The text is no join token.
+    /// The text is not a join token.
     #[error("this is no join token: {0}; `minictl token create` prints one")]
     Join(&'static str),
-    /// The text is no bootstrap token.
+    /// The text is not a bootstrap token.
     #[error("this is no bootstrap token: want 6 characters, a dot and 16 characters, such as abcdef.0123456789abcdef")]
     Bootstrap,
 }
 
 impl BootstrapToken {
-    /// Makes a new token; `None` if the system has no randomness.
+    /// Makes a new token; `None` if the system's random number generator fails.
     #[must_use]
     pub fn generate() -> Option<BootstrapToken> {
         let random = SystemRandom::new();

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{authority::KeyAndCertificate, tls::Trust};
 
-/// Largest file, bytes. Files of people with hundreds of clusters have a few MB.
+/// Maximum size of a kubeconfig file, in bytes. Even a file with hundreds of clusters has only a few MB.
 const MAX_BYTES: u64 = 32 << 20;
 
 /// Why a kubeconfig file cannot be used.
@@ -45,7 +45,7 @@ pub struct Login {
     pub certificate: Option<KeyAndCertificate>,
     /// The client's bearer token, if it has one.
     pub token: Option<String>,
-    /// The namespace for commands that name none; empty: `default`.
+    /// The namespace for commands that do not specify one. Empty means the namespace `default`.
     pub namespace: String,
 }
 
@@ -169,13 +169,13 @@ impl Kubeconfig {
         Kubeconfig::of_user(servers, authority, user, UserFields::of(certificate), "")
     }
 
-    /// As [`Kubeconfig::new`], for a user who has a token and works in this namespace.
+    /// As [`Kubeconfig::new`], for a user who logs in with a token. All contexts get `namespace` as their namespace.
     #[must_use]
     pub fn with_token(servers: &[String], authority: &str, user: &str, token: String, namespace: &str) -> Kubeconfig {
         Kubeconfig::of_user(servers, authority, user, UserFields { token, ..UserFields::default() }, namespace)
     }
 
-    /// A file with this login alone.
+    /// A kubeconfig that contains only this login.
     #[must_use]
     pub fn of_login(login: &Login) -> Kubeconfig {
         let authority = if let Trust::Authorities(pem) = &login.trust { pem.as_str() } else { "" };
@@ -222,7 +222,7 @@ impl Kubeconfig {
     /// Reads a file.
     ///
     /// # Errors
-    /// When it cannot be read, or is no kubeconfig.
+    /// When the file cannot be read, is too large, or is not a kubeconfig.
     pub fn read(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
         let failed = |source| KubeconfigError::Read { path: path.to_owned(), source };
         let bytes = std::fs::metadata(path).map_err(failed)?.len();
@@ -255,8 +255,8 @@ impl Kubeconfig {
         self.clusters.iter().map(|cluster| cluster.cluster.server.as_str())
     }
 
-    /// The login of a context; `None`: the current one. `path` is the path of this file: other files that it names are
-    /// relative to its directory.
+    /// The login of `context`, or of the current context if `context` is `None`. `path` is the path of the kubeconfig
+    /// file. Relative paths in the kubeconfig start from that file's directory.
     ///
     /// # Errors
     /// When the context does not exist, is incomplete, or names a file that cannot be read.
@@ -321,7 +321,7 @@ fn content(path: &Path, why: String) -> KubeconfigError {
     KubeconfigError::Content { path: path.to_owned(), why }
 }
 
-/// Reads values that stand in the kubeconfig itself or in another file.
+/// Reads values that the kubeconfig either contains itself or refers to by a file name.
 struct Files<'a> {
     config: &'a Path,
 }

@@ -8,12 +8,12 @@
 //! - [`cluster_keys`]: the keys that all API servers of a cluster share.
 //! - [`members`]: the certificates of API servers as members of the embedded store.
 //! - [`private_file`]: writes files with keys or logins.
-//! - [`credentials`]: what a client needs to log in. [`connect`] makes gRPC channels with them.
+//! - [`credentials`]: the certificate or token of a client. [`connect`] makes gRPC channels with TLS.
 //! - [`join`]: tokens with which new machines join a cluster.
 //! - [`token`]: the tokens with which service accounts log in.
 //! - [`kubeconfig`]: files with the addresses of a cluster and the credentials of a user.
 //!
-//! The API server authenticates callers, and the clients and daemons log in.
+//! The API server uses this crate to authenticate and authorize callers. Clients and daemons use it to log in.
 #![forbid(unsafe_code)]
 
 pub mod authority;
@@ -34,16 +34,16 @@ pub mod user;
 /// A key of gRPC metadata. The API server adds it when it refuses a node whose certificate is revoked because the Node
 /// object was deleted. The node's agent then ends its pods.
 pub const NODE_REMOVED: &str = "minipod-node-removed";
-/// The API server adds this metadata to its refusal when a client speaks no TLS at the secure port.
+/// A key of gRPC metadata. The API server adds it when it refuses a client that uses the secure port without TLS.
 pub const USE_TLS: &str = "minipod-use-tls";
 /// The API server adds this metadata to its answers to lists if it has a port that needs neither TLS nor a login. The
 /// value is the address of that port.
 pub const OPEN_PORT: &str = "minipod-open-port";
-/// The metadata of an answer with a warning for the user. An answer can have several.
+/// A key of gRPC metadata whose value is a warning for the user. An answer can have several warnings.
 pub const WARNING: &str = "minipod-warning";
 /// The header with the user that a caller wants to act as.
 pub const IMPERSONATE_USER: &str = "impersonate-user";
-/// The header with a group of that user. A request can have several.
+/// The header with a group of the impersonated user. A request can have this header several times.
 pub const IMPERSONATE_GROUP: &str = "impersonate-group";
 
 pub use authority::KeyAndCertificate;

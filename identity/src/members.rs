@@ -1,8 +1,8 @@
 //! Makes the certificates with which API servers recognise each other as members of the embedded store.
 //!
-//! The store accepts every certificate of its authority. So that authority must not be the cluster's CA, which also
-//! signs for nodes and users. Its key is derived from the CA's key: every API server can compute it, and no further
-//! secret has to be passed on or saved.
+//! The store accepts every certificate that the members' authority has signed. So that authority must not be the
+//! cluster's CA, which also signs certificates for nodes and users. The key of the members' authority is derived from
+//! the CA's key. Thus every API server can compute it, and no additional secret has to be distributed or saved.
 
 use std::time::SystemTime;
 
@@ -11,11 +11,12 @@ use ring::hmac;
 
 use crate::authority::{Authority, AuthorityError, KeyAndCertificate, Subject, YEAR};
 
-/// The name of the members' authority, and the label of the derivation. Servers of all versions must agree on it.
+/// The name of the members' authority. It is also an input of the key derivation, so servers of all versions must use
+/// the same name.
 const AUTHORITY: &str = "minipod joined members";
-/// A private key of Ed25519 in PKCS #8 is these bytes and 32 secret ones (RFC 8410).
+/// An Ed25519 private key in PKCS #8 consists of this prefix, followed by 32 secret bytes (RFC 8410).
 const ED25519_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
-/// A member makes its certificate when its process starts, and never saves or renews it.
+/// The lifetime is long because a member makes its certificate when its process starts, and never saves or renews it.
 const LIFETIME_YEARS: u32 = 20;
 
 /// The certificates of one member.

@@ -1,7 +1,7 @@
 //! Certificates in files that an operator or a tool may replace at any time.
 //!
 //! Each new connection reads the files. They are small, so this costs less than the TLS handshake. Unlike a watch on
-//! the files, it also works when a link or a whole directory is replaced.
+//! the files, it also works when a symbolic link or a whole directory is replaced.
 
 use std::{
     fmt, fs, io,
@@ -24,7 +24,7 @@ pub struct Reloaded<T> {
 struct State<T> {
     /// The texts of the last read, valid or not; `None` if that read failed.
     texts: Option<Vec<String>>,
-    /// The value of the last valid texts.
+    /// The value that was built from the most recent valid texts.
     value: T,
 }
 
@@ -58,8 +58,9 @@ impl<T: Clone> Reloaded<T> {
         Ok(Reloaded { paths, build: Box::new(build), state })
     }
 
-    /// The value for the present content of the files. While the files are invalid, the last valid value stays: during
-    /// a renewal, the new certificate may lie beside the old key for a moment.
+    /// Reads the files, and returns the value for their current content. While the files are invalid, the function
+    /// returns the last valid value. This matters during a renewal, when the certificate may be new while the key is
+    /// still old.
     pub fn current(&self) -> T {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let texts = read(&self.paths);

@@ -29,7 +29,7 @@ use crate::{Certificate, authority::KeyAndCertificate};
 /// Why certificates cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A text is no PEM, or has no certificate or key.
+    /// A text is not valid PEM, or has no certificate or key.
     #[error("{what}: {why}")]
     Pem {
         /// The kind of text: `certificate`, `key` or `CA certificate`.
@@ -37,13 +37,14 @@ pub enum TlsError {
         /// The reason.
         why: String,
     },
-    /// The key does not belong to the certificate, or the system's authorities cannot be used.
+    /// Any other problem. For example, the key does not belong to the certificate, or the system's authorities cannot
+    /// be used.
     #[error("{0}")]
     Unusable(String),
 }
 
-/// The certificate that this process shows to others. All connections that begin after [`OwnCertificate::replace`] use
-/// the new one.
+/// The certificate that this process presents to its peers. All connections that begin after
+/// [`OwnCertificate::replace`] use the new certificate.
 #[derive(Debug)]
 pub struct OwnCertificate(RwLock<Arc<CertifiedKey>>);
 
@@ -127,8 +128,8 @@ pub fn fingerprint(authority: &str) -> Result<[u8; 32], TlsError> {
 
 /// Checks the certificates of clients.
 ///
-/// A connection with an invalid certificate is accepted, and its requests are refused. So the client gets a text that
-/// says why, and not only TLS's "bad certificate".
+/// The server accepts a connection with an invalid certificate, and then refuses its requests. So the client gets a
+/// message with the reason, instead of only TLS's "bad certificate".
 #[derive(Debug)]
 pub struct ClientCertificates(Arc<dyn ClientCertVerifier>);
 
@@ -159,7 +160,7 @@ impl ClientCertificates {
         Ok(Arc::new(ClientCertificates(verifier.map_err(|error| TlsError::Unusable(error.to_string()))?)))
     }
 
-    /// Checks the certificates that a client has shown, and returns the first one.
+    /// Checks the certificate chain that a client has presented, and returns the client's own certificate (the first).
     ///
     /// # Errors
     /// The reason why the client is refused.
@@ -259,7 +260,7 @@ pub enum Trust {
     Fingerprint([u8; 32]),
     /// Servers with a certificate of an authority that this machine trusts.
     System,
-    /// Every server, whatever its certificate. Somebody between client and server can read and change everything.
+    /// Every server, whatever its certificate. An attacker between client and server can read and change all traffic.
     Everybody,
 }
 
@@ -274,7 +275,7 @@ impl fmt::Debug for Trust {
     }
 }
 
-/// TLS for a client that speaks HTTP/2. `own` is the certificate that it shows to the server, if it has one.
+/// TLS for a client that speaks HTTP/2. `own` is the client's certificate, if the client has one.
 ///
 /// # Errors
 /// When the authorities cannot be read.
@@ -310,7 +311,7 @@ fn verifier_of(roots: Arc<RootCertStore>) -> Result<Arc<WebPkiServerVerifier>, r
 /// Verifies servers for [`Trust::Fingerprint`] and [`Trust::Everybody`].
 #[derive(Debug)]
 struct FingerprintVerifier {
-    /// The fingerprint; `None`: every server is trusted.
+    /// The fingerprint of the trusted CA. With `None`, every server is trusted.
     ca_fingerprint: Option<[u8; 32]>,
     provider: Arc<CryptoProvider>,
 }

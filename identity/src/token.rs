@@ -27,7 +27,7 @@ pub struct Claims {
     pub aud: Vec<String>,
     /// The time of expiry, seconds since 1970.
     pub exp: i64,
-    /// The time of issue.
+    /// The time of issue, seconds since 1970.
     pub iat: i64,
     /// The issuer, [`API`].
     pub iss: String,
@@ -36,9 +36,9 @@ pub struct Claims {
     /// The service account, and the object that the token is bound to.
     #[serde(rename = "kubernetes.io")]
     pub kubernetes: Bound,
-    /// The time from which the token is valid ("not before").
+    /// The time from which the token is valid ("not before"), seconds since 1970.
     pub nbf: i64,
-    /// The name of the service account as a user.
+    /// The user name of the service account: `system:serviceaccount:NAMESPACE:NAME`.
     pub sub: String,
 }
 
@@ -68,7 +68,7 @@ pub struct ObjectId {
 /// Why a token is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The text is no token that this cluster has signed.
+    /// The text is not a token that this cluster has signed.
     #[error("the token is not one of this cluster")]
     Foreign,
     /// The token has expired.
@@ -91,10 +91,10 @@ pub struct TokenKey {
 }
 
 impl TokenKey {
-    /// Makes a new key, PEM.
+    /// Makes a new private key, and returns it as PEM.
     ///
     /// # Errors
-    /// When the system has no randomness.
+    /// When the system's random number generator fails.
     pub fn generate() -> Result<String, TokenKeyError> {
         Ok(KeyPair::generate().map_err(|error| TokenKeyError(error.to_string()))?.serialize_pem())
     }
@@ -102,7 +102,7 @@ impl TokenKey {
     /// Reads a key.
     ///
     /// # Errors
-    /// When the text is no such key.
+    /// When the text is not a P-256 key in PKCS #8 PEM.
     pub fn from_pem(pem: &str) -> Result<TokenKey, TokenKeyError> {
         let der =
             PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| TokenKeyError(error.to_string()))?;
@@ -113,7 +113,7 @@ impl TokenKey {
         Ok(TokenKey { pair, id })
     }
 
-    /// Signs a token; `None` if the system has no randomness.
+    /// Makes a signed token with these claims; `None` if the system's random number generator fails.
     #[must_use]
     pub fn sign(&self, claims: &Claims) -> Option<String> {
         let head = json!({"alg": "ES256", "kid": self.id, "typ": "JWT"}).to_string();
@@ -158,7 +158,7 @@ impl TokenKey {
     }
 }
 
-/// Base64 for URLs, without padding.
+/// Encodes bytes as URL-safe base64, without padding.
 #[must_use]
 pub fn encode(bytes: &[u8]) -> String {
     base64::encode(bytes).trim_end_matches('=').replace('+', "-").replace('/', "_")

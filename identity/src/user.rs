@@ -19,7 +19,7 @@ pub const AUTHENTICATED: &str = "system:authenticated";
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// The name of a caller without a login.
 pub const ANONYMOUS: &str = "system:anonymous";
-/// The name of the schedulers.
+/// The user name of the schedulers.
 pub const SCHEDULER: &str = "system:kube-scheduler";
 
 /// The prefix of a service account's user name, `system:serviceaccount:NAMESPACE:NAME`.
@@ -27,7 +27,7 @@ pub const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 /// The group of all service accounts. Each account is also in the group `system:serviceaccounts:NAMESPACE`.
 pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
 
-/// The names of nodes begin with this text.
+/// The prefix of a node's user name, `system:node:NAME`.
 const NODE_PREFIX: &str = "system:node:";
 
 impl User {
@@ -66,7 +66,7 @@ impl User {
         self.groups.iter().any(|own| own == group)
     }
 
-    /// The node whose agent this user is.
+    /// The name of the node if this user is a node's agent, else `None`.
     #[must_use]
     pub fn node_name(&self) -> Option<&str> {
         self.name.strip_prefix(NODE_PREFIX).filter(|name| !name.is_empty() && self.is_in(NODES))

@@ -7,8 +7,8 @@ use minipod_proto::selector::LabelSelector;
 
 use super::types::{ClusterRole, PolicyRule};
 
-/// The rules of each role that has an aggregation rule, by its name. The rules that are stored in such a role do not
-/// count. An invalid selector selects nothing.
+/// Computes the rules of each role that has an aggregation rule, and returns them by role name. The function ignores
+/// the rules that are stored in such a role. An invalid selector selects nothing.
 #[must_use]
 pub fn aggregate(roles: &[ClusterRole]) -> BTreeMap<String, Vec<PolicyRule>> {
     let mut sorted: Vec<&ClusterRole> = roles.iter().collect();
@@ -41,7 +41,7 @@ pub fn aggregate(roles: &[ClusterRole]) -> BTreeMap<String, Vec<PolicyRule>> {
     }
 }
 
-/// The roles that the aggregation rule of `role` selects, in the order of its selectors and then of their names.
+/// The other roles that the aggregation rule of `role` selects, ordered by selector and then by role name.
 fn selected<'a>(role: &ClusterRole, sorted: &[&'a ClusterRole]) -> Vec<&'a ClusterRole> {
     let selectors = role.aggregation_rule.iter().flat_map(|rule| &rule.cluster_role_selectors);
     let selectors = selectors.filter_map(|selector| LabelSelector::from_message(selector).ok());
@@ -64,7 +64,8 @@ mod tests {
         text.split_whitespace().map(|key| (key.to_owned(), "true".to_owned())).collect()
     }
 
-    /// A role with one rule for each verb, the labels `labels`, and a selector for each word of `collects`.
+    /// A role with a label for each word of `has`, a rule for each word of `verbs`, and a selector for each word of
+    /// `collects`.
     fn role(name: &str, has: &str, verbs: &str, collects: &str) -> ClusterRole {
         let mut role = ClusterRole::new(name, verbs.split_whitespace().map(verb).collect());
         role.metadata.labels = labels(has);

@@ -12,8 +12,8 @@
 //! |---|---|---|---|
 //! | `pods/copy` | `create` | copies files into containers and out of them | `edit`, `admin` |
 //! | `schedulings` | `get` | explains why a pod is pending | `view`, `edit`, `admin` |
-//! | `schedulings` | `fit` | says which nodes pods would get that do not exist | `edit`, `admin` |
-//! | `schedulings` | `update` | answers these questions | `system:kube-scheduler` |
+//! | `schedulings` | `fit` | predicts the nodes for pods that do not exist yet | `edit`, `admin` |
+//! | `schedulings` | `update` | answers the questions of `get` and `fit` | `system:kube-scheduler` |
 //! | `images` | `list` | lists the images on nodes | |
 //! | `images` | `get` | saves images to a file | |
 //! | `images` | `create` | loads and pulls images | |
@@ -40,13 +40,13 @@ use crate::user::{AUTHENTICATED, MASTERS, SCHEDULER, UNAUTHENTICATED};
 
 /// The label that every default role and binding has: key and value.
 pub const BOOTSTRAPPING: (&str, &str) = ("kubernetes.io/bootstrapping", "rbac-defaults");
-/// At its start the API server adds missing rules and subjects to a default object, unless the object has this
-/// annotation with the value `false`.
+/// At startup the API server adds missing rules and subjects to a default object, unless the object has this annotation
+/// with the value `false`.
 pub const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
-/// The name of Kubernetes' controller manager as a user.
+/// The user name of Kubernetes' controller manager.
 const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
 
-/// A rule. Each text is a list of words.
+/// A short form of a `PolicyRule`. Verbs, resources and paths are lists of words, separated by spaces.
 #[derive(Clone, Copy)]
 enum Rule {
     /// Verbs, API group, resources.
@@ -185,7 +185,8 @@ const DISCOVERY: &[Rule] =
 
 const PUBLIC_INFO_VIEWER: &[Rule] = &[Paths("/healthz /livez /readyz /version /version/")];
 
-/// The default roles: the name, the role that collects its rules, and the rules.
+/// The default roles that have their own rules. Each entry has the role's name, the name of the role that collects its
+/// rules (empty if there is none), and the rules.
 const ROLES: &[(&str, &str, &[Rule])] = &[
     ("system:aggregate-to-admin", "admin", ADMIN),
     ("system:aggregate-to-edit", "edit", EDIT),
@@ -200,7 +201,8 @@ const ROLES: &[(&str, &str, &[Rule])] = &[
     ("system:public-info-viewer", "", PUBLIC_INFO_VIEWER),
 ];
 
-/// The roles that collect rules. In each pair, the second role collects the rules of the first; empty: no role does.
+/// The roles that collect rules. In each pair, the first role is such a collector, and the second role in turn collects
+/// the rules of the first. An empty second name means that no role does.
 const COLLECTORS: &[(&str, &str)] = &[("admin", ""), ("edit", "admin"), ("view", "edit")];
 
 /// The default roles and bindings. `admin`, `edit` and `view` come with their collected rules filled in.
@@ -242,7 +244,7 @@ pub fn defaults() -> ClusterObjects {
     ClusterObjects { roles, bindings }
 }
 
-/// A binding with the name of its role.
+/// A binding that has the same name as the role that it refers to.
 fn same_name(name: &str, subjects: Vec<Subject>) -> ClusterRoleBinding {
     ClusterRoleBinding::new(name, name, subjects)
 }

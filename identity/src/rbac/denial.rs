@@ -1,4 +1,4 @@
-//! The reasons of denials: who was denied, what, and which role would allow it.
+//! Writes the reason for a denied request: who asked, what they asked for, and which roles would allow it.
 
 use std::borrow::Cow;
 
@@ -39,7 +39,7 @@ fn is_for_users(role: &IndexedRole) -> bool {
     !role.name.starts_with("system:")
 }
 
-/// The caller in words.
+/// Describes the caller for a message, such as `user "eve"` or `service account "web/bot"`.
 pub(super) fn who(user: &User) -> String {
     match user.name.strip_prefix(SERVICE_ACCOUNT).and_then(|account| account.split_once(':')) {
         Some((namespace, name)) => format!("service account {:?}", format!("{namespace}/{name}")),
@@ -103,12 +103,12 @@ pub(super) fn breadth(rules: &[PolicyRule]) -> u64 {
     rules.iter().map(one).fold(0, u64::saturating_add)
 }
 
-/// Whether a text can stand in a sentence and in a command without quotes.
+/// Whether a text consists only of characters that need no quotes in a message.
 fn is_plain(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/@*".contains(&byte))
 }
 
-/// The text, in quotes if it has unusual characters. Requests can come with any text.
+/// The text, in quotes if it has unusual characters. The fields of a request can contain any characters.
 fn quote_if_needed(text: &str) -> Cow<'_, str> {
     if is_plain(text) { text.into() } else { format!("{text:?}").into() }
 }

@@ -2,7 +2,8 @@
 //! two exceptions. The verb `escalate` on a role lets a user write any rules into it, and the verb `bind` lets a user
 //! bind it.
 //!
-//! The API server asks here before it stores a role or a binding, after [`Policy::authorize`] has allowed the write.
+//! The API server runs these checks before it stores a role or a binding, after [`Policy::authorize`] has allowed the
+//! write.
 
 use minipod_proto::v1::ObjectMeta;
 
@@ -26,11 +27,11 @@ pub enum Escalation {
         in_words(.missing)
     )]
     Missing {
-        /// The user, in words.
+        /// The user, as the message names them.
         who: String,
         /// The rules that the user lacks.
         missing: Vec<PolicyRule>,
-        /// The verb that makes an exception: `escalate` or `bind`.
+        /// The verb that would exempt the user from this check: `escalate` or `bind`.
         verb: &'static str,
         /// `roles` or `clusterroles`.
         resource: &'static str,
@@ -39,7 +40,7 @@ pub enum Escalation {
     /// rights may write the role.
     #[error("{who} cannot write a cluster role with an aggregationRule: this needs the rights of cluster-admin")]
     Aggregation {
-        /// The user, in words.
+        /// The user, as the message names them.
         who: String,
     },
     /// A user without the verb `bind` can only bind a role that exists.
@@ -53,7 +54,7 @@ pub enum Escalation {
 }
 
 impl Policy {
-    /// Whether a user has all these rules in a namespace, or with an empty namespace in the whole cluster.
+    /// Checks that a user has all these rules in `namespace`. An empty `namespace` stands for the whole cluster.
     ///
     /// # Errors
     /// The rules that the user lacks.
@@ -66,7 +67,7 @@ impl Policy {
         if missing.is_empty() { Ok(()) } else { Err(missing) }
     }
 
-    /// Whether a user may write this role. `old`: the stored role, if it is an update.
+    /// Checks that a user may write the role `new`. For an update, `old` is the stored role.
     ///
     /// # Errors
     /// The role has rules that the user does not have.
@@ -80,10 +81,11 @@ impl Policy {
         self.covers(user, namespace, &new.rules).map_err(missing)
     }
 
-    /// Whether a user may write this cluster role. `old`: the stored role, if it is an update.
+    /// Checks that a user may write the cluster role `new`. For an update, `old` is the stored role.
     ///
     /// # Errors
-    /// The role has rules that the user does not have, or it has an aggregation rule and the user is no administrator.
+    /// The role has rules that the user does not have. Or the old or new role has an aggregation rule, and the user
+    /// lacks the rights of `cluster-admin`.
     pub fn may_write_cluster_role(
         &self,
         user: &User,
@@ -106,11 +108,11 @@ impl Policy {
         Ok(())
     }
 
-    /// Whether a user may write a binding to this role. `namespace`: that of the binding, empty for a
-    /// ClusterRoleBinding.
+    /// Checks that a user may write a binding to this role. `namespace` is the namespace of the binding, and is empty
+    /// for a ClusterRoleBinding.
     ///
     /// # Errors
-    /// The role does not exist, or it has rules that the user does not have there.
+    /// The role does not exist, or it has rules that the user does not have in `namespace`.
     pub fn may_bind(&self, user: &User, namespace: &str, role_ref: &RoleRef) -> Result<(), Escalation> {
         let resource = if role_ref.kind == "Role" { "roles" } else { "clusterroles" };
         let bind = Request { group: GROUP, namespace, name: &role_ref.name, ..Request::new(user, "bind", resource) };
@@ -141,8 +143,8 @@ pub(super) fn everything() -> [PolicyRule; 2] {
     ]
 }
 
-/// Whether the metadata is equal apart from owner references and finalizers. Such an update grants nothing. Garbage
-/// collection must be able to make it without having the role's rights.
+/// Whether the metadata is equal apart from owner references and finalizers. An update of only these fields grants
+/// nothing. The garbage collector must be able to make such an update without having the role's rights.
 fn only_gc_fields_differ(old: &ObjectMeta, new: &ObjectMeta) -> bool {
     let gc_fields = (new.owner_references.clone(), new.finalizers.clone());
     let old = ObjectMeta { owner_references: gc_fields.0, finalizers: gc_fields.1, ..old.clone() };

@@ -9,8 +9,8 @@
 //!   of minipod's own resources.
 //! - [`reconcile`](mod@reconcile): which default objects a cluster lacks.
 //!
-//! Everything here is pure. The API server reads the objects, makes a new [`Policy`] after each change of one, and asks
-//! it about each request.
+//! Everything here is pure. The API server reads the objects, builds a new [`Policy`] whenever an object changes, and
+//! asks the policy about each request.
 
 pub mod aggregate;
 pub mod defaults;

@@ -23,7 +23,7 @@ pub struct Request<'a> {
     pub resource: &'a str,
     /// For example `log`; empty for the object itself.
     pub subresource: &'a str,
-    /// Empty for objects without a namespace, and for all namespaces.
+    /// Empty for objects without a namespace, and for a request across all namespaces.
     pub namespace: &'a str,
     /// The name of the object. As in Kubernetes, it is empty when an object is created, because that request has its
     /// name in the body alone. For `list`, `watch` and `deletecollection` it is the name that the field selector
@@ -31,7 +31,7 @@ pub struct Request<'a> {
     pub name: &'a str,
 }
 
-/// A user's request for a path that is no object, such as `/metrics`.
+/// A user's request for a path that does not name an object, such as `/metrics`.
 #[derive(Debug, Clone, Copy)]
 pub struct PathRequest<'a> {
     /// The caller.
@@ -46,22 +46,23 @@ pub struct PathRequest<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub enum Decision {
-    /// The user may do it.
+    /// The user may make the request.
     Allowed,
-    /// No role of the user allows it.
+    /// No role of the user allows the request.
     Denied {
-        /// Says who was denied, what, and which role would allow it.
+        /// Says who asked, what they asked for, and which roles would allow it.
         reason: String,
     },
 }
 
-/// All roles and bindings at one moment. It finds the roles of a user by name and groups, and the rules of a role by
-/// resource, so that the time for an answer hardly depends on the number of objects.
+/// A snapshot of all roles and bindings. It indexes the roles by user name and group, and the rules of a role by
+/// resource. So the time for a decision hardly depends on the number of objects.
 #[derive(Debug, Default)]
 pub struct Policy {
-    /// Sorted by namespace and name. Cluster roles have no namespace, so they are the first.
+    /// Sorted by namespace and name. Cluster roles have no namespace, so they come first.
     roles: Vec<IndexedRole>,
-    /// Numbers the resources that rules name, so that the search within a role compares integers instead of strings.
+    /// Gives a number to each resource that occurs in a rule, so that the search within a role compares integers
+    /// instead of strings.
     resources: HashMap<String, u32>,
     users: HashMap<String, Grants>,
     groups: HashMap<String, Grants>,
@@ -108,7 +109,7 @@ impl<'a> Request<'a> {
 }
 
 impl Decision {
-    /// Whether the user may do it.
+    /// Whether the user may make the request.
     #[must_use]
     pub fn is_allowed(&self) -> bool {
         *self == Decision::Allowed
@@ -140,8 +141,8 @@ impl Policy {
         policy
     }
 
-    /// Decides on a request. A denial is slow, because its reason needs a search of all roles for those that would
-    /// allow the request. Use [`Policy::allows`] if you do not need the reason.
+    /// Decides on a request. A denial is slow, because the function searches all roles to say which ones would allow
+    /// the request. Use [`Policy::allows`] if you do not need the reason.
     pub fn authorize(&self, request: &Request) -> Decision {
         if self.allows(request) {
             Decision::Allowed
@@ -150,7 +151,7 @@ impl Policy {
         }
     }
 
-    /// Whether the user may use this path.
+    /// Decides on a request for a path.
     pub fn authorize_path(&self, request: &PathRequest) -> Decision {
         if self.allows_path(request) {
             Decision::Allowed

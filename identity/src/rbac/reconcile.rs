@@ -1,5 +1,5 @@
 //! Compares a cluster's roles and bindings with the *default objects*, the built-in ones that every cluster should
-//! have. The API server does this at its start, so that an upgrade brings new rules.
+//! have. The API server does this at startup, so that an upgrade adds the new version's rules.
 //!
 //! As in Kubernetes, the server only adds to default objects: rules, labels and subjects that an operator has added
 //! stay. An object does not change if its annotation `rbac.authorization.kubernetes.io/autoupdate` is `false`. An
@@ -24,7 +24,7 @@ pub struct Changes {
     /// Existing objects, with the missing parts added. They keep their resourceVersion, so the update fails if the
     /// object has changed meanwhile.
     pub update: ClusterObjects,
-    /// Default objects that cannot be extended, with the reason. For the log.
+    /// Messages for the log. Each names a default object that cannot be extended, and gives the reason.
     pub notices: Vec<String>,
 }
 
@@ -52,10 +52,12 @@ pub fn reconcile(existing: &ClusterObjects, defaults: &ClusterObjects) -> Change
     changes
 }
 
-/// Adds to `existing` the rules, selectors and metadata that only `default` has. `None` if nothing changes.
+/// Returns a copy of `existing` plus the rules, selectors and metadata that only `default` has. `None` if nothing is
+/// missing, or if the autoupdate annotation of `existing` is `false`.
 ///
 /// # Errors
-/// A notice, when only one of the roles has an aggregation rule.
+/// A notice for the log, when only one of the two roles has an aggregation rule. As an exception, an `existing` role
+/// without any rules gets the aggregation rule of `default`.
 pub fn extended_role(existing: &ClusterRole, default: &ClusterRole) -> Result<Option<ClusterRole>, String> {
     if is_fixed(&existing.metadata) {
         return Ok(None);
@@ -78,10 +80,11 @@ pub fn extended_role(existing: &ClusterRole, default: &ClusterRole) -> Result<Op
     Ok((role != *existing).then_some(role))
 }
 
-/// Adds to `existing` the subjects and metadata that only `default` has. `None` if nothing changes.
+/// Returns a copy of `existing` plus the subjects and metadata that only `default` has. `None` if nothing is missing,
+/// or if the autoupdate annotation of `existing` is `false`.
 ///
 /// # Errors
-/// A notice, when the bindings refer to different roles.
+/// A notice for the log, when the bindings refer to different roles.
 pub fn extended_binding(
     existing: &ClusterRoleBinding,
     default: &ClusterRoleBinding,
@@ -124,7 +127,7 @@ pub fn is_fixed(metadata: &ObjectMeta) -> bool {
     metadata.annotations.get(AUTOUPDATE).is_some_and(|value| value == "false")
 }
 
-/// Adds labels and annotations. Those that exist keep their values.
+/// Adds the labels and annotations of `default` that `metadata` lacks. Existing ones keep their values.
 fn extend_metadata(metadata: &mut ObjectMeta, default: &ObjectMeta) {
     for (own, default) in [(&mut metadata.labels, &default.labels), (&mut metadata.annotations, &default.annotations)] {
         for (key, value) in default {

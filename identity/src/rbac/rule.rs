@@ -66,7 +66,7 @@ impl PolicyRule {
         objects.saturating_add(self.non_resource_urls.len()).saturating_mul(self.verbs.len())
     }
 
-    /// The same rights, each as a rule of its own.
+    /// Splits the rule into one rule for each of its rights.
     fn break_down(&self) -> Vec<PolicyRule> {
         let one = |text: &String| vec![text.clone()];
         let names: Vec<Vec<String>> = if self.resource_names.is_empty() {
@@ -97,7 +97,7 @@ impl PolicyRule {
     }
 }
 
-/// The rights in `wanted` that no rule in `own` covers, in as few rules as possible.
+/// The rights in `wanted` that no rule in `own` covers. Similar rights are merged into one rule.
 pub(super) fn missing(own: &[&PolicyRule], wanted: &[PolicyRule]) -> Vec<PolicyRule> {
     let covered = |rule: &PolicyRule| own.iter().any(|own| own.covers(rule));
     let mut missing = Vec::new();
@@ -114,7 +114,7 @@ pub(super) fn missing(own: &[&PolicyRule], wanted: &[PolicyRule]) -> Vec<PolicyR
     merge(missing, |rule| &mut rule.non_resource_urls)
 }
 
-/// Merges rules that differ in one field alone.
+/// Merges rules that differ only in the field that `field` returns.
 fn merge(rules: Vec<PolicyRule>, field: fn(&mut PolicyRule) -> &mut Vec<String>) -> Vec<PolicyRule> {
     let mut merged: BTreeMap<PolicyRule, Vec<String>> = BTreeMap::new();
     for mut rule in rules {
@@ -138,13 +138,14 @@ fn contains_all(own: &[String], wanted: &[String]) -> bool {
     wanted.iter().all(|wanted| own.contains(wanted))
 }
 
-/// Whether a resource in a rule stands for `resource`, which includes its subresource.
+/// Whether `own`, an entry in a rule's resources, matches `resource`. `resource` includes the subresource, as in
+/// `pods/log`.
 fn resource_matches(own: &str, resource: &str, subresource: &str) -> bool {
     own == ALL || own == resource || (!subresource.is_empty() && own.strip_prefix("*/") == Some(subresource))
 }
 
-/// Whether the pattern `own`, such as `/healthz/*`, matches `path`. If `path` is a pattern too, `own` must match all
-/// its paths.
+/// Whether the pattern `own`, such as `/healthz/*`, matches `path`. If `path` is a pattern too, `own` must match every
+/// path that `path` matches.
 fn path_covers(own: &str, path: &str) -> bool {
     own == path || (own.ends_with('*') && path.starts_with(own.trim_end_matches('*')))
 }

@@ -3,8 +3,8 @@
 use super::{PathRequest, Policy, PolicyRule, Request};
 use crate::User;
 
-/// `verbs group resources names`, each list with commas. `-` is the empty group, or no names. A verb and paths make
-/// a rule for paths.
+/// Parses `VERBS GROUPS RESOURCES NAMES`, such as `get,list - pods -`, or `VERBS PATHS`, such as `get /metrics`. Each
+/// part is a comma-separated list. `-` stands for the core group, or for no names.
 pub fn rule(text: &str) -> PolicyRule {
     let list = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
     let words: Vec<&str> = text.split(' ').collect();

@@ -27,10 +27,10 @@ pub struct PolicyRule {
     /// There is no `pods/*`: Kubernetes accepts this text, but it matches nothing.
     #[serde(deserialize_with = "list", skip_serializing_if = "Vec::is_empty")]
     pub resources: Vec<String>,
-    /// If not empty, the rule is for objects with these names alone, and does not match requests without a name.
+    /// If not empty, the rule applies only to objects with these names, and does not match requests without a name.
     #[serde(deserialize_with = "list", skip_serializing_if = "Vec::is_empty")]
     pub resource_names: Vec<String>,
-    /// Paths such as `/metrics`, or `/healthz/*` for all paths with this beginning. Only cluster roles can have them.
+    /// Paths such as `/metrics`, or `/healthz/*` for all paths with this prefix. Only cluster roles can have paths.
     #[serde(rename = "nonResourceURLs", deserialize_with = "list", skip_serializing_if = "Vec::is_empty")]
     pub non_resource_urls: Vec<String>,
 }
@@ -61,18 +61,18 @@ pub struct ClusterRole {
     pub kind: String,
     #[serde(deserialize_with = "metadata")]
     pub metadata: ObjectMeta,
-    /// With an aggregation rule, these are computed: see [`aggregate`](super::aggregate()).
+    /// If the role has an aggregation rule, these rules are computed: see [`aggregate`](super::aggregate()).
     #[serde(deserialize_with = "list")]
     pub rules: Vec<PolicyRule>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub aggregation_rule: Option<AggregationRule>,
 }
 
-/// Selects the cluster roles whose rules a cluster role has.
+/// Selects the other cluster roles from which a cluster role collects its rules.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct AggregationRule {
-    /// A role is selected if one of these selects it.
+    /// A role is selected if at least one of these selectors matches its labels.
     #[serde(deserialize_with = "list", skip_serializing_if = "Vec::is_empty")]
     pub cluster_role_selectors: Vec<LabelSelector>,
 }
@@ -132,7 +132,7 @@ pub struct Subject {
     pub api_group: String,
     /// The name of the user, the group or the service account.
     pub name: String,
-    /// The namespace of a service account. The default is that of the binding.
+    /// The namespace of a service account. The default is the namespace of the binding.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
 }
@@ -189,7 +189,7 @@ impl RoleBinding {
         }
     }
 
-    /// Fills in the API groups that Kubernetes fills in.
+    /// Fills in the default `apiGroup` of the role reference and of users and groups, as Kubernetes does.
     pub fn set_defaults(&mut self) {
         set_defaults(&mut self.role_ref, &mut self.subjects);
     }
@@ -208,7 +208,7 @@ impl ClusterRoleBinding {
         }
     }
 
-    /// Fills in the API groups that Kubernetes fills in.
+    /// Fills in the default `apiGroup` of the role reference and of users and groups, as Kubernetes does.
     pub fn set_defaults(&mut self) {
         set_defaults(&mut self.role_ref, &mut self.subjects);
     }
@@ -241,7 +241,7 @@ impl Subject {
         Subject { kind: "Group".to_owned(), ..Subject::user(name) }
     }
 
-    /// A service account. An empty namespace stands for that of the binding.
+    /// A service account. An empty `namespace` stands for the namespace of the binding.
     #[must_use]
     pub fn service_account(namespace: &str, name: &str) -> Subject {
         Subject {
@@ -266,7 +266,7 @@ fn set_defaults(role_ref: &mut RoleRef, subjects: &mut [Subject]) {
     }
 }
 
-/// Reads a list. Kubernetes prints an empty one as null.
+/// Reads a list, and takes null as the empty list, because Kubernetes prints an empty list as null.
 fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }

@@ -51,7 +51,7 @@ pub fn cluster_role_binding(old: Option<&ClusterRoleBinding>, new: &ClusterRoleB
     problems
 }
 
-/// Rules that Kubernetes accepts although they can never match a request.
+/// Warns about parts of rules that Kubernetes accepts although they can never match a request.
 #[must_use]
 pub fn warnings(rules: &[PolicyRule]) -> Vec<Problem> {
     let mut problems = Vec::new();
