@@ -1,7 +1,7 @@
 //! Compiles and runs expressions in CEL, the Common Expression Language, with Kubernetes' functions.
 //!
-//! The library has no limit on the time of an expression. So each round of each loop calls a function of ours, which
-//! fails when the time is over.
+//! The CEL library cannot limit the running time of an expression. So this module adds a function call to each
+//! iteration of each loop. The call fails after the deadline.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -24,7 +24,7 @@ use serde_json::Value as Json;
 
 use crate::shape::member;
 
-/// The keyword of a schema's rules.
+/// The keyword under which a schema lists its CEL rules.
 pub(crate) const RULES: &str = "x-kubernetes-validations";
 /// Time limit for all rules of one object.
 pub const TIME_LIMIT: Duration = Duration::from_secs(1);
@@ -32,18 +32,18 @@ pub const TIME_LIMIT: Duration = Duration::from_secs(1);
 const MAX_BYTES: usize = 8 << 10;
 /// Maximum nesting of an expression.
 const MAX_DEPTH: usize = 200;
-/// The stack for the longest expression. Only the pages that a thread touches cost memory.
+/// The stack size that the longest expression needs. Only the pages that a thread touches cost memory.
 const STACK_BYTES: usize = 256 << 20;
-/// The function that checks the time. No expression can name it itself.
+/// The name of the function that checks the deadline. The `@` keeps users from calling it in an expression.
 const IN_TIME: &str = "@in_time";
-/// Words of CEL. A rule writes a field with such a name as `__namespace__`.
+/// The reserved words of CEL. To read a field with such a name, a rule adds underscores, as in `__namespace__`.
 const RESERVED: &str = "as break const continue else false for function if import in let loop namespace null package \
     return true var void while";
 
 /// Runs `work` in a thread of its own. Compiling and running an expression are recursive, and need a large stack.
 ///
 /// # Errors
-/// When no thread can be started.
+/// When no thread can be started, or `work` panics.
 pub fn on_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, String> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
@@ -65,7 +65,7 @@ impl Expression {
     /// Compiles an expression. Call it within [`on_large_stack`].
     ///
     /// # Errors
-    /// When the text is no expression, or exceeds a limit.
+    /// When the text is not a supported expression, or is too long or too deeply nested.
     pub fn compile(source: &str) -> Result<Expression, String> {
         if source.len() > MAX_BYTES {
             return Err(format!("it has {} bytes: want at most {MAX_BYTES}", source.len()));
@@ -84,7 +84,8 @@ impl Expression {
     }
 }
 
-/// Adds the check of the time to each loop, and collects the variables. Refuses the parts at which the library panics.
+/// Adds the deadline check to each loop, and collects the names of the variables. Refuses too deep nesting, and the
+/// syntax that would make the library panic.
 fn prepare(node: &mut IdedExpr, depth: usize, variables: &mut HashSet<String>) -> Result<(), String> {
     let children: Vec<&mut IdedExpr> = match &mut node.expr {
         _ if depth > MAX_DEPTH => return Err(format!("it is nested more than {MAX_DEPTH} deep")),
@@ -122,17 +123,17 @@ fn prepare(node: &mut IdedExpr, depth: usize, variables: &mut HashSet<String>) -
 
 /// A variable of an expression.
 pub struct Variable<'a> {
-    /// Its name in the expression.
+    /// The name by which the expression refers to the variable.
     pub name: &'static str,
     /// The OpenAPI schema of the value; null if it has none.
     pub schema: &'a Json,
-    /// Its value.
+    /// The value; `None` becomes CEL's null, or an empty `optional`.
     pub value: Option<&'a Json>,
-    /// Whether the expression gets it as CEL's `optional`.
+    /// Whether the value is wrapped in CEL's type `optional`.
     pub is_optional: bool,
 }
 
-/// Runs expressions, which together have [`TIME_LIMIT`]. Use it within [`on_large_stack`].
+/// Runs expressions, which share one [`TIME_LIMIT`]. Use it within [`on_large_stack`].
 pub struct Run {
     context: Context<'static>,
 }
@@ -144,7 +145,7 @@ impl Default for Run {
 }
 
 impl Run {
-    /// Starts the clock.
+    /// Creates a `Run`. Its time limit counts from now.
     #[must_use]
     pub fn new() -> Run {
         let (mut context, deadline) = (Context::default().with_all(), Instant::now() + TIME_LIMIT);
@@ -168,7 +169,7 @@ impl Run {
         scope.resolve(&expression.tree).map_err(|error| format!("{:.200}", error.to_string()))
     }
 
-    /// The result of a condition.
+    /// Evaluates an expression whose result must be a boolean.
     ///
     /// # Errors
     /// When the expression fails, takes too long, or gives no boolean.
@@ -179,14 +180,17 @@ impl Run {
         }
     }
 
-    /// The result of an expression, if it is a text.
+    /// Evaluates an expression, and returns at most 1000 characters of the result. `None` if the expression fails or
+    /// its result is not a string.
     pub(crate) fn text(&self, expression: &Expression, variables: &[Variable]) -> Option<String> {
         let Ok(Value::String(text)) = self.evaluate(expression, variables) else { return None };
         Some(format!("{text:.1000}"))
     }
 }
 
-/// A value for CEL. The schema tells times and floating-point numbers, and fields from the keys of maps.
+/// Converts a JSON value into a CEL value. The schema says which strings are times or durations, which numbers are
+/// floating-point, and which keys are field names. Field names are escaped (`a-b` becomes `a__dash__b`); map keys are
+/// not.
 fn to_cel(schema: &Json, value: &Json) -> Value {
     match value {
         Json::Null => Value::Null,

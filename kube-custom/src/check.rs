@@ -17,7 +17,7 @@ use crate::{
     shape::member,
 };
 
-/// The patterns and the rules of a schema, by their text. Each is compiled at its first use.
+/// A cache of the compiled patterns and CEL rules of a schema, by their source text. Each is compiled at its first use.
 #[derive(Debug, Default)]
 pub struct Compiled {
     patterns: Memo<Regex>,
@@ -36,7 +36,7 @@ pub fn pattern(source: &str) -> Result<Regex, String> {
     Regex::new(source).map_err(|error| error.to_string().lines().last().unwrap_or_default().to_owned())
 }
 
-/// One check of one object.
+/// The state for checking one object against its schema.
 pub struct Checker<'a> {
     compiled: &'a Compiled,
     /// All rules of the object share one time limit.
@@ -48,7 +48,8 @@ impl<'a> Checker<'a> {
         Checker { compiled, run: OnceCell::new() }
     }
 
-    /// Checks a value. `old` is the value at the same place of the stored object.
+    /// Checks a value. `old` is the value at the same path in the stored object. An unchanged value is not checked
+    /// again.
     pub fn value(&self, trail: &mut Trail, schema: &Json, old: Option<&Json>, value: &Json) {
         if old == Some(value) || !schema.is_object() || (value.is_null() && schema["nullable"] == true) {
             return;
@@ -78,7 +79,8 @@ impl<'a> Checker<'a> {
             Json::Null | Json::Bool(_) => {}
         }
         self.combinations(trail, schema, value);
-        // A rule relies on the types and the required fields below it.
+        // The CEL rules run only if the value has no other problem, because they rely on right types and required
+        // fields.
         if trail.problems.len() == problems_before {
             elements(&schema[cel::RULES]).iter().for_each(|rule| self.rule(trail, schema, rule, old, value));
         }
@@ -162,7 +164,7 @@ impl<'a> Checker<'a> {
         };
         let holds = compile(source).and_then(|expression| {
             match expression.uses("oldSelf") && old.is_none() && !is_old_optional {
-                // A rule about a change does not apply to a new value.
+                // A rule that uses `oldSelf` checks a change, so it does not apply if there is no old value.
                 true => Ok(true),
                 false => run.is_true(&expression, &variables(&expression)),
             }
@@ -185,7 +187,7 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// Checks the type of a value. The error describes the right one.
+/// Checks the type of a value. The error describes the expected type.
 fn has_type(schema: &Json, value: &Json) -> Result<(), &'static str> {
     let is_integer = value.as_f64().is_some_and(|number| number.fract() == 0.0);
     let (is_right, wanted) = match text(&schema["type"]) {
@@ -220,7 +222,8 @@ fn check_number(trail: &mut Trail, schema: &Json, value: &Json, number: f64) {
     }
 }
 
-/// Checks a size against keywords such as `minItems` and `maxItems`. `keyword` is their end.
+/// Checks a size against keywords such as `minItems` and `maxItems`. `keyword` is the part after `min` or `max`, such
+/// as `Items`.
 fn check_size(trail: &mut Trail, schema: &Json, value: &Json, (keyword, size, unit): (&str, usize, &str)) {
     let limit = |side: &str| schema[format!("{side}{keyword}")].as_u64();
     if let Some(least) = limit("min").filter(|least| (size as u64) < *least) {

@@ -17,8 +17,8 @@ const KEYWORDS: &str = "additionalProperties allOf anyOf default description enu
     minProperties minimum multipleOf not nullable oneOf pattern properties required title type uniqueItems";
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 
-/// The problems of a definition that has its defaults, and whose fields have the right types. The call compiles all
-/// rules, which can take some time.
+/// Finds the problems of a CustomResourceDefinition. Its defaults must already be applied, and its fields must have the
+/// right types. The call compiles all CEL rules, which can take some time.
 #[must_use]
 pub fn problems(definition: &Json) -> Vec<Problem> {
     let check = || {
@@ -80,8 +80,8 @@ fn check_spec(trail: &mut Trail, spec: &Json) {
     }
 }
 
-/// Calls `visit` with a schema and with all schemas in it. Its last argument is `is_structural`: false within `allOf`
-/// and similar keywords, whose schemas only add conditions.
+/// Calls `visit` for `schema` and for all schemas nested in it. The last argument of `visit` is `is_structural`. It is
+/// false within `allOf`, `anyOf`, `oneOf` and `not`, whose schemas only add conditions.
 pub(crate) fn each_schema(
     trail: &mut Trail,
     schema: &mut Json,
@@ -149,7 +149,8 @@ fn check_schema(trail: &mut Trail, schema: &mut Json, is_structural: bool) {
     }
 }
 
-/// Sets the status of a definition. The kind is served at once, so the conditions are true from the beginning.
+/// Sets the status of a definition. The API server serves the kind at once, so the conditions are true from the
+/// beginning.
 pub fn set_status(definition: &mut Json) {
     let (spec, since) = (&definition["spec"], &definition["metadata"]["creationTimestamp"]);
     let condition = |kind: &str, reason: &str, message: &str| json!({"type": kind, "status": "True", "lastTransitionTime": since, "reason": reason, "message": message});

@@ -18,9 +18,10 @@ pub struct Definition {
     pub is_namespaced: bool,
     /// All versions, also those that are not served. There is at least one.
     pub versions: Vec<Version>,
-    /// The position of the version in which objects are stored.
+    /// The index in `versions` of the version in which objects are stored.
     pub stored: usize,
-    /// The `clientConfig` of the webhook that converts between versions. Without one, only `apiVersion` changes.
+    /// The `clientConfig` of the webhook that converts between versions. Without a webhook, a conversion changes only
+    /// `apiVersion`.
     pub converter: Option<Json>,
 }
 
@@ -33,11 +34,11 @@ pub struct Version {
     pub is_served: bool,
     /// The OpenAPI schema. It lacks the descriptions, which are most of its size.
     pub schema: Json,
-    /// Whether the status changes only by requests of its own.
+    /// Whether the version has the subresource `status`. If so, only requests to that subresource change the status.
     pub has_status: bool,
     /// The fields for `kubectl scale`.
     pub scale: Option<Scale>,
-    /// The columns of its table, after the name.
+    /// The columns that `kubectl get` shows after the name.
     pub columns: Vec<Column>,
     /// The fields that a field selector may name, such as `spec.color`.
     pub selectable: Vec<String>,
@@ -50,11 +51,11 @@ pub struct Version {
 /// The paths of the fields that `kubectl scale` reads and writes.
 #[derive(Debug, Clone)]
 pub struct Scale {
-    /// The wanted number of replicas.
+    /// The path of the desired number of replicas.
     pub wanted: String,
-    /// The present number of replicas.
+    /// The path of the current number of replicas.
     pub present: String,
-    /// The label selector as text; empty if there is none.
+    /// The path of the field that holds the label selector as text; empty if there is no such field.
     pub selector: String,
 }
 
@@ -67,7 +68,7 @@ pub struct Column {
 }
 
 impl Definition {
-    /// Reads a CustomResourceDefinition; `None` if it has no version.
+    /// Reads a CustomResourceDefinition; `None` if none of its versions has `storage: true`.
     #[must_use]
     pub fn read(json: &Json) -> Option<Definition> {
         let (spec, conversion) = (&json["spec"], &json["spec"]["conversion"]);
@@ -91,13 +92,13 @@ impl Definition {
         text(&self.names["kind"])
     }
 
-    /// The name in URLs.
+    /// The plural name of the kind, which URLs use.
     #[must_use]
     pub fn plural(&self) -> &str {
         text(&self.names["plural"])
     }
 
-    /// The position of the version with this `apiVersion`.
+    /// The index in `versions` of the version with this `apiVersion`.
     #[must_use]
     pub fn position(&self, api_version: &str) -> Option<usize> {
         self.versions.iter().position(|version| version.api_version == api_version)
@@ -136,7 +137,7 @@ impl Version {
         }
     }
 
-    /// Removes the fields that the schema lacks, and records them.
+    /// Removes the fields that the schema does not know, and records each of them as a problem in `trail`.
     pub fn remove_unknown(&self, trail: &mut Trail, object: &mut Json) {
         shape::remove_unknown(trail, &self.schema, object, true);
     }
@@ -147,8 +148,9 @@ impl Version {
         shape::set_defaults(&self.schema, object);
     }
 
-    /// The problems of a complete object. A value that is as in `old` has none, so that an object stays writable when
-    /// its schema becomes stricter. The call can block for [`cel::TIME_LIMIT`].
+    /// Finds the problems of an object to which `complete` has been applied. A value that is unchanged from `old` is
+    /// not checked, so that an object stays writable when its schema becomes stricter. The call can block for
+    /// [`cel::TIME_LIMIT`].
     #[must_use]
     pub fn problems(&self, old: Option<&Json>, new: &Json) -> Vec<Problem> {
         let check = || {
@@ -170,7 +172,7 @@ impl Column {
             "name": column["name"], "type": column["type"], "format": text(&column["format"]),
             "description": text(&column["description"]), "priority": column["priority"].as_i64().unwrap_or(0),
         });
-        // As in Kubernetes, a column whose path is wrong stays empty.
+        // As in Kubernetes, a column with an invalid path stays empty: no object has the field `.metadata.none`.
         let path =
             Path::parse(text(&column["jsonPath"])).or_else(|_| Path::parse(".metadata.none")).unwrap_or_default();
         Column { description, path }

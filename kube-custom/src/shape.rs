@@ -8,7 +8,8 @@ pub fn member<'a>(schema: &'a Json, name: &str) -> Option<&'a Json> {
     schema["properties"].get(name).or(Some(&schema["additionalProperties"]).filter(|others| others.is_object()))
 }
 
-/// Removes and records unknown fields. `is_resource`: the value has `apiVersion`, `kind` and `metadata` in any case.
+/// Removes unknown fields, and records them in `trail`. If `is_resource` is true, the value is a whole object, which
+/// may have `apiVersion`, `kind` and `metadata` even if the schema does not list them.
 pub fn remove_unknown(trail: &mut Trail, schema: &Json, value: &mut Json, is_resource: bool) {
     let keeps_all = schema["x-kubernetes-preserve-unknown-fields"] == true || schema["additionalProperties"] == true;
     let is_resource = is_resource || schema["x-kubernetes-embedded-resource"] == true;
@@ -43,7 +44,7 @@ pub fn remove_unknown(trail: &mut Trail, schema: &Json, value: &mut Json, is_res
     }
 }
 
-/// Sets the defaults. A null counts as absent, unless the schema allows it.
+/// Sets the defaults. A field whose value is null counts as absent, unless its schema is `nullable`.
 pub fn set_defaults(schema: &Json, value: &mut Json) {
     match value {
         Json::Object(members) => {
