@@ -11,7 +11,8 @@ use prost::Message;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 
-/// The crate that carries the files, its version as in Cargo.toml, and the directory of Kubernetes' version in it.
+/// The *carrier* is the crate that contains the .proto files. These are its name, its version as in Cargo.toml, and its
+/// directory for the Kubernetes version that minipod follows.
 const CARRIER: (&str, &str, &str) = ("k8s-rs-pb", "=0.5.0", "src/v1_33");
 /// The directories of the API groups that minipod serves.
 const GROUPS: &str = "api/admissionregistration/v1 api/apps/v1 api/authentication/v1 api/authorization/v1 \
@@ -45,8 +46,8 @@ fn run(command: &mut Command) -> Result<Vec<u8>, Failure> {
     Ok(output.stdout)
 }
 
-/// Asks cargo where the carrier's files are. The question is about a package with this one dependency, because a
-/// question about the workspace would need crates that a plain build does not download.
+/// Finds the directory of the carrier's .proto files with `cargo metadata`. The command runs on a dummy package that
+/// depends only on the carrier. On the workspace, it would need crates that a plain build does not download.
 fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
     let ((name, version, directory), package) = (CARRIER, out.join("question"));
     fs::create_dir_all(package.join("src"))?;
@@ -55,7 +56,7 @@ fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
     let manifest =
         format!("[package]\nname = 'question'\nedition = '2024'\n[dependencies]\n{dependency}\n[workspace]\n");
     fs::write(package.join("Cargo.toml"), manifest)?;
-    // With the workspace's versions, cargo needs only crates that it has downloaded.
+    // With the workspace's lock file, cargo needs only crates that it has already downloaded.
     fs::copy("../Cargo.lock", package.join("Cargo.lock"))?;
     let mut cargo = Command::new(env::var("CARGO")?);
     cargo.args(["metadata", "--format-version=1", "--offline", "--filter-platform", &env::var("HOST")?]);

@@ -14,10 +14,10 @@ use crate::{
     table::{Field, Message, OBJECT_META, Shape, Type},
 };
 
-/// Required fields that may be the empty text.
+/// Required fields whose value may be the empty string.
 const MAY_BE_EMPTY: [&str; 4] = ["apiGroup", "message", "reason", "value"];
 
-/// The problems of an object that has its defaults.
+/// Finds the problems of an object. Its defaults must already be applied.
 #[must_use]
 pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
     let mut trail = Trail::default();
@@ -25,7 +25,7 @@ pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
     trail.problems
 }
 
-/// Removes the fields that an object of this message cannot have, and records them.
+/// Removes the fields that `message` does not define, and records each of them as a problem in `trail`.
 pub fn remove_unknown(trail: &mut Trail, message: &'static Message, json: &mut Json) {
     let Json::Object(fields) = json else { return };
     fields.retain(|name, value| {
@@ -53,8 +53,8 @@ pub fn remove_unknown_metadata(trail: &mut Trail, metadata: &mut Json) {
     Message::named(OBJECT_META).into_iter().for_each(|message| remove_unknown(trail, message, metadata));
 }
 
-/// Whether a field is right although the .proto files lack it: the names of the kind, and the fields of newer versions
-/// of Kubernetes that minipod has.
+/// Whether a field is valid although the .proto files lack it. This is true of `apiVersion` and `kind`, and of the
+/// fields from newer Kubernetes versions that minipod supports.
 fn is_tolerated(message: &'static Message, name: &str) -> bool {
     (matches!(name, "apiVersion" | "kind") && message.field("metadata").is_some())
         || minipod_proto::schema::message(message.short_name()).is_some_and(|ours| ours.field(name).is_some())
@@ -73,7 +73,8 @@ fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
             None => unknown(trail, message, name),
         });
     }
-    // Controllers write a status bit by bit. And protobuf cannot tell an empty list from a missing one.
+    // Fields in a status are never required, because controllers write a status piece by piece. Lists and maps are
+    // never required, because protobuf cannot tell an empty one from a missing one.
     for field in message.members.iter().filter(|field| field.facts.is_required && field.shape == Shape::One) {
         let is_set = fields.get(field.name).is_some_and(|value| value != "" || MAY_BE_EMPTY.contains(&field.name));
         trail.field(field.name, |trail| {

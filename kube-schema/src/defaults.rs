@@ -14,19 +14,21 @@ use crate::{
 
 type Fields = Map<String, Json>;
 
-/// Completes a document of one of Kubernetes' kinds. Doing it twice changes nothing.
+/// Sets the defaults and removes the unset fields in a document of one of Kubernetes' kinds. A second call changes
+/// nothing.
 pub fn apply(document: &mut Document) {
     let Some(message) = document.kind_of().and_then(Message::of) else { return };
     let Ok(mut json) = document.read::<Json>() else { return };
     tidy(message, &mut json, true);
-    // A Job or a ReplicationController may have got the labels of its pods.
+    // `tidy` may have copied the labels of the pod template to a Job or a ReplicationController.
     if let Ok(labels) = serde_json::from_value(json["metadata"]["labels"].take()) {
         document.meta_mut().labels = labels;
     }
     document.set_content(json);
 }
 
-/// Removes the fields that are not set: null, empty lists and maps, and zeros that have no meaning.
+/// Removes the fields that are not set: null, empty lists and maps, and zero values (`0`, `""`, `false`) that mean the
+/// same as an absent field.
 pub(crate) fn remove_unset(message: &'static Message, json: &mut Json) {
     tidy(message, json, false);
 }
@@ -46,7 +48,7 @@ fn tidy(message: &'static Message, json: &mut Json, sets_defaults: bool) {
             (Some(inner), ..) => tidy(inner, value, sets_defaults),
             (_, Type::Quantity, Json::String(text)) => *value = quantity::canonical(text).into(),
             (_, Type::Quantity, Json::Number(number)) => *value = quantity::canonical(&number.to_string()).into(),
-            // As in Kubernetes, a key without a value has the empty value.
+            // As in Kubernetes, null in a map or list of strings becomes the empty string.
             (_, Type::String, Json::Null) => *value = "".into(),
             _ => {}
         });
@@ -66,7 +68,7 @@ fn is_unset(field: &Field, value: &Json) -> bool {
     }
 }
 
-/// Sets the defaults that depend on other fields. The fixed defaults of the message are not set yet.
+/// Sets the defaults that depend on other fields. It runs before the constant defaults of the message are set.
 fn computed(message: &str, fields: &mut Fields) {
     let get = |name: &str| fields.get(name).unwrap_or(&Json::Null);
     let defaults = match message {
@@ -116,12 +118,13 @@ fn add_missing(fields: &mut Fields, defaults: Json) {
     }
 }
 
-/// The object in a field, which is created if it is absent; `None` if the field has another type.
+/// The object in the field `name`. The function creates the object if the field is absent, and returns `None` if the
+/// field has another type.
 fn below<'a>(fields: &'a mut Fields, name: &str) -> Option<&'a mut Fields> {
     fields.entry(name).or_insert_with(|| json!({})).as_object_mut()
 }
 
-/// The defaults of a Job or a ReplicationController. The template of Jobs in a CronJob has none of them.
+/// Sets the defaults of a Job or a ReplicationController. The Job template in a CronJob does not get these defaults.
 fn workload(kind: &str, fields: &mut Fields) {
     let Some(spec) = below(fields, "spec") else { return };
     let labels = spec.get("template").map(|template| template["metadata"]["labels"].clone());
@@ -160,7 +163,7 @@ fn service(spec: &Fields) -> Json {
     })
 }
 
-/// The speeds at which an autoscaler adds and removes pods.
+/// Sets the default rates at which an autoscaler adds and removes pods.
 fn behavior(fields: &mut Fields) {
     let policy = |kind: &str, value: u32| json!({"type": kind, "value": value, "periodSeconds": 15});
     let up = json!({"stabilizationWindowSeconds": 0, "policies": [policy("Pods", 4), policy("Percent", 100)]});

@@ -2,11 +2,12 @@
 //!
 //! `build.rs` makes a table of all fields from the official .proto files, which the Kubernetes authors publish under
 //! the Apache License 2.0. The table has every field of Kubernetes, including those that minipod refuses. `facts.txt`
-//! adds the defaults, the allowed values and the required fields. `facts.py` has read them from a real server.
+//! adds the defaults, the allowed values and the required fields. `facts.py` generates that file from a real Kubernetes
+//! API server.
 //!
-//! - [`protobuf`] turns the body of a request into JSON.
-//! - [`defaults`] completes an object.
-//! - [`check`] finds unknown fields and wrong values, and [`rules`] the problems that are special to a kind.
+//! - [`protobuf`] turns the protobuf body of a request into JSON.
+//! - [`defaults`] sets an object's defaults, and removes its unset fields.
+//! - [`check`] finds unknown fields and wrong values. [`rules`] finds the problems that are specific to a kind.
 //! - [`strategic`] applies strategic merge patches.
 //! - [`owners`] carries out server-side apply. It also serves custom resources, through [`Schema`].
 //! - [`openapi`] describes objects for `kubectl explain`.
@@ -28,7 +29,7 @@ pub use schema::Schema;
 pub use table::Message;
 pub use trail::Trail;
 
-/// The elements of a JSON list. Any other value has none.
+/// The elements of a JSON list. Any other value gives an empty slice.
 pub fn elements(list: &serde_json::Value) -> &[serde_json::Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }

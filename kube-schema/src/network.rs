@@ -1,4 +1,4 @@
-//! The rules of Services and NetworkPolicies.
+//! Validates the specs of Services and NetworkPolicies.
 
 use std::{collections::HashSet, net::IpAddr};
 
@@ -24,7 +24,8 @@ pub(crate) fn service(trail: &mut Trail, spec: &Json) {
         &spec["clusterIP"],
         "an address for this type",
     );
-    // Ignoring this field would open a port to everybody.
+    // minipod does not filter clients by address. It refuses this field, because ignoring it would open the port to
+    // everybody.
     let sources = &spec["loadBalancerSourceRanges"];
     let is_open = elements(sources).is_empty()
         || elements(sources).contains(&"0.0.0.0/0".into())

@@ -1,4 +1,5 @@
-//! Turns an object in Kubernetes' protobuf encoding into JSON. kubectl and other Go programs send some bodies so.
+//! Turns an object in Kubernetes' protobuf encoding into JSON. kubectl and other Go programs send some request bodies
+//! in this encoding.
 //!
 //! The body begins with `k8s\0`. An envelope follows, with apiVersion and kind in field 1, and the object in field 2.
 
@@ -10,12 +11,13 @@ use serde_json::{Map, Value as Json};
 use crate::table::{Field, Message, Shape, Type};
 
 const MAGIC: &[u8] = b"k8s\0";
-/// Maximum number of values in a body. An empty message has two bytes in protobuf, and a hundred in memory.
+/// Maximum number of values in a body. It limits memory use: an empty message takes two bytes in protobuf, but about a
+/// hundred when decoded.
 const MAX_VALUES: usize = 500_000;
 /// Maximum nesting of messages. The schema in a CustomResourceDefinition can contain itself.
 const MAX_DEPTH: usize = minipod_proto::manifest::MAX_DEPTH;
 
-/// A value as protobuf has it.
+/// A field's value in protobuf's wire format.
 #[derive(Clone, Copy)]
 enum Wire<'a> {
     Number(u64),
@@ -34,7 +36,7 @@ pub fn to_json(body: &[u8]) -> Result<Json, String> {
     let mut object = Map::from_iter([("apiVersion".to_owned(), api_version.into()), ("kind".to_owned(), kind.into())]);
     Decoder { values_left: MAX_VALUES, depth: 0 }.fill(&mut object, message, bytes_at(envelope, 2)?)?;
     let mut object = object.into();
-    // Go writes the zero of a plain field although the field is not set.
+    // Go encodes a non-pointer field even if it is not set, with its zero value.
     crate::defaults::remove_unset(message, &mut object);
     Ok(object)
 }
@@ -49,7 +51,8 @@ impl Decoder {
         while let Some((number, wire)) = next_field(&mut bytes)? {
             match message.fields.iter().find(|field| field.number == number) {
                 Some(field) => self.add(object, field, wire).map_err(|why| format!("{}: {why}", field.name))?,
-                // A newer client writes the zeros of its new fields.
+                // A newer client sends zero values for fields that Kubernetes 1.33 does not know. They carry no
+                // information.
                 None if matches!(wire, Wire::Number(0) | Wire::Bytes([])) => {}
                 None => return Err(format!("Kubernetes 1.33 has no field {number} in {}", message.name)),
             }
@@ -98,7 +101,7 @@ impl Decoder {
             Type::Time => time(wire.bytes()?)?.to_string().into(),
             Type::MicroTime => MicroTime::from(time(wire.bytes()?)?).to_string().into(),
             Type::Quantity => text(bytes_at(wire.bytes()?, 1)?)?.into(),
-            // Field 1 says whether the number in field 2 counts, or the text in field 3.
+            // Field 1 is the type: 0 means the number in field 2, anything else means the text in field 3.
             Type::IntOrString if number_at(wire.bytes()?, 1)? == 0 => number_at(wire.bytes()?, 2)?.into(),
             Type::IntOrString => text(bytes_at(wire.bytes()?, 3)?)?.into(),
             Type::Json => serde_json::from_slice(bytes_at(wire.bytes()?, 1)?).map_err(|error| error.to_string())?,
@@ -122,7 +125,8 @@ impl Decoder {
     }
 }
 
-/// The JSON of a decoded message. The parts of a CustomResourceDefinition's schema have forms of their own.
+/// The JSON of a decoded message. The messages in a CustomResourceDefinition's schema need special cases, because their
+/// JSON differs from their protobuf structure.
 fn json_form(message: &Message, mut object: Map<String, Json>) -> Json {
     match message.short_name() {
         "JSONSchemaProps" | "ValidationRule" => {
@@ -138,7 +142,7 @@ fn json_form(message: &Message, mut object: Map<String, Json>) -> Json {
     }
 }
 
-/// A number as Go writes it: a whole one has no decimal point.
+/// Converts a number to JSON as Go does: a whole number has no decimal point.
 fn float(number: f64) -> Json {
     serde_json::from_str(&number.to_string()).unwrap_or_default()
 }
@@ -202,7 +206,7 @@ fn text(bytes: &[u8]) -> Result<&str, String> {
 }
 
 fn time(bytes: &[u8]) -> Result<Time, String> {
-    /// The seconds of the years 1 to 9999, which RFC 3339 can show.
+    /// The range of Unix times for the years 1 to 9999, which RFC 3339 can represent.
     const SECONDS: std::ops::Range<i64> = -62_135_596_800..253_402_300_800;
     let (seconds, nanos) = (number_at(bytes, 1)?, i32::try_from(number_at(bytes, 2)?).unwrap_or(-1));
     let is_valid = SECONDS.contains(&seconds) && (0..1_000_000_000).contains(&nanos);

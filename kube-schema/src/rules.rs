@@ -13,7 +13,8 @@ use serde_json::{Value as Json, json};
 
 use crate::{Message, Trail, check, elements, network, text};
 
-/// All problems of a document that has its defaults. `old` is the stored document that it replaces.
+/// Finds the problems of the document `new`, whose defaults must already be applied. `old` is the stored document that
+/// `new` replaces. If `new` violates the schema, only those problems are returned.
 #[must_use]
 pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
     let Some((kind, message)) = new.kind_of().and_then(|kind| Some((kind, Message::of(kind)?))) else {
@@ -35,13 +36,14 @@ pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
     if kind == Kind::Service && old.as_ref().and_then(address).zip(address(&new)).is_some_and(|(old, new)| old != new) {
         trail.field("spec.clusterIP", |trail| trail.problem("does not change after the creation"));
     }
-    // The name goes into a label of each pod, with up to 11 more characters.
+    // The name becomes part of a label value of each pod, which has at most 63 characters. CronJobs and StatefulSets
+    // append up to 11 characters to it.
     let longest = if kind == Kind::Job { 63 } else { 52 };
     let name = &new["metadata"]["name"];
     if old.is_none() && matches!(kind, Kind::Job | Kind::CronJob | Kind::StatefulSet) {
         trail.expect(text(name).len() <= longest, "metadata.name", name, format_args!("at most {longest} characters"));
     }
-    // A stored spec stays valid, so that a client can always change the metadata.
+    // An unchanged spec is not checked again, so that a client can always change the metadata.
     if old.is_none_or(|old| old["spec"] != *spec || spec.is_null()) {
         match kind {
             Kind::Deployment | Kind::ReplicaSet | Kind::StatefulSet | Kind::DaemonSet | Kind::ReplicationController => {
@@ -85,7 +87,7 @@ pub fn selector(json: &Json) -> Result<LabelSelector, String> {
 /// The selector for the pods of a Deployment, a ReplicationController or a similar object.
 ///
 /// # Errors
-/// When it has no valid selector.
+/// When `spec` has no valid selector.
 pub fn pod_selector(kind: Kind, spec: &Json) -> Result<LabelSelector, String> {
     match kind {
         Kind::ReplicationController | Kind::Service => selector(&json!({"matchLabels": spec["selector"]})),
@@ -93,7 +95,7 @@ pub fn pod_selector(kind: Kind, spec: &Json) -> Result<LabelSelector, String> {
     }
 }
 
-/// The fields that cannot change, separated by blanks.
+/// The paths of the fields that cannot change after creation, separated by spaces.
 fn fixed_fields(kind: Kind) -> &'static str {
     match kind {
         Kind::Deployment | Kind::ReplicaSet | Kind::DaemonSet => "spec.selector",
@@ -174,7 +176,8 @@ fn job(trail: &mut Trail, spec: &Json) {
     template(trail, spec, &["Never", "OnFailure"]);
 }
 
-/// Checks a template as the pod that it stands for. So the author learns at once of a field that minipod refuses.
+/// Validates the pod that a workload's template would produce. So a user learns about a field that minipod refuses when
+/// writing the workload, and not only when its pods are created.
 fn template(trail: &mut Trail, owner: &Json, restart_policies: &[&str]) {
     let policy = &owner["template"]["spec"]["restartPolicy"];
     trail.expect(
@@ -199,7 +202,7 @@ pub fn example_pod(workload: &Document) -> Option<Object> {
     owner.get("template").and_then(|_| pod_of(owner).ok())
 }
 
-/// The pod of the template in the spec of a workload.
+/// Builds a pod from the template in `owner`, which is the spec of a workload.
 fn pod_of(owner: &Json) -> Result<Object, Problems> {
     let (meta, mut spec) = (&owner["template"]["metadata"], owner["template"]["spec"].clone());
     let claims: Vec<&Json> =

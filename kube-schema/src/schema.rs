@@ -1,4 +1,4 @@
-//! Tells server-side apply how a value is built, for Kubernetes' kinds and for custom resources alike.
+//! Describes the structure of a value for server-side apply, for Kubernetes' kinds and for custom resources alike.
 
 use serde_json::Value as Json;
 
@@ -25,9 +25,9 @@ pub enum Schema<'a> {
     OpenApi(&'a Json),
 }
 
-/// The identity of the elements of a list.
+/// How the elements of a list are identified.
 pub(crate) enum Elements<'a> {
-    /// They have none: the list is replaced as a whole.
+    /// The elements have no identity: the list is replaced as a whole.
     Atomic,
     ByValue,
     /// By the values of these fields.
@@ -39,7 +39,8 @@ impl<'a> Schema<'a> {
         field.message().map_or(Schema::Atomic, Schema::Message)
     }
 
-    /// The schema of a member of this object, and whether the schema names the member. It names no key of a map.
+    /// The schema of a member of this object, and whether the member is a named field (`true`) or an entry of a map
+    /// (`false`).
     pub(crate) fn member(self, name: &str) -> (Schema<'a>, bool) {
         match self {
             Schema::Message(message) => match message.field(name) {
@@ -70,7 +71,7 @@ impl<'a> Schema<'a> {
         }
     }
 
-    /// The identity of the elements of this list, and their schema.
+    /// How the elements of this list are identified, and the schema of an element.
     pub(crate) fn elements(self) -> (Elements<'a>, Schema<'a>) {
         let (kind, keys, element) = match self {
             Schema::Collection(field) => {

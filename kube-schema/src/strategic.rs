@@ -9,27 +9,29 @@ use serde_json::{Map, Value as Json};
 
 use crate::table::{Field, Message, Shape};
 
-/// Its value `delete` removes the object that has it. `replace` replaces that object, or the list that has it.
+/// The directive `$patch: delete` removes the object that contains it. `$patch: replace` replaces that object, or the
+/// whole list if the directive is in a list element.
 const PATCH: &str = "$patch";
 /// Lists the only fields that the object keeps.
 const RETAIN_KEYS: &str = "$retainKeys";
-/// Followed by the name of a list: has the order of its elements.
+/// The prefix of a directive such as `$setElementOrder/containers`, which gives the order of that list's elements.
 const ORDER: &str = "$setElementOrder/";
-/// Followed by the name of a list of plain values: has those that the list loses.
+/// The prefix of a directive such as `$deleteFromPrimitiveList/finalizers`, which names the values to remove from that
+/// list of scalars.
 const DELETE_VALUES: &str = "$deleteFromPrimitiveList/";
 
 type Object = Map<String, Json>;
 
-/// Applies a patch to an object of this message.
+/// Applies a patch to `object`, whose type is `message`.
 ///
 /// # Errors
-/// When the patch is no object, a directive is wrong, or an element of a list lacks its merge key.
+/// When the patch is not an object, a directive is invalid, or an element of a list lacks its merge key.
 pub fn apply(message: &'static Message, object: Json, patch: Json) -> Result<Json, String> {
     let Json::Object(patch) = patch else { return Err("the patch is no JSON object".into()) };
     Ok(merge_object(Some(message), object, patch)?.unwrap_or_else(|| Object::new().into()))
 }
 
-/// The patched object; `None` if the patch deletes it. `message` is `None` for a map with free keys.
+/// The patched object; `None` if the patch deletes it. `message` is `None` for a map with arbitrary keys.
 fn merge_object(message: Option<&'static Message>, old: Json, mut patch: Object) -> Result<Option<Json>, String> {
     let mut object = match (directive(&mut patch)?, old) {
         (Directive::Delete, _) => return Ok(None),
@@ -50,7 +52,7 @@ fn merge_object(message: Option<&'static Message>, old: Json, mut patch: Object)
                 .into_iter()
                 .for_each(|list| list.retain(|one| !deleted.contains(one)));
         } else if let Some(name) = name.strip_prefix(ORDER) {
-            // A new order alone is a change of the list too.
+            // A patch may change only the order. Add an empty change, so that `merge_list` still runs for this list.
             if object.contains_key(name) && message.and_then(|message| message.field(name)).is_some_and(is_merged) {
                 changes.entry(name).or_insert_with(|| Json::Array(Vec::new()));
             }
@@ -119,8 +121,9 @@ fn merge_list(field: &Field, old: Json, mut changes: Vec<Json>, order: Option<&J
     Ok(ordered(elements, old_count, named).into())
 }
 
-/// Puts the elements at the positions `named` into that order. Each other element comes before the next named one that
-/// it preceded in the old list, which had `old_count` elements. So new elements come first, as in Kubernetes.
+/// Orders the elements. `named` has the indices of the elements that the patch mentions, in the desired order. Each
+/// other element comes before the next named element that it preceded in the old list, which had `old_count` elements.
+/// So new elements come first, as in Kubernetes.
 fn ordered(mut elements: Vec<Option<Json>>, old_count: usize, named: Vec<usize>) -> Vec<Json> {
     let named: Vec<(usize, Json)> = named.into_iter().filter_map(|at| Some((at, elements[at].take()?))).collect();
     let mut others = elements.into_iter().enumerate().filter_map(|(at, one)| Some((at, one?))).peekable();
@@ -141,7 +144,7 @@ enum Directive {
     Delete,
 }
 
-/// Takes [`PATCH`] out of an object of the patch.
+/// Removes the key [`PATCH`] from an object of the patch, and parses its value.
 fn directive(patch: &mut Object) -> Result<Directive, String> {
     match patch.swap_remove(PATCH).as_ref().map(Json::as_str) {
         None | Some(Some("merge")) => Ok(Directive::Merge),

@@ -1,5 +1,5 @@
-//! Reads the table of messages and fields that `build.rs` has written. The table is text and is read at its first use,
-//! so that it costs no memory in a process that does not need it.
+//! Reads the table of messages and fields that `build.rs` has written. The table is text and is parsed at its first
+//! use, so that it costs no memory in a process that does not need it.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -9,7 +9,8 @@ static TEXTS: &str = include_str!(concat!(env!("OUT_DIR"), "/texts.txt"));
 static FACTS: &str = include_str!("../facts.txt");
 static MESSAGES: LazyLock<HashMap<&str, Message>> = LazyLock::new(read);
 
-/// Fields whose own fields stand directly in their parent in JSON. The .proto files do not say that.
+/// Fields that JSON flattens: the fields of their message appear directly in the parent object. The .proto files do not
+/// mark them.
 const INLINE: [&str; 8] = [
     "ephemeralContainerCommon",
     "handler",
@@ -20,7 +21,7 @@ const INLINE: [&str; 8] = [
     "ruleWithOperations",
     "volumeSource",
 ];
-/// Fields whose names in JSON are not those in the .proto files.
+/// Fields whose name in JSON differs from the name in the .proto files. Each pair has the .proto name first.
 const RENAMED: [(&str, &str); 13] = [
     ("aPIGroup", "apiGroup"),
     ("uID", "uid"),
@@ -39,14 +40,14 @@ const RENAMED: [(&str, &str); 13] = [
 /// The name of the message of `metadata`.
 pub(crate) const OBJECT_META: &str = "apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
-/// A JSON object with known fields.
+/// The type of a Kubernetes object or of a part of one: a protobuf message, or in JSON an object with known fields.
 #[derive(Debug)]
 pub struct Message {
     /// The name with its package, such as `api.core.v1.Pod`.
     pub(crate) name: &'static str,
     /// The fields in protobuf.
     pub(crate) fields: Vec<Field>,
-    /// The fields in JSON. Only these have [`Facts`].
+    /// The fields in JSON: like `fields`, but with those in `INLINE` flattened. Only these have their [`Facts`] set.
     pub(crate) members: Vec<Field>,
     /// Whether server-side apply replaces the object as a whole.
     pub(crate) is_atomic: bool,
@@ -58,9 +59,9 @@ pub struct Message {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Facts {
     pub is_required: bool,
-    /// Whether 0, false or the empty text is a value. Otherwise it means that the field is not set.
+    /// Whether 0, false or the empty string is a real value. Otherwise such a value means that the field is not set.
     pub keeps_zero: bool,
-    /// The value of the field if it is not set, as JSON; empty if it has none.
+    /// The default value as JSON text; empty if the field has no default.
     pub default: &'static str,
     /// The allowed values, separated by commas; empty if all are allowed.
     pub allowed: &'static str,
@@ -80,7 +81,7 @@ pub struct Field {
     pub(crate) patch_strategy: &'static str,
     /// The field by which a strategic merge patch finds an element of this list.
     pub(crate) merge_key: &'static str,
-    /// `atomic`, `set` or `map`; empty if the field is no list.
+    /// `atomic`, `set` or `map`; empty if the field is not a list.
     pub(crate) list_type: &'static str,
     /// The fields that identify an element of a list of the type `map`, separated by commas.
     pub(crate) list_keys: &'static str,
@@ -113,7 +114,7 @@ pub(crate) enum Type {
     MicroTime,
     Quantity,
     IntOrString,
-    /// Any JSON value. Protobuf has its text.
+    /// Any JSON value. In protobuf it is stored as JSON text.
     Json,
     /// A list of strings, which protobuf wraps in a message.
     Strings,
@@ -132,12 +133,12 @@ impl Message {
             "apiregistration" => "kube_aggregator.pkg.apis",
             _ => "api",
         };
-        // Options such as DeleteOptions belong to every group.
+        // Kinds such as DeleteOptions exist in every API group, and are defined once in `meta.v1`.
         Message::named(&format!("{family}.{package}.{version}.{kind}"))
             .or_else(|| Message::named(&format!("apimachinery.pkg.apis.meta.v1.{kind}")))
     }
 
-    /// The message of a kind in minipod's table; `None` for custom resources.
+    /// The message of one of the kinds that minipod knows; `None` for custom resources.
     #[must_use]
     pub fn of(kind: minipod_proto::Kind) -> Option<&'static Message> {
         Message::of_kind(kind.api_version(), kind.name())
@@ -159,8 +160,8 @@ impl Message {
 }
 
 impl Field {
-    /// The message of the field's values, if they are objects with known fields. The schema in a
-    /// CustomResourceDefinition counts as any JSON value, because it has checks of its own.
+    /// The message of the field's values, if they are objects with known fields. `None` also for the schema in a
+    /// CustomResourceDefinition, because that schema is validated separately.
     pub(crate) fn message(&self) -> Option<&'static Message> {
         match self.value {
             Type::Message(name) if !name.contains("JSONSchemaProps") => Message::named(name),
@@ -168,7 +169,7 @@ impl Field {
         }
     }
 
-    /// The name of the field's message, if the fields of that message stand in the parent.
+    /// The name of the field's message, if JSON flattens that message into the parent (see `INLINE`).
     pub(crate) fn inline(&self) -> Option<&'static str> {
         match self.value {
             Type::Message(name) if INLINE.contains(&self.name) => Some(name),
@@ -208,7 +209,7 @@ fn read() -> HashMap<&'static str, Message> {
     let facts: HashMap<(&str, &str), Facts> = FACTS.lines().map(read_facts).collect();
     for name in messages.keys().copied().collect::<Vec<_>>() {
         let mut members = members(&messages, name);
-        // `facts.txt` names a message by its group, its version and its own name.
+        // `facts.txt` names a message by the last three parts of its name, such as `core.v1.Pod`.
         let short = name.rmatch_indices('.').nth(2).map_or(name, |(dot, _)| &name[dot + 1..]);
         members.iter_mut().for_each(|field| field.facts = facts.get(&(short, field.name)).copied().unwrap_or_default());
         messages.entry(name).and_modify(|message| message.members = members);
@@ -273,7 +274,7 @@ mod tests {
 
     use super::*;
 
-    /// Adds the fields of minipod's message that Kubernetes' message lacks.
+    /// Appends to `missing` the fields of minipod's message that Kubernetes' message lacks.
     fn compare(ours: &schema::Message, theirs: &'static Message, missing: &mut Vec<String>) {
         for field in ours.fields.iter().filter(|field| !["apiVersion", "kind"].contains(&field.name)) {
             match (theirs.field(field.name), field.value) {

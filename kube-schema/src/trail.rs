@@ -5,7 +5,7 @@ use std::fmt::{Display, Write as _};
 use minipod_proto::problem::{MAX_PROBLEMS, Problem};
 use serde_json::Value as Json;
 
-/// The present place of a walk, and the problems so far.
+/// The path of the field that a walk is visiting, and the problems that it has found so far.
 #[derive(Default)]
 pub struct Trail {
     path: String,
@@ -14,13 +14,13 @@ pub struct Trail {
 }
 
 impl Trail {
-    /// Runs `walk` at a field of the present object.
+    /// Calls `walk` with the field `name` appended to the current path.
     pub fn field<T>(&mut self, name: &str, walk: impl FnOnce(&mut Trail) -> T) -> T {
         let dot = if self.path.is_empty() { "" } else { "." };
         self.below(format_args!("{dot}{name:.100}"), walk)
     }
 
-    /// Runs `walk` at an element of the present list.
+    /// Calls `walk` with the list index `index` appended to the current path.
     pub fn element<T>(&mut self, index: usize, walk: impl FnOnce(&mut Trail) -> T) -> T {
         self.below(format_args!("[{index}]"), walk)
     }
@@ -40,14 +40,14 @@ impl Trail {
         self.path.starts_with("status.")
     }
 
-    /// Records a problem of the present field.
+    /// Records a problem of the current field.
     pub fn problem(&mut self, message: impl Into<String>) {
         if self.problems.len() < MAX_PROBLEMS {
             self.problems.push(Problem::new(&self.path, message));
         }
     }
 
-    /// Records that the present field has a wrong value.
+    /// Records that the current field has a wrong value. `wanted` describes a right one.
     pub fn found(&mut self, value: &Json, wanted: impl Display) {
         let shown = match value {
             Json::Null => "nothing".to_owned(),
@@ -58,16 +58,17 @@ impl Trail {
         self.problem(format!("found {shown}: want {wanted}"));
     }
 
-    /// Records that a field below the present object has a wrong value, unless `is_right` is true.
+    /// Records that the field at `path`, relative to the current path, has a wrong value, unless `is_right` is true.
     pub fn expect(&mut self, is_right: bool, path: &str, value: &Json, wanted: impl Display) {
         if !is_right {
             self.field(path, |trail| trail.found(value, wanted));
         }
     }
 
-    /// Records that the present field is unknown. `known` are the fields that its object may have.
+    /// Records that the current field is unknown. Suggests a similar name from `known`, the valid fields of its object.
     pub fn unknown<'a>(&mut self, name: &str, known: impl Iterator<Item = &'a str> + Clone) {
-        // The search for a similar name is slow, and a body may have many unknown fields.
+        // The search for a similar name is slow, and a body may have many unknown fields. So skip the search if the
+        // list of problems is full.
         if self.problems.len() < MAX_PROBLEMS {
             let meant = minipod_proto::problem::near(name, known).map(|meant| format!(", did you mean {meant}?"));
             self.problem(format!("unknown field{}", meant.unwrap_or_default()));

@@ -1,5 +1,5 @@
-//! Describes kinds in OpenAPI 3. `kubectl explain` prints these descriptions, and `kubectl apply` learns from them how
-//! lists are merged, and that the server checks the fields. [`old`] has the same for kubectl before 1.27.
+//! Describes kinds in OpenAPI 3. `kubectl explain` prints these descriptions. `kubectl apply` learns from them how
+//! lists are merged, and that the server checks the fields. [`old`] converts them for kubectl before 1.27.
 
 pub mod old;
 
@@ -8,13 +8,13 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::table::{Field, Message, OBJECT_META, Shape, Type, descriptions};
 
-/// A kind that a document describes.
+/// A kind that an OpenAPI document describes.
 pub struct Described<'a> {
     /// The API group and its version.
     pub api_version: &'a str,
     /// The name of the kind.
     pub kind: &'a str,
-    /// The name in URLs.
+    /// The plural name of the kind, which URLs use.
     pub plural: &'a str,
     /// Whether its objects belong to a namespace.
     pub is_namespaced: bool,
@@ -29,13 +29,13 @@ impl From<Kind> for Described<'_> {
     }
 }
 
-/// The path below which the resources of an API group and version are, such as `/apis/apps/v1`.
+/// The URL prefix of the resources of an API group and version, such as `/apis/apps/v1`.
 #[must_use]
 pub fn prefix(api_version: &str) -> String {
     format!("/{}/{api_version}", if api_version.contains('/') { "apis" } else { "api" })
 }
 
-/// The document for these kinds.
+/// Builds the OpenAPI 3 document that describes these kinds.
 pub fn document<'a>(kinds: impl IntoIterator<Item = Described<'a>>) -> Json {
     let (mut schemas, mut paths) = (Schemas { by_name: Map::new(), texts: descriptions() }, Map::new());
     for Described { api_version, kind, plural, is_namespaced, schema } in kinds {
@@ -96,7 +96,7 @@ struct Schemas {
 }
 
 impl Schemas {
-    /// Adds the schema of a message, and those that it needs. Returns its name.
+    /// Adds the schema of a message, and the schemas that it refers to. Returns the name of the message's schema.
     fn add(&mut self, message: &'static Message) -> String {
         let name = format!("io.k8s.{}", message.name.replace('_', "-"));
         if !self.by_name.contains_key(&name) {
@@ -113,7 +113,7 @@ impl Schemas {
         name
     }
 
-    /// Adds the schema of a custom resource. Returns its name.
+    /// Adds the schema of a custom resource. Returns the name of the schema.
     fn add_custom(&mut self, (group, version, kind): (&str, &str, &str), mut schema: Json) -> String {
         let name = group.rsplit('.').chain([version, kind]).collect::<Vec<_>>().join(".");
         if !schema["properties"].is_object() {
@@ -143,7 +143,7 @@ impl Schemas {
             Type::IntOrString => self.either("apimachinery.pkg.util.intstr.IntOrString", "integer"),
             Type::Json => json!({"type": "object"}),
             Type::Strings => json!({"type": "array", "items": {"type": "string"}}),
-            // With `allOf`, a description may stand beside the reference.
+            // OpenAPI ignores a description next to a `$ref`, so the reference is wrapped in `allOf`.
             Type::Message(_) => match field.message() {
                 Some(message) => json!({"allOf": [reference(&self.add(message))]}),
                 None => json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true}),

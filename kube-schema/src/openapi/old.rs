@@ -5,7 +5,7 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::{elements, text};
 
-/// The document in OpenAPI 2.
+/// Converts the OpenAPI 3 document `new` to OpenAPI 2.
 #[must_use]
 pub fn document(new: &Json) -> Json {
     let path = |item: &Json| {
@@ -38,7 +38,7 @@ fn map_values(json: &Json, change: impl Fn(&Json) -> Json) -> Json {
 fn schema(new: &Json) -> Json {
     let member = |(name, value): (&String, &Json)| match name.as_str() {
         "allOf" => ("$ref".into(), text(&value[0]["$ref"]).replace("components/schemas", "definitions").into()),
-        // Old clients take any plain value for a string.
+        // OpenAPI 2 has no `oneOf`. Old clients accept any scalar value where the type is `string`.
         "oneOf" => ("type".into(), "string".into()),
         "properties" => (name.clone(), map_values(value, schema)),
         "items" | "additionalProperties" => (name.clone(), schema(value)),
@@ -47,7 +47,7 @@ fn schema(new: &Json) -> Json {
     members(new).map(member).collect::<Map<_, _>>().into()
 }
 
-/// Encodes a result of [`document`].
+/// Encodes a result of [`document`] as protobuf.
 #[must_use]
 pub fn to_protobuf(document: &Json) -> Vec<u8> {
     let parameter = |one: &Json| {
@@ -89,14 +89,15 @@ fn encode_schema(schema: &Json) -> Vec<u8> {
     members(schema).flat_map(member).chain(extensions(31, schema)).collect()
 }
 
-/// The members whose names begin with `x-`. Each value is the text of its YAML, and JSON is YAML.
+/// Encodes the members of `object` whose names begin with `x-` as the field `number`. gnostic wants each value as YAML
+/// text, and JSON is valid YAML.
 fn extensions(number: u32, object: &Json) -> Vec<u8> {
     let own: Json =
         members(object).filter(|(name, _)| name.starts_with("x-")).map(|(name, value)| (name, value.clone())).collect();
     named(number, &own, |value| field(2, value.to_string().as_bytes()))
 }
 
-/// A map, as a repeated field of messages with a name and a value.
+/// Encodes a map as the repeated field `number`. Each entry is a message with a name and a value.
 fn named(number: u32, map: &Json, encode: impl Fn(&Json) -> Vec<u8>) -> Vec<u8> {
     let pair = |(name, value): (&String, &Json)| {
         field(number, &[field(1, name.as_bytes()), field(2, &encode(value))].concat())

@@ -7,10 +7,10 @@ use serde_json::Value as Json;
 use super::set::{Part, Set, parts};
 use crate::Schema;
 
-/// The stored value with all that the applied one sets.
+/// Returns `stored`, overlaid with all fields that `applied` sets.
 pub fn merge(schema: Schema, stored: &Json, applied: &Json) -> Json {
     match (stored, applied, parts(schema, stored), parts(schema, applied)) {
-        // A template leaves null where it has nothing to say about a map or a list.
+        // A manifest made from a template has null where a map or a list was left empty. The stored content is kept.
         (_, Json::Null, Some(parts), _) if !parts.is_empty() => stored.clone(),
         (Json::Object(old), Json::Object(new), Some(_), Some(_)) => {
             let mut merged = old.clone();
@@ -24,13 +24,15 @@ pub fn merge(schema: Schema, stored: &Json, applied: &Json) -> Json {
     }
 }
 
-/// The applied elements keep their order. Each other element stays before the applied one that it preceded.
+/// Merges two lists. The applied elements keep their order. An element that is only in `stored` stays before the
+/// applied element that it preceded there.
 fn merge_lists(stored: &[Part], applied: &[Part]) -> Json {
     let positions: HashMap<&str, usize> =
         stored.iter().enumerate().rev().map(|(at, part)| (part.step.as_str(), at)).collect();
     let is_applied: HashSet<&str> = applied.iter().map(|part| part.step.as_str()).collect();
     let (mut merged, mut taken) = (Vec::new(), 0);
-    // A group has new elements, and ends with one that is stored too. Only the last group may lack that end.
+    // Each group consists of new elements, followed by one element that is also in `stored`. The last group may lack
+    // that element. The empty group at the end copies the rest of `stored`.
     for group in applied.split_inclusive(|part| positions.contains_key(part.step.as_str())).chain([&[][..]]) {
         let position = group.last().and_then(|part| positions.get(part.step.as_str())).copied();
         let end = position.filter(|position| *position >= taken).unwrap_or(stored.len());
@@ -45,8 +47,8 @@ fn merge_lists(stored: &[Part], applied: &[Part]) -> Json {
     merged.into()
 }
 
-/// Removes the fields that are in `before`, the client's last set, unless they are in `owned`, the present set of all
-/// clients. A field with a name in the schema counts as part of a set that has anything below it.
+/// Removes from `value` the fields that the client has applied the last time (`before`), unless a client still owns
+/// them (`owned`). A field that the schema names counts as a member of a set if the set has any field below it.
 pub fn prune(schema: Schema, value: &mut Json, before: &Set, owned: Option<&Set>) {
     let Some(parts) = parts(schema, value) else { return };
     let parts: Vec<_> = parts.into_iter().map(|part| (part.step, part.schema, part.is_named)).collect();
@@ -66,7 +68,7 @@ pub fn prune(schema: Schema, value: &mut Json, before: &Set, owned: Option<&Set>
     }
 }
 
-/// The path of an element that its list has twice.
+/// The path of the first element that occurs twice in its list, anywhere in `value`.
 pub fn duplicate(schema: Schema, value: &Json) -> Option<String> {
     let mut seen = HashSet::new();
     parts(schema, value)?.into_iter().find_map(|Part { step, schema, value, .. }| {

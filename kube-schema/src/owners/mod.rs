@@ -17,7 +17,7 @@ use crate::{Schema, text};
 
 /// The owner of the fields that an object had before anybody applied it, if it had no record of owners.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
-/// Maximum number of managers that have updated an object. Older ones are joined under the name [`ANCIENT`].
+/// Maximum number of managers that are recorded for updates. The oldest ones are merged under the name [`ANCIENT`].
 const MAX_UPDATERS: usize = 10;
 const ANCIENT: &str = "ancient-changes";
 /// The annotation in which `kubectl apply` without `--server-side` keeps the last manifest.
@@ -28,9 +28,9 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 pub struct Writer {
     /// The name that the client gives itself.
     pub manager: String,
-    /// The version of the kind that it uses.
+    /// The `apiVersion` that the client uses.
     pub api_version: String,
-    /// The part of the object that it writes, such as `status`; empty for the object itself.
+    /// The subresource that the client writes, such as `status`; empty for the object itself.
     pub subresource: String,
     /// The time of the write.
     pub time: String,
@@ -50,7 +50,7 @@ struct Owner {
 /// A field that an apply would change, and that another manager owns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
-    /// The other manager, in Kubernetes' words.
+    /// The other manager, as Kubernetes' conflict messages name it, such as `"helm" using apps/v1`.
     pub owner: String,
     /// The path of the field.
     pub field: String,
@@ -59,7 +59,7 @@ pub struct Conflict {
 /// The reason why an apply fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
-    /// Other managers own fields that it would change.
+    /// Other managers own fields that the apply would change.
     Conflicts(Vec<Conflict>),
     /// A list has the element with this path twice.
     Duplicate(String),
@@ -80,7 +80,7 @@ impl Owner {
 }
 
 impl Owners {
-    /// Reads the text of `managedFields`; `None` if it is empty or broken. Entries without fields are left out.
+    /// Reads the text of `managedFields`; `None` if the text is not a JSON list. Entries without fields are left out.
     #[must_use]
     pub fn parse(json: &str) -> Option<Owners> {
         let owner = |entry: &Json| {
@@ -132,10 +132,11 @@ impl Owners {
         self.sort();
     }
 
-    /// Applies an object to the stored one, which is an empty object if there is none. Returns the result.
+    /// Merges `applied` into `stored`, updates the owners, and returns the merged object. For a new object, `stored` is
+    /// an empty JSON object.
     ///
     /// # Errors
-    /// See [`Refusal`]. The record is of no use after an error.
+    /// See [`Refusal`]. After an error `self` may be partly changed, and the caller must discard it.
     pub fn apply(
         &mut self,
         schema: Schema,
@@ -181,7 +182,7 @@ impl Owners {
         self.0.retain(|owner| !owner.fields.is_empty());
     }
 
-    /// Kubernetes' order: the appliers first, and then by time.
+    /// Sorts the owners as Kubernetes does: managers that have applied come first, and each group is sorted by time.
     fn sort(&mut self) {
         self.0.sort_by_cached_key(|Owner { writer, has_applied, .. }| {
             (!has_applied, writer.time.clone(), writer.manager.clone())
@@ -199,8 +200,9 @@ impl Owners {
     }
 }
 
-/// Lets a user change from `kubectl apply` to `kubectl apply --server-side`. Returns the fields that are still as in
-/// the last manifest: they cause no conflicts. The annotation gets the new manifest, so that the user can change back.
+/// Lets a user switch from `kubectl apply` to `kubectl apply --server-side`. Returns the fields whose stored values
+/// still equal the last-applied annotation: these fields cause no conflicts. The function also writes the new manifest
+/// into the annotation in `merged`, so that the user can switch back.
 fn continue_client_side_apply(schema: Schema, stored: &Json, applied: &Json, merged: &mut Json) -> Set {
     let Ok(last) = serde_json::from_str(text(&stored["metadata"]["annotations"][LAST_APPLIED])) else {
         return Set::default();

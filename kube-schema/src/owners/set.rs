@@ -14,7 +14,7 @@ use crate::schema::{Elements, Schema};
 pub struct Set {
     /// Whether the value itself is in the set.
     pub is_member: bool,
-    /// No set in here is empty.
+    /// The sets for the parts of the value, by step. None of these sets is empty.
     pub children: BTreeMap<String, Set>,
 }
 
@@ -22,12 +22,12 @@ pub struct Set {
 pub struct Part<'v, 's> {
     pub step: String,
     pub schema: Schema<'s>,
-    /// Whether the schema names this part. It does not name elements, nor the keys of a map.
+    /// Whether this part is a field that the schema names. False for list elements and for the entries of a map.
     pub is_named: bool,
     pub value: &'v Json,
 }
 
-/// The parts of a value; `None` if it is owned as a whole.
+/// The parts of a value; `None` if the value can only be owned as a whole.
 pub fn parts<'v, 's>(schema: Schema<'s>, value: &'v Json) -> Option<Vec<Part<'v, 's>>> {
     match value {
         Json::Object(members) if !schema.is_atomic() => {
@@ -75,7 +75,7 @@ impl Set {
         set
     }
 
-    /// The fields that are new or have another value, and those that are gone.
+    /// Compares two values. Returns the set of new or changed fields, and the set of removed fields.
     pub fn of_change(schema: Schema, old: Option<&Json>, new: Option<&Json>) -> (Set, Set) {
         let (mut changed, mut removed) = (Set::default(), Set::default());
         if old == new {
@@ -163,7 +163,7 @@ impl Set {
         self.is_member.then(|| above.to_owned()).into_iter().chain(below).collect()
     }
 
-    /// Reads `fieldsV1`. There, the key `.` says that a value with parts is in the set itself.
+    /// Reads `fieldsV1`. In that format, the key `.` says that a value with children is itself a member of the set.
     pub fn from_json(json: &Json) -> Set {
         let steps = json.as_object().into_iter().flatten().filter(|(step, _)| *step != ".");
         let children: BTreeMap<String, Set> =
