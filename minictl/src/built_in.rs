@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 /// The images that need no registry.
 const IMAGES: [&str; 2] = ["busybox.oci.tar", "toolbox.oci.tar"];
 
-/// A directory that an installation has in `share/minipod` beside `bin`. In a checkout it is `in_checkout`, which is
-/// relative to the working directory. `programs` is the directory of the programs.
+/// The directory `../share/minipod/NAME`, relative to `programs`, the directory of the installed programs. If it does
+/// not exist, the result is `in_checkout`, which is relative to the working directory.
 fn find(programs: &Path, name: &str, in_checkout: &str) -> PathBuf {
     let installed = programs.with_file_name("share").join("minipod").join(name);
     if installed.is_dir() { installed } else { in_checkout.into() }
@@ -17,7 +17,7 @@ pub fn images_dir(programs: &Path) -> PathBuf {
     find(programs, "images", "target/images")
 }
 
-/// The archives of the images that are there. `cargo install` brings none.
+/// The archives of the built-in images that exist on this machine. `cargo install` installs none.
 pub fn images(programs: &Path) -> Vec<PathBuf> {
     IMAGES.map(|name| images_dir(programs).join(name)).into_iter().filter(|archive| archive.is_file()).collect()
 }

@@ -11,7 +11,7 @@ pub fn dry_run(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Whether a command only checks what it would do, and where.
+/// Whether a command is a dry run, and if so, whether it involves the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum DryRun {
     /// Really do it.

@@ -36,7 +36,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
             break;
         }
     }
-    // The API has seconds as a signed number of 64 bits, so a larger number is an error.
+    // The API stores seconds as a signed 64-bit integer, so a larger number is an error.
     let seconds =
         i64::try_from(nanos / NANOS).ok().and_then(|seconds| u64::try_from(seconds).ok()).ok_or_else(wrong)?;
     let part = u32::try_from(nanos % NANOS).map_err(|_| wrong())?;
@@ -64,7 +64,7 @@ fn amount(number: &str, size: u128) -> Option<u128> {
         return None;
     }
     let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    // Digits after the 15th make less than a nanosecond, even for days.
+    // Digits after the 15th are ignored. They amount to less than a nanosecond, even if the unit is days.
     let part = part.get(..part.len().min(15))?;
     let digits = u32::try_from(part.len()).ok()?;
     let part: u64 = if part.is_empty() { 0 } else { part.parse().ok()? };

@@ -14,9 +14,9 @@ const FORMATS: &str = "want wide, json, yaml, name, jsonpath=TEMPLATE or custom-
 pub enum Format {
     /// One of the formats without parameters.
     Simple(SimpleFormat),
-    /// A template that puts values of the objects into a text.
+    /// A JSONPath template that puts values of the objects into a text.
     Path(Template),
-    /// A table with the user's own columns: title and value.
+    /// A table with the user's own columns. Each column has a title and the path of its value.
     Columns(Vec<(String, Path)>),
 }
 

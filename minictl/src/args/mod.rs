@@ -12,7 +12,7 @@ pub use environment::environment;
 pub use format::{ExplanationFormat, Format, SimpleFormat};
 pub use resource::ResourceName;
 
-/// Parses the options of one command, for the tests of this command.
+/// Parses the options of one command from a line of text. The tests of the commands use it.
 #[cfg(test)]
 pub fn parse<T: clap::Args>(words: &str) -> Result<T, clap::Error> {
     let command = T::augment_args(clap::Command::new("minictl").no_binary_name(true));

@@ -1,4 +1,4 @@
-//! The facts that the looks have read. The newest answer of each source replaces the one before.
+//! The facts that the checker has read from the cluster. The newest answer of each source replaces its previous answer.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,11 +9,11 @@ use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Pod, StoredLedg
 #[derive(Debug, Default)]
 pub struct Facts {
     pub store: Stored,
-    /// The lists of each API server that the client knows, by the server's address.
+    /// The pods and nodes that each known API server lists, by the server's address.
     pub lists: BTreeMap<String, Result<Listed, Unanswered>>,
-    /// The store's members, with the revision of their hashes.
+    /// The revision at which the store's members were asked to hash their data, and their answer.
     pub members: Option<(i64, Result<MembersInspection, Unanswered>)>,
-    /// The answers of the nodes, by their names.
+    /// What each node reports about its kernel and disk, by node name.
     pub kernels: BTreeMap<String, Result<NodeInspection, Unanswered>>,
 }
 
@@ -21,7 +21,7 @@ pub struct Facts {
 #[derive(Debug, Default)]
 pub struct Stored {
     pub revision: i64,
-    /// The API server's time at that revision, milliseconds since the Unix epoch.
+    /// The API server's time when it read the store, milliseconds since the Unix epoch.
     pub now_ms: i64,
     pub nodes: BTreeMap<String, Node>,
     pub pods: Vec<Pod>,
@@ -30,8 +30,8 @@ pub struct Stored {
     pub damaged: Vec<(Kind, String, String)>,
 }
 
-/// The revision of each pod and node that an API server lists, by kind and key. The server has made the lists after the
-/// store was read.
+/// The revision of each pod and node that an API server lists, by kind and key. The checker requests the lists after it
+/// has read the store.
 pub type Listed = HashMap<(Kind, String), i64>;
 
 /// The reason why a source has not answered.
@@ -42,7 +42,7 @@ pub struct Unanswered {
     pub is_transient: bool,
 }
 
-/// Whether the API servers hear nothing from the node's agent.
+/// Whether the API servers have lost contact with the node's agent.
 pub fn is_silent(node: &Node) -> bool {
     node.condition("Ready").is_some_and(|ready| ready.status == "Unknown")
 }

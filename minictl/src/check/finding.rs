@@ -1,4 +1,4 @@
-//! The invariants, and what a rule can say about them.
+//! The invariants, and the results of the rules that check them: findings and gaps.
 
 /// A statement that holds in every healthy cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +41,8 @@ impl Invariant {
     }
 }
 
-/// A part of the cluster that a look can read or leave out. Each look reads the store.
+/// A part of the cluster that a look (one round of reading) can read or skip. The store is not listed here, because
+/// every look reads it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     /// The lists that the API servers serve from their caches.
@@ -55,11 +56,12 @@ pub enum Source {
 /// The evidence that turns a finding into a violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Proof {
-    /// One look, because all facts of the finding are from one revision.
+    /// One look is enough, because all facts of the finding are from one revision.
     Once,
-    /// Two looks in a row. Two processes that both looks have seen were alive together between the looks.
+    /// Two looks in a row must have the finding. For example, two processes that both looks have seen were alive at the
+    /// same time.
     Twice,
-    /// All looks for a long time, because a healthy cluster passes through this state.
+    /// Every look over a long time must have the finding, because a healthy cluster is briefly in this state too.
     Lasting,
 }
 
@@ -72,12 +74,12 @@ pub struct Finding {
     pub id: String,
     /// A sentence that names the objects.
     pub text: String,
-    /// The next look must read these again.
+    /// The sources that the next look must read again to confirm or clear the finding.
     pub sources: Vec<Source>,
 }
 
 impl Finding {
-    /// A finding from the store alone. Its text is also its id.
+    /// A finding that depends only on the store. Its text is also its id.
     pub fn new(invariant: Invariant, proof: Proof, text: String) -> Finding {
         Finding { invariant, proof, id: text.clone(), text, sources: Vec::new() }
     }
@@ -93,7 +95,7 @@ impl Finding {
         nodes.into_iter().fold(self, |finding, node| finding.from(Source::Node(node.to_owned())))
     }
 
-    /// Adds details to the text that may change from one look to the next.
+    /// Appends details to the text but not to the id, so the details may change from one look to the next.
     pub fn with_details(mut self, details: &str) -> Finding {
         self.text = format!("{}: {details}", self.text);
         self

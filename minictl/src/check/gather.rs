@@ -11,13 +11,13 @@ use minipod_proto::{Kind, Resource, features};
 use super::facts::{Facts, Listed, Stored, Unanswered, is_silent};
 use super::finding::Source;
 
-/// The number of nodes that are asked at the same time. Each request costs the API server a new TLS connection, and it
-/// lets at most 1,024 requests of all users wait for nodes.
+/// The number of nodes that are asked at the same time. Each request costs the API server a new TLS connection. The
+/// server also limits the requests that wait for nodes to 1,024, for all users together.
 const NODES_AT_ONCE: usize = 64;
 
-/// Reads the store, and then the given sources; `None`: all of them.
+/// Updates `facts`: reads the store, and then the sources in `only`, or all sources if `only` is `None`.
 pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Source>>) -> Result<(), ClientError> {
-    // A large store must not be in memory twice.
+    // Frees the previous copy first, so that a large store is not in memory twice.
     facts.store = Stored::default();
     facts.store = stored(client).await?;
     let Facts { store, lists, members, kernels } = facts;

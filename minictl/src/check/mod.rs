@@ -1,8 +1,8 @@
 //! Checks the invariants of a live cluster, and changes nothing. `minictl check` and the chaos tests use this module.
 //!
 //! A *look* reads the store at one revision, and then the API servers' lists, the store's members and the nodes'
-//! kernels. The cluster goes on meanwhile, so a difference between two of these may be a change on its way. Such a
-//! finding is a *suspect*, and further looks confirm or clear it.
+//! kernels. The cluster keeps running meanwhile, so a difference between two of these sources may only be a change in
+//! progress. Such a finding is a *suspect*, and later looks confirm or clear it.
 //!
 //! ```text
 //! gather     reads the facts; the only module with I/O
@@ -28,12 +28,12 @@ use self::facts::Facts;
 pub use self::report::Report;
 use self::suspects::Suspects;
 
-/// Checks the cluster. A healthy cluster at rest needs one look. With suspects the check takes about 15 s more, and at
-/// most twice that long.
+/// Checks the cluster. A healthy, idle cluster needs one look. With suspects the check takes about 15 s more, and at
+/// most about 30 s more.
 ///
 /// # Errors
-/// When no API server can read the store, the user lacks a right, or the API server is of version 0.1.0. A node or a
-/// member of the store that does not answer is no error: the report names it.
+/// When no API server can read the store, the user lacks a right, or the API server has version 0.1.0. It is not an
+/// error if a node or a member of the store does not answer: the report names it.
 pub async fn run(client: &Client) -> Result<Report, ClientError> {
     let (mut facts, mut suspects) = (Facts::default(), Suspects::default());
     gather::look(client, &mut facts, None).await?;

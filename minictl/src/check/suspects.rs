@@ -1,14 +1,14 @@
-//! Decides which findings are violations, and whether there is another look. The time comes from outside.
+//! Decides which findings are proven violations, and whether another look is needed. The caller supplies the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::finding::{Finding, Invariant, Judgement, Proof, Source};
 
-/// A finding with [`Proof::Lasting`] must last this long. A pod that was deleted by force has 2 s for its end, and the
-/// rest is for a busy node. A source that does not answer is asked again for the same time.
+/// A finding with [`Proof::Lasting`] must last this long. A pod that was deleted by force gets 2 s to end, and the rest
+/// is a margin for a busy node. The checker also retries a source that does not answer for this long.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// The pause after the first look. Each further pause is twice as long, up to [`LONGEST_PAUSE`].
+/// The pause after the first look. Each following pause is twice as long as the one before, up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
@@ -23,7 +23,7 @@ pub struct Suspects {
     retried: BTreeSet<Source>,
 }
 
-/// The next look.
+/// When to take the next look, and which sources it reads.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NextLook {
     pub pause: Duration,
@@ -31,8 +31,8 @@ pub struct NextLook {
 }
 
 impl Suspects {
-    /// Notes the result of a look at the time `now`, which counts from the first look. Returns `None` if no further
-    /// look is needed.
+    /// Records the result of a look. `now` is the time since the first look. Returns `None` if no more looks are
+    /// needed.
     pub fn note(&mut self, judgement: &Judgement, now: Duration) -> Option<NextLook> {
         let before = std::mem::take(&mut self.open);
         let mut sources = BTreeSet::new();
@@ -63,7 +63,8 @@ impl Suspects {
     }
 
     /// Whether a new finding counts. After the first look, most sources are not read again, and a busy cluster has new
-    /// suspects at every moment. So only a source that was missing so far can bring new ones.
+    /// suspects at every moment. So a later finding counts only if it needs no confirmation, or if one of its sources
+    /// had not answered in the previous look.
     fn admits(&self, finding: &Finding) -> bool {
         self.looks == 0
             || finding.proof == Proof::Once
@@ -81,8 +82,9 @@ mod tests {
     use super::super::finding::Gap;
     use super::*;
 
-    /// A look as words. `1x`, `2x` and `Lx` are findings on node x with the proofs Once, Twice and Lasting. `?x` and
-    /// `!x` say that node x has not answered, for a transient and for a lasting reason.
+    /// Builds the result of a look from a short notation. `1x`, `2x` and `Lx` are findings on node x with the proofs
+    /// Once, Twice and Lasting. `?x` and `!x` say that node x has not answered, for a transient and for a permanent
+    /// reason.
     fn judgement(words: &str) -> Judgement {
         let mut judgement = Judgement::default();
         for (sign, node) in words.split_whitespace().map(|word| word.split_at(1)) {
@@ -103,7 +105,7 @@ mod tests {
 
     #[test]
     fn only_proven_findings_are_reported() {
-        // The looks are 6 s apart. Each row has exactly the looks that the check must ask for.
+        // `|` separates the looks, which are 6 s apart. Each row has exactly the looks that the check must ask for.
         for (why, looks, proven) in [
             ("healthy", "", ""),
             ("one revision is proof", "1a", "a"),

@@ -16,7 +16,7 @@ use crate::connection::config_file::ConfigFile;
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::{local, targets};
 
-/// The user waits for the answer, so a cluster that is slower than this gives no names.
+/// How long a completion waits for the cluster before it gives up. It is short because the user is waiting.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The values that an argument takes.
@@ -31,7 +31,8 @@ enum Values {
     LocalClusters,
 }
 
-/// The values of an argument, by its id and by the name of its top command.
+/// Which values an argument takes. `id` is the argument's id in clap, and `command` the top-level command, such as
+/// `get`.
 fn values_of(command: &str, id: &str) -> Option<Values> {
     Some(match (command, id) {
         ("up", _) => return None,
@@ -47,24 +48,25 @@ fn values_of(command: &str, id: &str) -> Option<Values> {
     })
 }
 
-/// Prints the completions if a shell has asked for them. Returns whether it has.
+/// Prints the completions if a shell has asked for them. Returns whether this call of minictl was such a request.
 pub(super) fn answer_shell(definition: fn() -> Command, words: &[OsString]) -> bool {
     if std::env::var_os(VARIABLE).is_none() {
         return false;
     }
     let words = join_flags(words);
-    // The words are: minictl, --, and the user's line. Most shells name the word at the cursor; fish sends it last.
+    // The words are: minictl, --, and the user's line. Most shells pass the index of the word at the cursor. With fish,
+    // it is the last word.
     let line = words.get(2..).unwrap_or_default();
     let cursor = std::env::var("_CLAP_COMPLETE_INDEX").ok().and_then(|index| index.parse().ok());
     let typed = Arc::new(Typed::read(definition(), line, cursor.unwrap_or(line.len().saturating_sub(1))));
     let command = || with_completers(definition(), "", &typed);
     let asked = CompleteEnv::with_factory(command).var(VARIABLE);
-    // An error means that nothing fits. A message would only disturb the user's line.
+    // An error means that there is no completion. An error message would only disturb the user's command line.
     asked.try_complete(words.clone(), std::env::current_dir().ok().as_deref()).unwrap_or(true)
 }
 
-/// bash splits `--flag=value` into three words. This makes `--flag=value --flag value` of them, which means the same
-/// and keeps the number of the word at the cursor.
+/// bash splits `--flag=value` into three words. This function replaces them by `--flag=value --flag value`, which means
+/// the same and keeps the index of the word at the cursor.
 fn join_flags(words: &[OsString]) -> Vec<OsString> {
     let mut words = words.to_vec();
     for at in 2..words.len() {
@@ -84,7 +86,8 @@ fn with_completers(command: Command, top: &str, typed: &Arc<Typed>) -> Command {
         argument.add(ArgValueCompleter::new(move |start: &OsStr| {
             let start = start.to_string_lossy();
             let mut found = typed.values(values, &start).unwrap_or_default();
-            // The shell puts a candidate into the command line as it is, and the name of a role can have any character.
+            // The shell inserts a candidate into the command line without quoting, and the name of a role can have any
+            // character. So only harmless names are offered.
             let is_plain = |word: &str| word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/@".contains(c));
             found.retain(|word| word.starts_with(&*start) && is_plain(word));
             found.into_iter().map(CompletionCandidate::new).collect()
@@ -107,7 +110,7 @@ struct Typed {
 
 impl Typed {
     fn read(command: Command, line: &[OsString], cursor: usize) -> Typed {
-        // A flag before the cursor may lack its value yet.
+        // The flag just before the cursor is left out, because its value may still be missing.
         let is_open_flag = |at: usize, word: &OsStr| {
             at + 1 == cursor && word.to_str().is_some_and(|word| word.starts_with('-') && !word.contains('='))
         };
@@ -174,7 +177,7 @@ impl Typed {
             let cluster = connection::open(&self.connection).ok()?;
             tokio::time::timeout(TIMEOUT, question(&cluster)).await.ok()?
         });
-        // A thread may still wait for the answer of a nameserver.
+        // Shuts down without waiting, because a thread may still be blocked in a DNS lookup.
         runtime.shutdown_background();
         answer
     }

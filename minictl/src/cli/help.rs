@@ -35,7 +35,7 @@ pub(super) fn examples_of(path: &str) -> impl Iterator<Item = (&'static str, &'s
     examples.filter(move |(_, words)| format!("{words} ").starts_with(&start))
 }
 
-/// Puts the examples at the end of each command's help, and the exit codes at the end of minictl's own.
+/// Puts the examples at the end of each command's help, and the exit codes at the end of the top-level help.
 pub(super) fn with_examples(root: Command) -> Command {
     fn add(command: Command, above: &str) -> Command {
         let path = format!("{above} {}", command.get_name()).trim_start().to_owned();
@@ -50,7 +50,7 @@ pub(super) fn with_groups(root: Command) -> Command {
     let title_style = *root.get_styles().get_header();
     let mut lists = String::new();
     for (title, names) in GROUPS {
-        // A command with only these subcommands lets clap align the list, and wrap it at the terminal's width.
+        // A dummy command with only these subcommands lets clap align the list, and wrap it at the terminal's width.
         let about = |name| root.find_subcommand(name).and_then(Command::get_about).cloned().unwrap_or_default();
         let entries = names.split(' ').map(|name| Command::new(name).about(about(name)));
         let mut group =

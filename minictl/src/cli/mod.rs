@@ -203,7 +203,7 @@ pub fn command() -> clap::Command {
     help::with_examples(Cli::command())
 }
 
-/// Parses the command line and runs the command. Prints an error with a hint.
+/// Parses the command line and runs the command. If the command fails, prints the error with a hint.
 #[must_use]
 pub fn main() -> ExitCode {
     main_with(std::env::args_os().collect())
@@ -215,13 +215,15 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
     if complete::answer_shell(Cli::command, &words) {
         return ExitCode::SUCCESS;
     }
-    // Examples and groups are needed only for the help, which clap returns as an error.
+    // Only the help needs examples and groups, and clap returns the help as an error. So the first parse leaves them
+    // out, and a second parse with them follows only after an error.
     let parsed = switches::parse(Cli::command(), words.clone());
     let cli: Cli = match parsed.or_else(|_| switches::parse(help::with_groups(command()), words.clone())) {
         Ok(cli) => cli,
         Err(mut error) => {
             tips::add(&mut error);
-            // clap knows whether this is help (standard output, 0) or a mistake (standard error, 2).
+            // clap knows whether this is help (standard output, exit code 0) or a usage error (standard error, exit
+            // code 2).
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
@@ -245,7 +247,7 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// `called` is the name or the path by which the user has called minictl.
+/// Runs the command. `called` is the name or the path by which the user has called minictl.
 async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
     let args = &cli.connection;
     let connect = || connection::open(args);

@@ -10,7 +10,7 @@ const TIPS: [(&str, &str); 4] = [
     ("api-resources", "docs/kubernetes-differences.md lists the kinds"),
 ];
 
-/// If the error is about one of these commands, replaces clap's guess by the tip.
+/// If the error is about an unknown command that is in `TIPS`, replaces clap's suggestion by the tip.
 pub(super) fn add(error: &mut clap::Error) {
     let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidSubcommand) else { return };
     if let Some((_, tip)) = TIPS.iter().find(|(command, _)| command == unknown) {

@@ -4,7 +4,7 @@ use super::label::{self, Field, LabelArgs};
 use crate::connection::Connection;
 use crate::error::CliError;
 
-/// Changes the chosen objects, or prints their annotations.
+/// Changes or prints the annotations of the chosen objects.
 pub async fn run(connection: &Connection, options: &LabelArgs) -> Result<(), CliError> {
     label::change(connection, options, Field::Annotations).await
 }

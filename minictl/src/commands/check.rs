@@ -26,6 +26,6 @@ pub async fn run(connection: &Connection, options: &CheckArgs) -> Result<(), Cli
         Some(CheckFormat::Json) => print_escaped(&format!("{:#}\n", report.json())),
         None => print(&report.to_string()),
     };
-    // The report has said what is broken. The exit code must say it too, even if the reader has gone.
+    // A broken invariant gives exit code 1 even if printing has failed, for example because the pipe is closed.
     if report.broken().is_empty() { printed } else { Err(CliError::Exit(1)) }
 }

@@ -21,7 +21,7 @@ pub struct CompletionArgs {
 
 /// Prints the script. `called` is the name or the path by which the user has called minictl.
 pub fn run(options: &CompletionArgs, called: Option<&OsString>) -> Result<(), CliError> {
-    // A minictl outside of PATH must be found from every working directory.
+    // If the user has called minictl by a path, the script gets the absolute path, so that it works in every directory.
     let path = called
         .map(Path::new)
         .filter(|path| path.components().count() > 1)

@@ -1,4 +1,4 @@
-//! `cp`: copies files into a container, or out of it. The image needs no tar or other program for it.
+//! `cp`: copies files into a container, or out of it. The image does not need to contain tar or any other program.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
@@ -156,7 +156,7 @@ async fn upload(connection: &Connection, from: PathBuf, start: CopyStart) -> Res
     let (left_sender, mut left) = mpsc::unbounded_channel();
     let reading = tokio::task::spawn_blocking(move || {
         pack(&PathRoot::Process, from.as_os_str().as_bytes(), &mut |frame| match frame {
-            // `pack` reports a file that it left out. This is for the user, not for the container.
+            // `pack` reports a file that it has left out. The report goes to the user, not to the container.
             Frame::Left(entry) => left_sender.send(entry).is_ok(),
             frame => sender.blocking_send(frame),
         })
@@ -178,7 +178,7 @@ async fn upload(connection: &Connection, from: PathBuf, start: CopyStart) -> Res
         left_out.report(&entry);
     }
     match (read.map_err(|error| CliError::usage(error.to_string(), "try again"))?, done) {
-        // `Gone` only means that the container's side takes no more files. The error from that side says why.
+        // `Gone` only means that the container's side accepts no more files. The error from that side says why.
         (Err(TransferError::Gone) | Ok(()), Err(error)) => Err(error.into()),
         (Err(error), _) => Err(error.into()),
         (Ok(()), Ok(true)) => left_out.result(),

@@ -17,7 +17,7 @@ use crate::targets::{self, ChosenObject, SelectArgs};
 use crate::view::text;
 use crate::{manifests, waiting};
 
-/// Pause between two looks at a custom resource that waits for its finalizers.
+/// Pause between two reads of a deleted custom resource that still has finalizers.
 const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
@@ -67,7 +67,8 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
         );
     }
     let (all, mut errors, mut ending) = (objects.len() + custom.len(), Vec::new(), Vec::new());
-    // Custom resources go first, because their finalizers need an operator that the same manifests may describe.
+    // Custom resources are deleted first, because their finalizers need an operator that the same manifests may
+    // describe.
     let mut catalog = Catalog::default();
     for object in custom {
         match delete_custom(connection, &mut catalog, &object, options).await {
@@ -95,8 +96,8 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
     console::report_all(errors, all)
 }
 
-/// The grace period for the request, seconds. 0 removes an object even if its node does not answer, so only `--force`
-/// sends it.
+/// The grace period for the request, in seconds; `None` for the object's own. 0 removes an object even if its node does
+/// not answer, so only `--force` sends 0.
 fn grace_seconds(options: &DeleteArgs) -> Result<Option<i64>, CliError> {
     match (options.force, options.grace_period) {
         (true, None | Some(0)) => Ok(Some(0)),
@@ -106,8 +107,8 @@ fn grace_seconds(options: &DeleteArgs) -> Result<Option<i64>, CliError> {
     }
 }
 
-/// The objects of the manifests, or those that the command line names or selects. The second list has the custom
-/// resources among them.
+/// The objects of the manifests, or those that the command line names or selects. The first list has the objects of
+/// built-in kinds, and the second list has the custom resources.
 async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<ChosenObject>, Vec<Object>), CliError> {
     if !options.files.is_empty() {
         let objects = manifests::read_with_custom(connection, &options.files, options.recursive)?;
@@ -140,7 +141,7 @@ async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<Ch
     Ok(chosen)
 }
 
-/// Deletes a custom resource, and waits until its finalizers are done.
+/// Deletes a custom resource. Unless `--wait` is false, waits until its finalizers are done.
 async fn delete_custom(
     connection: &Connection,
     catalog: &mut Catalog,

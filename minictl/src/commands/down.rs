@@ -67,7 +67,8 @@ fn note_data(cluster: &KnownCluster) {
     }
 }
 
-/// Whether `down` without a name asks before it ends this many clusters. It asks only on a terminal, not in a script.
+/// Whether `down` without a name asks for confirmation before it ends this many clusters. It asks only on a terminal
+/// (`has_person`), not in a script.
 fn asks_first(options: &DownArgs, clusters: usize, has_person: bool) -> bool {
     has_person && !options.all && clusters > 1
 }

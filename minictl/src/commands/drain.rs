@@ -99,7 +99,7 @@ struct Drain<'a> {
     nodes: Vec<String>,
     /// Uids of the pods that were on the nodes before the cordon.
     before_cordon: BTreeSet<String>,
-    /// Evicted pods that are not gone yet: namespace and name, by uid.
+    /// Evicted pods that are not gone yet. The key is the uid, and the value is `namespace/name`.
     ending: BTreeMap<String, String>,
     /// The last printed reason why pods are still there.
     last_reason: String,
@@ -165,7 +165,7 @@ impl Drain<'_> {
         Ok(Some(refused.or(ending).unwrap_or_default()))
     }
 
-    /// The selected pods on the nodes.
+    /// The pods on the nodes that match `--pod-selector`, except the pods of DaemonSets.
     async fn pods(&self) -> Result<Vec<Pod>, CliError> {
         let mut pods = Vec::new();
         for name in &self.nodes {
@@ -173,12 +173,12 @@ impl Drain<'_> {
                 Query::all().with_fields(format!("spec.nodeName={name}")).with_labels(&self.options.pod_selector);
             pods.extend(self.connection.client.list::<Pod>(&query).await?.items);
         }
-        // Their DaemonSet would create them again on the same node.
+        // Pods of DaemonSets stay, because their DaemonSet would create them again on the same node.
         let is_of_daemon_set = |pod: &Pod| {
             pod.meta().owner_references.iter().any(|it| it.kind == "DaemonSet" && it.controller == Some(true))
         };
         if pods.iter().any(is_of_daemon_set) {
-            // Version 0.1.0 has stored pods whose DaemonSet does not exist.
+            // A cluster from version 0.1.0 can have pods whose DaemonSet does not exist. Such pods are evicted.
             let sets = self.connection.client.list_objects(Kind::DaemonSet, &Query::all()).await.map(|list| list.items);
             let exists = |uid: &str| sets.as_ref().is_ok_and(|sets| sets.iter().any(|set| set.meta().uid == uid));
             pods.retain(|pod| !pod.meta().owner_references.iter().any(|owner| exists(&owner.uid)));

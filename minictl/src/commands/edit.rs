@@ -40,7 +40,7 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
         let _caught = [SignalKind::interrupt(), SignalKind::quit()].map(signal);
         run_editor(&path, &text)?;
         let text = encoding::read(&path)?;
-        // If the server or the parser refuses the text, the file stays: it may hold an hour of work.
+        // If the server or the parser refuses the text, the file is not deleted: it may hold an hour of work.
         let refused = |why: String| {
             let path = path.display();
             // The hint names `--force` only for pods: with other kinds it could delete data.
@@ -88,12 +88,12 @@ fn draft(name: &str, text: &str) -> Result<PathBuf, CliError> {
     Ok(path)
 }
 
-/// Runs the editor until it ends. `draft` is the text that was written to the file before.
+/// Runs the editor on the file, and waits until it exits. `draft` is the file's content before the editing.
 fn run_editor(path: &Path, draft: &str) -> Result<(), CliError> {
     let set = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
     let editor = ["KUBE_EDITOR", "VISUAL", "EDITOR"].into_iter().find_map(set).unwrap_or_else(|| "vi".to_owned());
-    // A shell starts the editor, because the variable may have arguments. With the trap an interrupt does not end the
-    // shell, so it keeps waiting for the editor.
+    // A shell starts the editor, because the environment variable may include arguments. The trap keeps an interrupt
+    // from ending the shell, so the shell keeps waiting for the editor.
     let script = format!("trap : INT QUIT; {editor} \"$1\"");
     let status = Command::new("sh").arg("-c").arg(script).arg("sh").arg(path).status();
     let status = status.map_err(CliError::file("start a shell for", path))?;
@@ -105,7 +105,7 @@ fn run_editor(path: &Path, draft: &str) -> Result<(), CliError> {
         let hint = format!("nothing was changed; what was written is in {}", path.display());
         return Err(CliError::usage(message, hint));
     }
-    // The user has written nothing, or the editor does not exist. The file is of no use.
+    // The editor has failed, and the file is unchanged. So no work is lost if the file is deleted.
     std::fs::remove_file(path).map_err(CliError::file("remove", path))?;
     Err(CliError::usage(message, "nothing was changed; EDITOR names another editor"))
 }

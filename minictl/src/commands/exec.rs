@@ -37,10 +37,10 @@ pub struct ExecArgs {
     pub command: Vec<String>,
 }
 
-/// Runs a command in a container. The output stays as it is, because interactive programs need control characters to
+/// Runs a command in a container. The output is not filtered, because interactive programs need control characters to
 /// draw on the terminal.
 pub async fn run(connection: &Connection, options: &ExecArgs) -> Result<(), CliError> {
-    // clap takes an unknown option for the first word of the command.
+    // clap mistakes an unknown option for the first word of the command, so this code has to refuse it.
     if let Some(word) = options.plain.first().filter(|word| word.starts_with('-')) {
         let hint = "minictl exec --help has the options; a command that begins with a dash stands after --";
         return Err(CliError::usage(format!("unexpected argument {word:?}"), hint));

@@ -74,7 +74,7 @@ impl<'a> Schemas<'a> {
         field["allOf"][0]["$ref"].as_str()?.rsplit('/').next()
     }
 
-    /// The schema of a field's values. For a list or a map it is that of each element.
+    /// The schema of a field's values. For a list or a map, this is the schema of an element.
     fn content(&self, field: &'a Value) -> &'a Value {
         match field.get("items").or(field.get("additionalProperties")).filter(|inner| inner.is_object()) {
             Some(inner) => self.content(inner),

@@ -39,7 +39,7 @@ pub async fn run(connection: &Connection, options: &FitArgs) -> Result<(), CliEr
         let (kind, key) = (object.kind_of().map_or("object", Kind::name), object.key());
         match manifests::for_creation(object).kind {
             Some(object::Kind::Pod(pod)) => pods.push(pod),
-            // This is no error, because manifests often have other objects that the pods need.
+            // This is not an error, because manifests often have other objects that the pods need.
             _ => print_stderr!("{kind} {key} is passed over: only pods are placed"),
         }
     }

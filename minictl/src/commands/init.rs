@@ -1,4 +1,4 @@
-//! `init`: makes this machine the first one of a cluster.
+//! `init`: creates a cluster, with this machine as its first machine.
 
 use clap::Args;
 use minipod_client::daemon::JoinError;
@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::services::Service;
 use crate::services::options::OptionsFile;
 
-/// How long the token of this machine's own node is valid, in seconds.
+/// Lifetime of the join token with which this machine's own node joins, in seconds.
 const TOKEN_SECONDS: i64 = 600;
 
 const NEXT_STEPS: &str = "\

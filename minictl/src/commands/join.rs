@@ -30,7 +30,7 @@ pub struct JoinArgs {
     data_dir: Option<PathBuf>,
 }
 
-/// The options that `init` has too.
+/// The options that `join` and `init` have in common.
 #[derive(Debug, Args)]
 pub struct MachineArgs {
     /// The name of the node or of the store's member [default: the host name].
@@ -100,7 +100,7 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<()
     let name = name_or_host(machine.name.clone().or(of_flags).or_else(|| options.get("MINIPOD_NODE_NAME")))?;
     let login = node_login(&options);
     DaemonLogin::join(&login, token, &name).await?;
-    // The certificate has the name, so the node must keep it when the host name changes.
+    // The node's certificate contains the name. So the name is saved, and stays the same when the host name changes.
     options.set("MINIPOD_NODE_NAME", &name);
     options.save()?;
     Service::Agent.start()?;
@@ -113,8 +113,8 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<()
     print(&format!("node {name} is ready\n"))
 }
 
-/// Starts an API server and a scheduler, and waits until the server's member of the store votes. `no_member_reason` is
-/// the cluster's answer to whether its store takes new members.
+/// Starts an API server and a scheduler, and waits until the server's member of the store is a voting member.
+/// `no_member_reason` says why the cluster's store accepts no new members, and is empty if it accepts them.
 async fn join_as_server(token: &JoinToken, machine: &MachineArgs, no_member_reason: String) -> Result<(), CliError> {
     Service::ApiServer.require()?;
     let mut options = OptionsFile::read(Service::ApiServer)?;

@@ -37,7 +37,7 @@ pub struct LabelArgs {
     pub dry_run: bool,
 }
 
-/// The map of the metadata that a command changes.
+/// Which map in an object's metadata a command changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Field {
     /// `metadata.labels`, which selectors use.
@@ -64,12 +64,12 @@ impl Field {
 /// Keys with their new values. `None` removes the key.
 type Changes = Vec<(String, Option<String>)>;
 
-/// Changes the chosen objects, or prints their labels.
+/// Changes or prints the labels of the chosen objects.
 pub async fn run(connection: &Connection, options: &LabelArgs) -> Result<(), CliError> {
     change(connection, options, Field::Labels).await
 }
 
-/// Changes the chosen objects, or prints their labels or annotations.
+/// Changes or prints the labels or annotations of the chosen objects.
 pub async fn change(connection: &Connection, options: &LabelArgs, field: Field) -> Result<(), CliError> {
     let (targets, changes) = split(&options.words)?;
     if changes.is_empty() && !options.list {
@@ -78,8 +78,8 @@ pub async fn change(connection: &Connection, options: &LabelArgs, field: Field) 
         return Err(CliError::usage("there is nothing to change", hint));
     }
     let objects = choose(connection, options, &targets).await?;
-    // All patches are computed before the first is sent. So if one object cannot be changed, the others stay unchanged
-    // too.
+    // All patches are computed before the first is sent. So if one object would need `--overwrite`, no object is
+    // changed.
     let patches = objects.iter().map(|object| patch(object, field, &changes, options.overwrite));
     let patches = patches.collect::<Result<Vec<_>, _>>()?;
     for (object, patch) in objects.iter().zip(patches) {
@@ -117,7 +117,7 @@ fn split(words: &[String]) -> Result<(Vec<String>, Changes), CliError> {
     Ok((targets.into_iter().cloned().collect(), changes))
 }
 
-/// The merge patch for an object. `None` if nothing changes.
+/// The merge patch for an object. `None` if nothing changes. Fails if a key has another value and `overwrite` is false.
 fn patch(object: &Object, field: Field, changes: &Changes, overwrite: bool) -> Result<Option<Value>, CliError> {
     let (present, mut map) = (field.map_of(object), Map::new());
     for (key, wanted) in changes {

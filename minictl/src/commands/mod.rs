@@ -1,5 +1,5 @@
 //! The commands of minictl. The file of a command has the command's name, and holds its options and its function `run`.
-//! A command with subcommands has a folder.
+//! A large command, or one with large subcommands, has a folder instead.
 
 pub mod annotate;
 pub mod api_resources;

@@ -106,7 +106,7 @@ fn new_resources(
     new
 }
 
-/// The result for the user.
+/// Describes the result of the resize for the user.
 fn outcome(pod: &Pod, dry_run: bool) -> String {
     match resize::pending(pod) {
         _ if dry_run => "resized (dry run)".to_owned(),

@@ -99,7 +99,7 @@ pub async fn run(connection: &Connection, options: &RunArgs) -> Result<(), CliEr
     }
     // minictl catches signals only with `--rm`, because it then has to delete the pod before it ends.
     let mut signals = options.rm.then(EndSignals::listen).transpose()?;
-    // `show_output` may stop at any point, because nothing continues it after a signal.
+    // It is safe to cancel `show_output` at any point, because nothing resumes it after a signal.
     let outcome = tokio::select! {
         outcome = show_output(connection, options) => outcome,
         code = terminal::next_signal(signals.as_mut()) => Err(CliError::Exit(code)),

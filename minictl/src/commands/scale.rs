@@ -22,7 +22,7 @@ pub struct ScaleArgs {
     pub replicas: i32,
 }
 
-/// Sets the number, and does not wait for the pods.
+/// Sets the number of replicas, and does not wait for the pods.
 pub async fn run(connection: &Connection, options: &ScaleArgs) -> Result<(), CliError> {
     let (kind, workload) = options.workload.get(connection, &SCALABLE).await?;
     let patch = json!({"spec": {"replicas": options.replicas}}).to_string();

@@ -29,7 +29,7 @@ pub enum TimelineFormat {
     Json,
 }
 
-/// Prints the stages. Without an answer of the pod's node, it prints the stages that the pod's status shows.
+/// Prints the stages. If the pod's node does not answer, prints only the stages that the pod's status shows.
 pub async fn run(connection: &Connection, options: &TimelineArgs) -> Result<(), CliError> {
     let name = targets::pod_name(&options.pod)?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;

@@ -64,7 +64,7 @@ pub struct TopArgs {
     no_headers: bool,
 }
 
-/// Prints the table once, or again and again.
+/// Prints the table once, or repeatedly with `--watch`.
 pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), CliError> {
     let (kind, namespace, name, options, layout) = match command {
         TopCommand::Pods { pod, all_namespaces, containers, options } => {
@@ -85,7 +85,8 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
         let table = usage::table(&report, layout, options.sort_by);
         let mut shown = if table.is_empty() { String::new() } else { table.render(!options.no_headers) };
         if is_redrawn {
-            // Further lines would push the first ones, which matter most, off the screen.
+            // Cuts the table to the terminal's height. More lines would push the first ones, which matter most, off the
+            // screen.
             let height = usize::try_from(terminal::size().rows).ok().filter(|rows| *rows > 2).unwrap_or(usize::MAX);
             shown = std::iter::once(CLEAR_SCREEN).chain(shown.split_inclusive('\n').take(height - 2)).collect();
         }

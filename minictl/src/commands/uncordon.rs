@@ -1,4 +1,4 @@
-//! `uncordon`: gives nodes back to scheduling.
+//! `uncordon`: makes nodes available for scheduling again.
 
 use super::cordon::{NodesArgs, chosen_nodes, set_cordoned};
 use crate::connection::Connection;

@@ -14,7 +14,8 @@ use crate::local;
 use crate::services::options::{self, OptionsFile};
 use crate::services::{self, DATA_DIR, Service};
 
-/// The archive has this list of its own files and directories, with paths below the directory that it is unpacked in.
+/// The release archive lists its own files and directories in this file. The paths are relative to the directory into
+/// which the archive is unpacked.
 const FILE_LIST: &str = "share/minipod/files";
 
 #[derive(Debug, Args)]
@@ -30,7 +31,8 @@ pub struct UninstallArgs {
     keep_programs: bool,
 }
 
-/// Asks the user, and removes everything. After a failure, a second run continues.
+/// Asks for confirmation, and removes everything that the options do not keep. After a failure, a second run continues
+/// the removal.
 pub fn run(options: &UninstallArgs) -> Result<(), CliError> {
     services::require_root()?;
     if !options.yes {
@@ -73,7 +75,7 @@ fn ask(options: &UninstallArgs) -> Result<(), CliError> {
 
 fn remove_dir(dir: &Path) -> Result<(), CliError> {
     match fs::remove_dir_all(dir) {
-        // A directory that is a mount point stays, without its content.
+        // A directory that is a mount point (`ResourceBusy`) is emptied, but stays.
         Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ResourceBusy) => {
             Err(CliError::file("remove", dir)(error))
         }
@@ -81,7 +83,8 @@ fn remove_dir(dir: &Path) -> Result<(), CliError> {
     }
 }
 
-/// Removes the programs in the way in which they came: as a Debian package, from the archive, or by cargo.
+/// Removes the programs in the way that fits their installation: with dpkg, or by the file list of the release archive.
+/// For any other installation, such as by cargo, it only prints a message.
 fn remove_programs(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
     let prefix = programs.parent().unwrap_or(programs);
     let owner = services::output(Command::new("dpkg-query").arg("--search").arg(programs.join("minipod")));
@@ -91,7 +94,7 @@ fn remove_programs(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
         local::run(Command::new("dpkg").args([action, "minipod"]), &format!("dpkg {action} minipod"))?;
     } else if let Ok(list) = fs::read_to_string(prefix.join(FILE_LIST)) {
         for path in list.lines().map(|line| prefix.join(line)) {
-            // A directory stays if it has files of others.
+            // This fails, and the directory stays, if it still contains files of other software.
             let _ = fs::remove_dir(&path);
             if path.symlink_metadata().is_ok_and(|found| !found.is_dir()) {
                 fs::remove_file(&path).map_err(CliError::file("remove", &path))?;

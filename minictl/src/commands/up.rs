@@ -48,7 +48,8 @@ pub struct UpArgs {
     pub isolated: bool,
 }
 
-/// A name begins with a letter, because `minictl down` also accepts numbers.
+/// Parses the name of a cluster. The name must begin with a letter, because `minictl down` also accepts the numbers of
+/// clusters.
 fn cluster_name(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let begins = text.bytes().next().is_some_and(|byte| byte.is_ascii_lowercase());
@@ -133,7 +134,7 @@ pub fn usage(cluster: &LocalCluster, images: &[String]) -> Result<String, CliErr
     Ok(lines.join("\n"))
 }
 
-/// The directory with minipod's programs: that of `--bin-dir`, else the directory of this program.
+/// The directory with minipod's programs: the value of `--bin-dir`, or else the directory of this program.
 pub fn bin_dir(flag: Option<&Path>) -> Result<PathBuf, CliError> {
     if let Some(dir) = flag {
         return Ok(dir.to_owned());
@@ -153,7 +154,7 @@ fn node(text: &str) -> Result<NodeOptions, CliError> {
     Ok(NodeOptions { name: name.to_owned(), allocatable: allocatable.to_owned(), ..NodeOptions::default() })
 }
 
-/// The image archives of a directory, at least one.
+/// The image archives (`*.tar`) in a directory. Fails if there are none.
 pub fn archives_in(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
     let entries = std::fs::read_dir(dir).map_err(CliError::file("read directory", dir))?;
     let mut archives: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();

@@ -1,4 +1,5 @@
-//! `version`: prints the versions of minictl, of the API server and of the nodes. A + is followed by the commit.
+//! `version`: prints the versions of minictl, of the API server and of the nodes. In a version, the part after `+` is
+//! the git commit.
 
 use clap::Args;
 use minipod_client::{ClientError, Query};
@@ -33,7 +34,8 @@ pub async fn run(args: &ConnectionArgs, options: &VersionArgs) -> Result<(), Cli
     };
     print(&format!("apiserver: {}\n", text::line(&of_server)))?;
     let nodes = match connection.client.list::<Node>(&Query::all()).await {
-        // Most users have rights only in their namespaces.
+        // A denial is not an error here, because most users have rights only in their namespaces and may not list
+        // nodes.
         Err(ClientError::Denied { .. }) => Vec::new(),
         answer => answer?.items,
     };

@@ -41,7 +41,7 @@ pub enum Goal {
     Delete,
     /// The object exists.
     Create,
-    /// The condition with this name has this value.
+    /// The condition with this name (first field) has this status (second field), such as `Ready` and `True`.
     Condition(String, String),
     /// There is a value at this path. If a text is given, the value must be equal to it.
     Value(Path, Option<String>),
@@ -75,7 +75,8 @@ impl FromStr for Goal {
 }
 
 impl Goal {
-    /// Whether the object has reached the state. The error says in which state it is.
+    /// Checks that the object has reached the goal. `object` is `None` if it does not exist. The error describes the
+    /// object's current state.
     fn check(&self, object: Option<&Value>) -> Result<(), String> {
         let Some(object) = object else {
             return if *self == Goal::Delete { Ok(()) } else { Err("does not exist".to_owned()) };

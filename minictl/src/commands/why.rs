@@ -39,7 +39,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         (Ok(answer), _) => Some(answer),
         (Err(error), Some(_)) => return Err(error.into()),
         (Err(error), None) => {
-            // This is no error, because the pod still has the reason that the scheduler wrote into it last.
+            // This is not an error, because the pod's status still has the last reason that the scheduler gave.
             print_stderr!("the scheduler cannot be asked, this is what it said last: {error}");
             None
         }
@@ -55,7 +55,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
     print(&why::why(&pod, reasons.as_deref(), &events, SystemTime::now().into()))
 }
 
-/// Prints the state of an object that has a controller, and the trouble of its pods.
+/// Prints the state of a workload, an autoscaler or a Service, and the problems of its pods.
 async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
     let others = [Kind::DaemonSet, Kind::Job, Kind::CronJob, Kind::HorizontalPodAutoscaler, Kind::Service, Kind::Pod];
     let named = targets::OneObjectArgs { object: vec![options.pod.clone()] };

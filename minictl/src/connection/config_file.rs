@@ -78,8 +78,8 @@ impl ConfigFile {
         ConfigFile::parse(&text, &path)
     }
 
-    /// Same as [`ConfigFile::load`], but fails if the file that `--config` names does not exist. Without the contexts
-    /// of this file, the command would go to another cluster.
+    /// Same as [`ConfigFile::load`], but fails if the file that `--config` names does not exist. Otherwise the command
+    /// would miss that file's contexts, and silently talk to another cluster.
     pub fn load_for_connection(flag: Option<&Path>) -> Result<ConfigFile, CliError> {
         match flag {
             Some(path) if !path.exists() => Err(CliError::usage(

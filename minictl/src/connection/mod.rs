@@ -74,10 +74,11 @@ pub struct Connection {
     chosen_login: Option<minipod_client::Login>,
 }
 
-/// Makes the connection for a command. The first call to the API servers opens it.
+/// Prepares the connection for a command. The network connection is opened only by the first call to an API server.
 ///
 /// # Errors
-/// When the configuration file or the address of a server is wrong, or the context does not exist.
+/// When the configuration file, the kubeconfig, the login options or the address of a server is invalid, or the context
+/// does not exist.
 pub fn open(args: &ConnectionArgs) -> Result<Connection, CliError> {
     let config = ConfigFile::load_for_connection(args.config.as_deref())?;
     let found = settings(args, std::env::var(SERVER_VARIABLE).ok(), &config)?;
@@ -129,8 +130,8 @@ fn options(args: &ConnectionArgs, servers: &str, credentials: Option<Credentials
     })
 }
 
-/// The trace of the program that runs minictl, from the variable `TRACEPARENT`. A wrong value is only a warning,
-/// because W3C Trace Context says to ignore it.
+/// The trace context of the program that runs minictl, from the variable `TRACEPARENT`. An invalid value causes only a
+/// warning, because W3C Trace Context says to ignore it.
 fn traceparent() -> Option<String> {
     let value = std::env::var("TRACEPARENT").ok().filter(|value| !value.trim().is_empty())?;
     let parsed = trace::parse(&value);
@@ -141,7 +142,8 @@ fn traceparent() -> Option<String> {
 }
 
 impl Connection {
-    /// The login that this connection uses. For the port without a login, it is that of this machine's administrator.
+    /// The login that this connection uses. If the connection goes to the local port that needs no login, the result is
+    /// the login of this machine's administrator.
     pub fn login(&self) -> Option<minipod_client::Login> {
         let (server, admin) = (self.options.servers.first()?, Path::new(LOCAL_ADMIN));
         let found = self.chosen_login.clone().or_else(|| find_login(server, self.options.config.as_deref()));
@@ -201,10 +203,11 @@ impl Login {
 /// The servers and the namespace of a command.
 #[derive(Debug, PartialEq, Eq)]
 struct Settings {
-    /// The URLs of the API servers, separated by commas; `None`: those of the kubeconfig, else the default.
+    /// The URLs of the API servers, separated by commas. `None` means the kubeconfig's server, or else the local
+    /// server.
     servers: Option<String>,
     kubeconfig: Option<KubeconfigContext>,
-    /// `None`: that of the kubeconfig, else `default`.
+    /// `None` means the kubeconfig's namespace, or else `default`.
     namespace: Option<String>,
 }
 
@@ -212,7 +215,7 @@ struct Settings {
 #[derive(Debug, PartialEq, Eq)]
 struct KubeconfigContext {
     path: PathBuf,
-    /// `None`: the current one.
+    /// The name of the context. `None` means the file's current context.
     context: Option<String>,
 }
 

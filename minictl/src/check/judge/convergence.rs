@@ -1,4 +1,5 @@
-//! Finds work that the cluster owes. A pod that fits nowhere, keeps failing or has finished is no such work.
+//! Finds work that the cluster should have done by now, and nodes that are silent, not ready or under pressure. A pod
+//! that fits on no node, keeps failing or has finished is not a finding.
 
 use minipod_proto::v1::{Node, Pod};
 use minipod_proto::{Resource, defaults};
@@ -23,7 +24,7 @@ pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
 fn judge_node(node: &Node, out: &mut Vec<Finding>) {
     let name = node.name();
     if is_silent(node) {
-        // The API server has already waited for the node's grace period.
+        // Two looks are enough, because the API server has already waited for the node's grace period.
         out.push(Finding::new(Converged, Twice, format!("node {name} is silent")));
         return;
     }
@@ -41,7 +42,8 @@ fn judge_node(node: &Node, out: &mut Vec<Finding>) {
 fn problem_of(pod: &Pod, store: &Stored) -> Option<String> {
     let meta = pod.meta();
     if let Some(deadline) = meta.deletion_timestamp {
-        // Only the owner of a finalizer can remove it. But the node must end the pod all the same.
+        // Only the owner of a finalizer can remove it, so an object with a finalizer may stay. But the node must still
+        // end the pod's containers.
         let is_held = !meta.finalizers.is_empty() && (pod.is_terminal() || pod.node_name().is_none());
         let is_late = !is_held && deadline.unix_ms() < store.now_ms;
         return is_late.then(|| format!("is not gone, although the grace period of its deletion ended at {deadline}"));
@@ -50,7 +52,7 @@ fn problem_of(pod: &Pod, store: &Stored) -> Option<String> {
         return None;
     }
     let Some(name) = pod.node_name() else {
-        // A scheduler with another name may run only from time to time.
+        // Only pods of the default scheduler count, because another scheduler may run only from time to time.
         let is_unseen = pod.condition("PodScheduled").is_none() && pod.spec().scheduler_name == defaults::SCHEDULER;
         return is_unseen.then(|| "has no node, and no scheduler has said why".to_owned());
     };

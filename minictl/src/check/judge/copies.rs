@@ -1,5 +1,5 @@
 //! Compares the copies of the data: the members of the store with each other, and the API servers' caches with the
-//! store.
+//! store. Also reports damaged objects, members that do not answer, and alarms of members.
 
 use std::collections::BTreeSet;
 
@@ -37,8 +37,9 @@ fn gap(source: Source, text: String, is_transient: bool) -> Gap {
     Gap { invariants: &[Durable], source, text, is_transient }
 }
 
-/// The list is younger than the read of the store. So it may have newer states and new objects, and it may lack an
-/// object that was deleted in between. The next look does not find that object in the store.
+/// Compares an API server's list with the store. The list was made after the store was read, so it may have newer
+/// revisions and new objects. It may also lack an object that was deleted in between. The next look clears that
+/// finding, because the store then lacks the object too.
 fn judge_list(store: &Stored, server: &str, listed: &Listed, out: &mut Vec<Finding>) {
     let nodes = store.nodes.values().map(|node| ((Kind::Node, node.key()), node.revision()));
     let stored: Listed = nodes.chain(store.pods.iter().map(|pod| ((Kind::Pod, pod.key()), pod.revision()))).collect();

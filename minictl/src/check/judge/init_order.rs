@@ -1,5 +1,5 @@
 //! Checks the order of init containers, in the pods' statuses and in the kernel. A sidecar may restart at any time, so
-//! only its first run must be in its place.
+//! only its first run has to follow the order.
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, ContainerStateTerminated, ContainerStatus, Pod, PodRemains};
@@ -23,7 +23,7 @@ pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     }
 }
 
-/// Each container of the init list, with each container that must start after it.
+/// All pairs of an init container (or sidecar) and a container that must start after it.
 fn pairs(pod: &Pod) -> impl Iterator<Item = (&Container, &Container)> {
     let spec = pod.spec();
     spec.init_containers.iter().enumerate().flat_map(move |(index, earlier)| {
@@ -34,8 +34,9 @@ fn pairs(pod: &Pod) -> impl Iterator<Item = (&Container, &Container)> {
 fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String> {
     let status_of = |container: &Container| statuses(pod).find(|status| status.name == container.name);
     let (first, second) = (status_of(earlier)?, status_of(later)?);
-    // In a new sandbox the init list runs again, and a container that has ended may be from the former sandbox. All
-    // runs are from one sandbox if none was repeated, or if the later container runs now.
+    // In a new sandbox the init containers run again, so the status of an ended container may be from the previous
+    // sandbox. The two statuses are known to be from the same sandbox if neither container has restarted, or if the
+    // later container runs now.
     let are_first_runs = first.restart_count == 0 && second.restart_count == 0;
     if !(are_first_runs || is_running(second) && !earlier.is_sidecar()) {
         return None;
@@ -50,7 +51,8 @@ fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String
             .finished_at
             .is_some_and(|finished| started_ms < finished.unix_ms())
             .then(|| format!("container {next} started before the init container {name} had ended")),
-        // A container that has ended may wait for the init list of a new sandbox, which has not begun yet.
+        // The later container may have ended in the previous sandbox, while the init container has yet to finish in the
+        // new one.
         None if !is_running(second) => None,
         _ => Some(format!("container {next} has started, although the init container {name} has not succeeded")),
     }

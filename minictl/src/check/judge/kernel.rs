@@ -1,4 +1,5 @@
-//! Compares what each node's kernel and disk have with the pods in the store.
+//! Compares what each node's kernel and disk have with the pods in the store. Also checks the agents' use of memory and
+//! file descriptors.
 
 use std::collections::HashMap;
 
@@ -11,12 +12,12 @@ use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Alive, Bounded, Converged, Orphans};
 use crate::check::finding::Proof::Lasting;
 
-/// An agent may have this many descriptors, and [`DESCRIPTORS_PER_POD`] more for each pod. The largest allowed number
-/// of users' streams needs about half of them.
+/// An agent may have this many open file descriptors, plus [`DESCRIPTORS_PER_POD`] for each pod. At their maximum
+/// number, the streams of users (such as `exec` and logs) need about half of this.
 const DESCRIPTORS: u64 = 4_096;
 const DESCRIPTORS_PER_POD: u64 = 16;
-/// An agent may have this much memory, and [`MEMORY_BYTES_PER_POD`] more for each pod. The largest allowed number of
-/// users' streams can need half of it.
+/// An agent may use this much memory, plus [`MEMORY_BYTES_PER_POD`] for each pod. At their maximum number, the streams
+/// of users can need half of this.
 const MEMORY_BYTES: u64 = 1 << 30;
 const MEMORY_BYTES_PER_POD: u64 = 1 << 20;
 
@@ -38,12 +39,13 @@ pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     }
 }
 
-/// The things that the node should not have, because their pod is gone, is elsewhere or has ended.
+/// A finding with the leftovers (processes, mounts, directories, …) of a pod that is deleted, is not bound to this node
+/// or has ended. `None` if there are no leftovers.
 fn orphans(node: &str, remains: &PodRemains, pod: Option<&Pod>) -> Option<Finding> {
     let mut things = things_of_a_live_pod(remains);
     let is_here = pod.filter(|pod| pod.node_name() == Some(node));
     let why = match (pod, is_here) {
-        // A pod that has ended keeps its record and its logs.
+        // A pod that has ended may keep its run directory and its logs.
         (_, Some(pod)) if pod.is_terminal() && !statuses(pod).any(is_running) => "has ended",
         (_, Some(_)) => return None,
         (Some(_), None) => "is not bound to this node",

@@ -1,5 +1,5 @@
-//! Compares each node's ledger with the sum of its pods. All facts are from one revision, so one look is proof. The sum
-//! is made here, without the API server's code for ledgers.
+//! Compares each node's ledger with the requests and host ports of the node's pods. All facts are from one revision, so
+//! one look proves a finding. This module adds up the requests itself, without the API server's code for ledgers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

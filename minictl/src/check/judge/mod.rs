@@ -18,7 +18,7 @@ use minipod_proto::v1::{ContainerStatus, Pod, PodRemains};
 use super::facts::Facts;
 use super::finding::{Gap, Invariant, Judgement, Source};
 
-/// The invariants that need every node's kernel.
+/// The invariants that can be checked completely only if every node reports on its kernel.
 const NEED_KERNELS: &[Invariant] = &[
     Invariant::Single,
     Invariant::Orphans,
@@ -50,7 +50,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     out
 }
 
-/// Everything that the nodes have of pods, each with its node.
+/// What the nodes have of each pod (processes, mounts, addresses, …), each with the name of the node.
 fn all_remains(facts: &Facts) -> impl Iterator<Item = (&str, &PodRemains)> {
     let answered = facts.kernels.iter().filter_map(|(node, answer)| Some((node.as_str(), answer.as_ref().ok()?)));
     answered.flat_map(|(node, kernel)| kernel.pods.iter().map(move |remains| (node, remains)))
@@ -64,7 +64,7 @@ struct LiveRun<'a> {
     process: &'a Process,
 }
 
-/// The runs of a pod's containers that have a process. The infra container is none of them.
+/// The runs of a pod's containers that have a process, without the infra container.
 fn live_runs(remains: &PodRemains) -> impl Iterator<Item = LiveRun<'_>> {
     fn of(cgroup: &Cgroup) -> Option<LiveRun<'_>> {
         let (container, attempt) = cgroup.name.rsplit_once('.')?;
@@ -73,7 +73,7 @@ fn live_runs(remains: &PodRemains) -> impl Iterator<Item = LiveRun<'_>> {
     remains.cgroups.iter().filter_map(of)
 }
 
-/// Words that identify a process, although the kernel reuses process ids.
+/// Names a process by its PID and its start time, because the kernel reuses PIDs.
 fn process_words(process: &Process) -> String {
     format!("process {} since tick {}", process.pid, process.start_ticks)
 }

@@ -11,7 +11,7 @@ use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Resources, Single};
 use crate::check::finding::Proof::{Lasting, Once, Twice};
 
-/// One of several holders of the same thing: its node, and words that name it.
+/// A pod or node that holds something that should be unique: the node's name, and a description for messages.
 type Holder<'a> = (&'a str, String);
 
 pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
@@ -24,7 +24,8 @@ pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     }
 }
 
-/// A moved pod keeps its name and gets a new uid, so the name connects its instances.
+/// Finds pods that run more than once. A moved pod keeps its name and gets a new uid, so movable pods are compared by
+/// name, and other pods by uid.
 fn instances(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     let stored = facts.store.pods.iter().filter(|pod| node_loss::is_movable(pod)).map(Resource::key);
     let on_nodes = all_remains(facts).filter(|(_, remains)| remains.is_movable).map(|(_, remains)| remains.key.clone());
@@ -60,7 +61,7 @@ fn addresses(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
         let text = format!("the pods {} have the same address {address}", list(&holders));
         out.push(Finding::new(Resources, Twice, text).on(nodes(&holders)));
     }
-    // The statuses also cover the nodes that cannot be inspected.
+    // Also compares the addresses in the pods' statuses, because they cover the nodes that cannot be inspected.
     let running = facts.store.pods.iter().filter(|pod| !pod.spec().host_network && statuses(pod).any(is_running));
     let reported = running.filter_map(|pod| Some((pod.status().pod_ip.as_str(), (pod.node_name()?, pod.key()))));
     for (address, holders) in shared(reported.filter(|(address, _)| !address.is_empty() && !known.contains(address))) {
@@ -74,7 +75,7 @@ fn name_of(remains: &PodRemains, pods: &ByUid<'_>) -> String {
     pods.get(remains.uid.as_str()).map_or_else(|| remains.key.clone(), |pod| pod.key())
 }
 
-/// The things that have several holders.
+/// Groups the holders by the thing that they hold, and keeps the things that have more than one holder.
 fn shared<'a, K: Ord>(all: impl IntoIterator<Item = (K, Holder<'a>)>) -> BTreeMap<K, Vec<Holder<'a>>> {
     let mut holders: BTreeMap<K, Vec<Holder<'a>>> = BTreeMap::new();
     for (thing, holder) in all {

@@ -22,8 +22,8 @@ const DATA: [&str; 4] = ["data", "binaryData", "stringData", "annotations"];
 /// stay, because kubectl finds the elements of lists by them, and a name has at most 317 bytes.
 const NAME_BYTES: usize = 320;
 
-/// Returns the value of the annotation for a manifest. `others` are the other annotations of the object, because the
-/// size limit is for all annotations together.
+/// Returns the value of the annotation for a manifest. `others` are the object's other annotations. They matter because
+/// the size limit applies to all annotations together.
 pub fn value<'a>(manifest_json: &Value, others: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
     // `others` can have a key twice: with its value on the server, and with its value in the manifest. Only one of them
     // will be stored, so this counts the longer one.

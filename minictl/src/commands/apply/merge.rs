@@ -1,8 +1,8 @@
 //! The three-way merge of `apply`, as in kubectl. It compares the manifest, the object on the server, and the manifest
 //! of the last `apply`, which an annotation of the object keeps:
 //!
-//! - A field with another value than in the manifest gets the manifest's value.
-//! - A field that the last manifest had, and this one does not have, is removed.
+//! - A field whose value differs from the manifest gets the manifest's value.
+//! - A field that the last manifest had, and the new manifest lacks, is removed.
 //! - All other fields stay: the server or other clients have set them.
 //!
 //! The manifest gets the server's defaults before the comparison, so that only real differences count. The result is
@@ -38,7 +38,7 @@ impl PreparedManifest {
         }
     }
 
-    /// The object for its creation, with the annotation for the next `apply`.
+    /// A copy of `object` that is ready to be created: it has the annotation for the next `apply`.
     pub fn annotated(&self, object: &Object) -> Object {
         let mut object = object.clone();
         if let Some(meta) = object.meta_mut() {
@@ -56,7 +56,8 @@ impl PreparedManifest {
         let live = objects::json(live);
         let mut patch = difference(&self.complete, &live);
         add(&mut patch, removals(&last, &self.complete, &live));
-        // The server stores the `stringData` of a Secret in `data`, so removed entries are removed there.
+        // The server stores the `stringData` of a Secret in `data`. So the patch must remove from `data` the entries
+        // that the manifest no longer has in `stringData`.
         if let Some(texts) = last.get("stringData") {
             add(&mut patch, removals(&json!({"data": texts}), &self.complete, &live));
         }
@@ -68,8 +69,8 @@ impl PreparedManifest {
     }
 }
 
-/// The object as JSON, without the parts that a manifest does not decide. An exported object (`get -o yaml`) has them:
-/// the status, the fields that the server sets, and the annotation of the last `apply`.
+/// The object as JSON, without the parts that a manifest does not control: the status, the metadata that the server
+/// sets, and the annotation of the last `apply`. An exported object (`get -o yaml`) has these parts.
 fn user_fields(object: &Object) -> Value {
     let mut json = objects::json(object);
     objects::remove_field(&mut json, &["metadata", "annotations", LAST_APPLIED]);
@@ -136,7 +137,7 @@ fn removals(last: &Value, manifest: &Value, live: &Value) -> Option<Value> {
     (!patch.is_empty()).then_some(Value::Object(patch))
 }
 
-/// Adds one merge patch to another.
+/// Merges the patch `more` into `patch`. Where both set a value, `more` wins.
 fn add(patch: &mut Option<Value>, more: Option<Value>) {
     match (patch.as_mut(), more) {
         (_, None) => {}
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
     use crate::manifests;
 
-    /// The object that the server stores for a manifest. `is_applied`: with the annotation of `apply`.
+    /// The object that the server stores for a manifest. If `is_applied` is true, it has the annotation of `apply`.
     fn stored(manifest: &str, is_applied: bool) -> Object {
         let object = parse(manifest);
         let mut object = if is_applied { PreparedManifest::new(&object).annotated(&object) } else { object };

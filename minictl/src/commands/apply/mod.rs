@@ -1,4 +1,4 @@
-//! `apply`: creates or updates objects, so that they are as in their manifests.
+//! `apply`: creates or updates objects, so that they match their manifests.
 //!
 //! [`merge`] compares the manifest with the object on the server. The annotation of [`last_applied`] keeps the manifest
 //! for the next `apply`. With `--server-side`, and for all kinds whose fields minictl does not know, the server merges
@@ -56,7 +56,8 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
     let objects = manifests::read_with_custom(connection, &options.files, options.recursive)?;
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
     let all = objects.len();
-    // A dry run stores no service account, so the server refuses the pods that use a new one of the same manifests.
+    // A dry run stores no service account. So the server refuses a pod whose service account is new in the same
+    // manifests. The loop below reports such a pod as created.
     let is_unstored = |object: &&Object| options.dry_run && object.kind_of() == Some(Kind::ServiceAccount);
     let unstored_accounts: HashSet<String> = objects.iter().filter(is_unstored).map(Object::key).collect();
     let (mut errors, mut catalog) = (Vec::new(), Catalog::default());
@@ -77,7 +78,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
             };
             match done {
                 Ok(word) => {
-                    // After a server-side apply, the server sends these warnings itself.
+                    // The server sends the warnings about a manifest itself if the apply is server-side.
                     if word != "unchanged" && !is_server_side {
                         manifests::warn(&object);
                     }
@@ -123,8 +124,8 @@ async fn apply_one(connection: &Connection, object: &Object, dry_run: bool) -> R
     loop {
         let live = match connection.client.get_object(kind, &meta.namespace, &meta.name).await {
             Ok(live) => live,
-            // `Invalid` means that the name is invalid. The creation fails then too, but its error lists all problems
-            // of the object, not only the name.
+            // `Invalid` means that the name is invalid. The creation is tried anyway: it fails too, but its error lists
+            // all problems of the object, not only the name.
             Err(error) if error.is_not_found() || matches!(error, ClientError::Invalid { .. }) => {
                 match connection.client.create_object(manifest.annotated(object), dry_run).await {
                     Ok(_) => return Ok("created"),

@@ -26,9 +26,9 @@ pub async fn apply(
             before => Some(before?),
         };
     let mut manifest = objects::json(object);
-    // An export from another cluster has the uid of that cluster.
+    // An object that was exported from another cluster has the uid that it had there.
     remove_field(&mut manifest, &["metadata", "uid"]);
-    // Without --server-side, the manifest wins over other clients, as it does for all other kinds.
+    // Without --server-side, the apply is forced: the manifest overrides other clients, as in a client-side apply.
     let force = if options.force_conflicts || !options.server_side { "true" } else { "" };
     let parameters = [
         ("fieldManager", options.field_manager.as_str()),
@@ -51,7 +51,7 @@ pub async fn apply(
     })
 }
 
-/// An object without the fields that change while nobody applies it.
+/// An object without the fields that can change without an apply: the status, the resourceVersion and managedFields.
 fn users_part(mut object: Value) -> Value {
     for path in [&["status"][..], &["metadata", "resourceVersion"], &["metadata", "managedFields"]] {
         remove_field(&mut object, path);

@@ -1,4 +1,4 @@
-//! `auth`: says who you are for the cluster, and what you may do.
+//! `auth`: shows which user you are and what you may do, and reconciles roles and bindings.
 
 mod reconcile;
 

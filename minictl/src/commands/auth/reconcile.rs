@@ -88,7 +88,8 @@ async fn reconcile(
         Step::Keep => Ok("unchanged"),
         Step::Update(object) => Ok(client.update_object(*object, options.dry_run).await.map(|_| "reconciled")?),
         Step::Replace => {
-            // The old binding must stay if the server refuses the new one.
+            // Tries the creation as a dry run first, because the old binding must stay if the server refuses the new
+            // one.
             client.create_object(desired.clone(), true).await?;
             if !options.dry_run {
                 client

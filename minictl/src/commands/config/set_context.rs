@@ -26,7 +26,7 @@ pub fn run(args: &ConnectionArgs, mut config: ConfigFile, options: &SetContextAr
         _ => config.current_name()?.to_owned(),
     };
     if let Some(server) = &args.server {
-        // A wrong address is reported here, not only by the next command.
+        // Validates the address now, so that the user does not get the error only from the next command.
         connection::client(server)?;
     }
     let is_new = !config.contexts.iter().any(|context| context.name == name);

@@ -92,7 +92,8 @@ async fn token(connection: &Connection, options: &TokenArgs, format: Option<Simp
     })
 }
 
-/// The certificate of the cluster's CA. A new namespace gets it a moment after its creation, so this waits up to 5 s.
+/// Reads the certificate of the cluster's CA from the namespace's ConfigMap `kube-root-ca.crt`. A new namespace gets
+/// this ConfigMap a moment after its creation, so the function waits up to 5 s.
 async fn authority(connection: &Connection) -> Result<String, CliError> {
     let start = std::time::Instant::now();
     loop {

@@ -1,4 +1,5 @@
-//! `create`: creates the objects of manifests, or one that the command line describes.
+//! `create`: creates the objects of manifests, or one object that the command line describes. It also prints logins for
+//! service accounts.
 
 mod login;
 mod object;
@@ -85,7 +86,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     let (mut errors, mut catalog) = (Vec::new(), Catalog::default());
     for group in manifests::creation_groups(objects) {
         // A group of several objects consists of pods, which one call can create. That call returns only names, so it
-        // is used only if the output needs no more.
+        // is used only if the output format shows nothing but names.
         if group.len() > 1 && printer.prints_names() {
             for created in connection.client.create_many(group, printer.dry_run).await {
                 match created {

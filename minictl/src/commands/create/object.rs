@@ -184,7 +184,8 @@ fn split(place: &str, pair: &str) -> Result<(String, Bytes), CliError> {
     Ok((key.to_owned(), value.to_owned().into()))
 }
 
-/// The files of `FILE`, `KEY=FILE` or a directory. Subdirectories are left out.
+/// Reads the files that a value of `--from-file` names: `FILE`, `KEY=FILE` or a directory. Returns the key and the
+/// content of each file. Subdirectories are left out.
 fn files(source: &str) -> Result<Vec<(String, Bytes)>, CliError> {
     let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let (key, path) = match source.split_once('=') {

@@ -17,7 +17,7 @@ use crate::objects::document;
 
 /// The verbs that the API server checks for resources. Any other verb is probably a typing error, and causes a warning.
 const VERBS: &str = "get list watch create update patch delete deletecollection bind escalate impersonate fit *";
-/// Resources of the core API group that a rule may name although they are no kind of object. They cause no warning.
+/// Resources of the core API group that a rule may name although they are not kinds of objects. They cause no warning.
 const WITHOUT_KIND: [&str; 3] = ["users", "groups", "*"];
 
 /// The objects that say who may do what.

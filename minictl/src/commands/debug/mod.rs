@@ -23,11 +23,11 @@ use crate::{targets, waiting};
 
 /// How long to wait for the node's report that the container has ended.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two reads of the pod during this wait.
+/// Pause between two reads of the pod while `debug` waits for that report.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of attempts to add the container while other clients write to the pod.
 const MAX_TRIES: usize = 10;
-/// Characters of generated names. There are no vowels, so that they form no words.
+/// The characters of generated names. There are no vowels, so that a name cannot spell a word by accident.
 const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// Creates the debug container. With `-i` or `--attach` it also waits until the container runs, and attaches to it.
@@ -82,7 +82,7 @@ async fn in_copy(connection: &Connection, copy: &str, options: &DebugArgs) -> Re
     let name = targets::pod_name(&options.pod)?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
     let (pod_copy, container) = pods::copy(&pod, copy, options, &container_name(options))?;
-    // The copy comes first: if its creation fails, the pod must stay.
+    // Creates the copy before `--replace` deletes the original, so that the original stays if the creation fails.
     connection.client.create(pod_copy).await?;
     if options.replace {
         let same = DeleteOptions { uid: pod.uid().to_owned(), ..DeleteOptions::default() };
@@ -110,7 +110,7 @@ async fn on_node(connection: &Connection, node: &str, options: &DebugArgs) -> Re
     Ok((name, container.unwrap_or_default()))
 }
 
-/// The name of the debug container: that of `-c`, else a generated one.
+/// The name of the debug container: the value of `-c`, or else a generated name.
 fn container_name(options: &DebugArgs) -> String {
     if options.container.is_empty() { generated_name("debugger-") } else { options.container.clone() }
 }
@@ -130,8 +130,8 @@ async fn add(connection: &Connection, name: &str, debug: &EphemeralContainer) ->
     }
 }
 
-/// Returns a prefix and five random characters. Each new `RandomState` has random keys, so its hash of the same value
-/// is a random number.
+/// Returns `prefix` followed by five random characters. Each new `RandomState` has random keys, so its hash of a
+/// constant is a random number.
 fn generated_name(prefix: &str) -> String {
     let mut random = RandomState::new().hash_one(());
     let mut name = prefix.to_owned();
@@ -144,7 +144,8 @@ fn generated_name(prefix: &str) -> String {
     name
 }
 
-/// Waits until the container runs or has ended. Prints why it does not run yet.
+/// Waits until the container runs or has ended, and returns the pod. Meanwhile prints why the container does not run
+/// yet, unless `is_quiet` is true.
 async fn wait_for_start(connection: &Connection, pod: &str, container: &str, is_quiet: bool) -> Result<Pod, CliError> {
     let mut last_reason = String::new();
     let found = waiting::until(connection, Kind::Pod, (&connection.namespace, pod), |now| {

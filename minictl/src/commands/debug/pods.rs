@@ -13,7 +13,7 @@ use crate::error::CliError;
 
 /// The user id of `nobody`, who normally owns no files.
 const NOBODY: i64 = 65_534;
-/// The path of the node's files in a debug pod for a node.
+/// The path at which a node's debug pod sees the node's root directory.
 const HOST: &str = "/host";
 
 /// The rights that `--profile` gives the container. As in kubectl, `general` adds SYS_PTRACE when debugging a pod, but
@@ -76,9 +76,10 @@ fn container(options: &DebugArgs, name: &str, is_on_node: bool) -> Result<Contai
     })
 }
 
-/// Makes a copy of a pod for debugging. Also returns the name of the container that the user wants to use: an existing
-/// one, perhaps with another command, or an additional one with the name `new`. Unless the options say otherwise, the
-/// copy has no labels, so that no selector matches it, and no probes, so that no probe ends its containers.
+/// Makes a copy of a pod for debugging. Also returns the name of the container to debug in. This is either an existing
+/// container, perhaps with another command, or an additional container with the name `new`. Unless the options say
+/// otherwise, the copy has no labels, so that no selector matches it, and no probes, so that no probe ends its
+/// containers.
 pub fn copy(pod: &Pod, name: &str, options: &DebugArgs, new: &str) -> Result<(Pod, String), CliError> {
     let mut made = Pod::default();
     (made.meta_mut().name, made.meta_mut().namespace) = (name.to_owned(), pod.namespace().to_owned());

@@ -76,7 +76,7 @@ pub async fn co_scheduling(stage: &Stage) -> Result<(), CliError> {
     stage.delete("co-scheduling").await
 }
 
-/// A pod that takes half of node-b's memory. Its nodeSelector names node-b by the label with the host name.
+/// A pod that requests half of node-b's memory. Its nodeSelector puts it on node-b.
 const FILLER: &str = "
 apiVersion: v1
 kind: Pod

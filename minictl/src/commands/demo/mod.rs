@@ -1,6 +1,6 @@
 //! `demo`: starts a cluster of two nodes, runs the examples on it one after the other, and removes everything.
 //!
-//! Each example proves what it shows. A failed proof is an error, so the demo is also a test.
+//! Each chapter checks what it claims about its example. A failed check is an error, so the demo is also a test.
 
 mod chapters;
 mod processes;

@@ -6,12 +6,12 @@ use std::path::Path;
 
 use crate::local::start_ticks;
 
-/// The PID on this machine, and the clock ticks from boot to the process's start. Two processes may get the same PID,
-/// but not with the same start.
+/// Identifies a process: its PID on this machine, and its start time in clock ticks since boot. Two processes may get
+/// the same PID, but not with the same start time.
 pub type Process = (u32, u64);
 
-/// Finds the main process of each container of a pod, by the container's name. `uid` is the pod's. The cgroup of a
-/// container is `…<uid>…/<container>.<attempt>`, and its main process has PID 1 in the container's PID namespace.
+/// Finds the main process of each container of the pod with this `uid`, by container name. The cgroup of a container is
+/// `…<uid>…/<container>.<attempt>`, and its main process has PID 1 in the container's PID namespace.
 pub fn of_pod(uid: &str) -> BTreeMap<String, Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let container = |entry: fs::DirEntry| {

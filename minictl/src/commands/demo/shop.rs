@@ -7,7 +7,7 @@ use super::stage::{NAMESPACE, Stage};
 use crate::error::CliError;
 use crate::view::progress::{self, Progress};
 
-/// A pod that asks the shop all the time, and prints each answer.
+/// A pod that sends requests to the shop in a loop, and prints each answer.
 const CUSTOMER: &str = "
 apiVersion: v1
 kind: Pod

@@ -19,7 +19,7 @@ use crate::view::why::why;
 /// Maximum time of a step. This is generous, because the machine may be small and may have just compiled everything.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(50);
-/// Pause in which the user can read.
+/// A pause that gives the user time to read.
 const READING_PAUSE: Duration = Duration::from_secs(2);
 pub const NAMESPACE: &str = "default";
 
@@ -62,7 +62,8 @@ impl Stage {
         }
     }
 
-    /// Prints that a claim is proven, or fails with `otherwise`.
+    /// Prints that `claim` is proven if `holds` is true. Otherwise fails with an error that quotes `otherwise` as what
+    /// was found instead.
     pub fn prove(&self, claim: &str, holds: bool, otherwise: &str) -> Result<(), CliError> {
         if holds {
             self.say(&format!("proven: {claim}"));

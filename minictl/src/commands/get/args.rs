@@ -46,14 +46,14 @@ pub struct GetArgs {
 }
 
 impl GetArgs {
-    /// Selects the objects of a kind for the API server.
+    /// The query for the objects of a kind, with the namespace and the selectors of the command line.
     pub fn query(&self, connection: &Connection, kind: Kind) -> Query {
         let select = &self.target.select;
         let namespace = if kind.namespaced() { connection.scope(select.all_namespaces) } else { "" };
         Query::namespace(namespace).with_labels(&select.selector).with_fields(&select.field_selector)
     }
 
-    /// Fails if there are options that select objects, for a command line that names objects.
+    /// Fails if the command line has `-A`, `-l` or `--field-selector`. Call it when the command line names objects.
     pub fn check_names_only(&self) -> Result<(), CliError> {
         let select = &self.target.select;
         if select.all_namespaces || !select.selector.is_empty() || !select.field_selector.is_empty() {
@@ -65,7 +65,7 @@ impl GetArgs {
         Ok(())
     }
 
-    /// The columns of the usual tables.
+    /// The column options for the built-in tables (not for `-o custom-columns`).
     pub fn columns(&self) -> Columns<'_> {
         Columns {
             namespace: self.target.select.all_namespaces,

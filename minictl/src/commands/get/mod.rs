@@ -80,8 +80,8 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
     console::report_all(missing, all)
 }
 
-/// Prints the objects in the format of the command line. `is_single`: the user has named one object, which is not
-/// printed as a list.
+/// Prints the objects in the format that `-o` asks for. `is_single` is true if the user has named exactly one object.
+/// That object is then printed by itself, not as a list.
 fn show(
     connection: &Connection,
     options: &GetArgs,

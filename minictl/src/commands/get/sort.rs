@@ -9,13 +9,13 @@ use serde_json::Value;
 use crate::objects;
 use minipod_columns::jsonpath::Path;
 
-/// Sorts objects by a value. Objects without this value come first.
+/// Sorts objects by their value at the path `by`. Objects without this value come first.
 pub fn sort(objects: &mut Vec<Object>, by: &Path) {
     let value = |object: &Object| by.of(&objects::json(object)).first().map(|value| (*value).clone());
     let mut keyed: Vec<(Option<Value>, Object)> = objects.drain(..).map(|object| (value(&object), object)).collect();
     let quantity = |value: &Value| value.as_str()?.parse::<Quantity>().ok();
-    // The values are compared as quantities only if all of them are quantities. If each pair decided for itself, the
-    // order could have a circle: 1k before 9x and 9x before 900 as texts, but 900 before 1k as quantities.
+    // The values are compared as quantities only if all of them are quantities. A decision for each pair could make the
+    // order cyclic: 1k before 9x and 9x before 900 as texts, but 900 before 1k as quantities.
     if keyed.iter().filter_map(|(value, _)| value.as_ref()).all(|value| quantity(value).is_some()) {
         keyed.sort_by_cached_key(|(value, _)| value.as_ref().and_then(quantity));
     } else {
@@ -35,7 +35,7 @@ fn compare(left: Option<&Value>, right: Option<&Value>) -> Ordering {
     }
 }
 
-/// Compares texts with numbers by the numbers' values: `node-9` comes before `node-10`.
+/// Compares texts, and treats each run of digits as a number: `node-9` comes before `node-10`.
 fn compare_naturally(left: &str, right: &str) -> Ordering {
     let (mut left, mut right) = (left, right);
     loop {
@@ -56,7 +56,7 @@ fn compare_naturally(left: &str, right: &str) -> Ordering {
     }
 }
 
-/// Cuts off the first digits, or the text before the next digits.
+/// Removes and returns the leading run of digits, or of other characters if `text` does not begin with a digit.
 fn piece<'a>(text: &mut &'a str) -> &'a str {
     let digits = text.starts_with(|c: char| c.is_ascii_digit());
     let end = text.find(|c: char| c.is_ascii_digit() != digits).unwrap_or(text.len());

@@ -1,4 +1,4 @@
-//! The tables of `get`: the usual ones for each kind, or one with the user's own columns.
+//! The tables of `get`: the built-in table of each kind, or one table with the user's own columns.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -16,7 +16,7 @@ use crate::view::columns;
 use crate::view::table::Table;
 use minipod_columns::jsonpath::{self, Path};
 
-/// A table without rows for objects of a kind.
+/// An empty table with the columns for objects of this kind.
 pub fn empty(options: &GetArgs, kind: Kind) -> Table {
     match &options.output {
         Some(Format::Columns(columns)) => {
@@ -26,7 +26,7 @@ pub fn empty(options: &GetArgs, kind: Kind) -> Table {
     }
 }
 
-/// The cells of an object in such a table.
+/// The cells of an object for a table that `empty` has made.
 pub fn row(options: &GetArgs, object: &Object, now: Time) -> Vec<String> {
     match &options.output {
         Some(Format::Columns(columns)) => cells(columns, object),

@@ -21,8 +21,8 @@ use crate::{objects, waiting};
 /// Pause before a broken watch starts again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Prints the objects, then every change, until the user ends minictl. After a break the watch continues with the first
-/// change that was not printed.
+/// Prints the objects, then every change, until the user ends minictl. After a lost connection, the watch resumes with
+/// the first change that was not printed. If the server no longer has that change, all objects are printed again.
 pub async fn run(connection: &Connection, options: &GetArgs, target: &Target) -> Result<(), CliError> {
     let mut query = options.query(connection, target.kind);
     match target.names.as_slice() {
@@ -64,7 +64,7 @@ pub async fn run(connection: &Connection, options: &GetArgs, target: &Target) ->
                 state.revision = list.revision;
             }
             Err(CliError::Client(error)) if waiting::is_temporary(&error) => {
-                // One note for each outage, however long it takes.
+                // Prints only one message for each outage, however long the outage lasts.
                 if !std::mem::replace(&mut state.is_broken, true) {
                     print_stderr!("the watch broke: {error}; resuming");
                 }
@@ -125,7 +125,8 @@ impl<'a> Printer<'a> {
         Printer { options, table, has_header: !options.no_headers }
     }
 
-    /// Adds an object to the table, or prints it at once in another format. `event`: ADDED, MODIFIED or DELETED.
+    /// Adds an object to the table. If the output format is not a table, prints the object at once. `event` is ADDED,
+    /// MODIFIED or DELETED.
     fn add(&mut self, event: &str, object: &Object) -> Result<(), CliError> {
         let with_event = self.options.output_watch_events;
         let change = || json!({"type": event, "object": objects::json(object)});

@@ -16,8 +16,8 @@ use super::table::{ImageTable, size};
 use crate::connection::Connection;
 use crate::error::CliError;
 
-/// Bytes of an archive in one message. This is far below the servers' limit, and large enough that the cost of a
-/// message does not matter.
+/// Maximum number of archive bytes in one message. This is far below the servers' limit, and large enough that the
+/// overhead per message does not matter.
 const MESSAGE_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Args)]
@@ -57,7 +57,7 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
     table.print(loaded.nodes.len())
 }
 
-/// Loads an archive into nodes. `progress` shows the state on standard error.
+/// Loads an archive into nodes. If `progress` is true, shows the progress on standard error.
 pub async fn load(
     client: &Client,
     file: &Path,
@@ -81,8 +81,8 @@ pub async fn load(
     Ok(client.load_image(start, data).await?)
 }
 
-/// The archive as a stream of messages. `total` is its length in bytes, or 0 if that is unknown. `progress` prints how
-/// much was sent.
+/// The archive as a stream of messages. `total` is its length in bytes, or 0 if that is unknown. If `progress` is true,
+/// the stream prints how much was sent.
 fn messages<R>(
     input: R,
     sent: Arc<AtomicU64>,

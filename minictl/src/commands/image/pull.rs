@@ -1,4 +1,4 @@
-//! `image pull`: lets nodes pull an image from its registry.
+//! `image pull`: tells nodes to pull an image from its registry.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
@@ -58,7 +58,7 @@ pub async fn run(connection: &Connection, options: &PullArgs) -> Result<(), CliE
     table.print(all)
 }
 
-/// A line on standard error that shows the present state. It exists only on a terminal.
+/// A line on standard error that shows the current progress. It is printed only on a terminal.
 #[derive(Default)]
 struct ProgressLine {
     /// Length of the line, characters.

@@ -49,8 +49,8 @@ pub async fn prune(connection: &Connection, options: &PruneArgs) -> Result<(), C
     print_removed(&removed, &format!("nothing was removed: every image is in use{hint}"))
 }
 
-/// Prints the removed images, or the text `nothing`. Scripts read standard output, so only the table goes there. All
-/// other text goes to standard error.
+/// Prints the removed images, or the message in `nothing` if there are none. Scripts read standard output, so only the
+/// table goes there. All other text goes to standard error.
 fn print_removed(summary: &ImageListSummary, nothing: &str) -> Result<(), CliError> {
     if summary.nodes.iter().any(|node| !node.images.is_empty()) {
         print_stderr!("removed:");

@@ -49,7 +49,7 @@ pub async fn run(connection: &Connection, options: &SaveArgs) -> Result<(), CliE
         Err(error) => Err(error),
     };
     if received.is_err() {
-        // An error here does not matter: the command reports the first one.
+        // A failure to remove the partial file is ignored, because the command reports the error in `received`.
         let _ = tokio::fs::remove_file(&part).await;
     }
     received

@@ -29,7 +29,7 @@ impl ImageTable {
         self.table.row([node.to_owned(), names, digest, image.layers.to_string(), size(bytes)]);
     }
 
-    /// Prints the error of a node.
+    /// Prints and counts the error of a node.
     pub fn add_error(&mut self, node: &str, error: &str) {
         self.errors += 1;
         print_stderr!("error: node {}: {}", text::line(node), text::block(error));
@@ -40,7 +40,8 @@ impl ImageTable {
         self.errors
     }
 
-    /// Prints the table if it has rows. Fails if some of `all` nodes had errors.
+    /// Prints the table if it has rows. Fails if a node had an error. `all` is the total number of nodes, for the error
+    /// message.
     pub fn print(&self, all: usize) -> Result<(), CliError> {
         if !self.table.is_empty() {
             print(&self.table.render(true))?;
@@ -53,7 +54,8 @@ impl ImageTable {
     }
 }
 
-/// Prints a table with the images of each node, or the text `nothing` on standard error if there are no images.
+/// Prints a table with the images of each node. If there are no images, prints the message in `nothing` on standard
+/// error. Fails if a node reports an error.
 pub fn print_images(summary: &ImageListSummary, nothing: &str) -> Result<(), CliError> {
     let mut table = ImageTable::default();
     for node in &summary.nodes {

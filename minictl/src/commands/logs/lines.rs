@@ -18,12 +18,12 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// Passes the log on as it arrives.
+    /// Creates a `Lines` that returns all data as it arrives, even in the middle of a line.
     pub fn new(prefix: Vec<u8>) -> Self {
         Self { prefix, keeps_whole: false, pending: Vec::new(), in_line: false }
     }
 
-    /// Returns only whole lines, for several logs at the same time.
+    /// Creates a `Lines` that returns only whole lines. Use it to print several logs at the same time.
     pub fn whole(prefix: Vec<u8>) -> Self {
         Self { keeps_whole: true, ..Self::new(prefix) }
     }
@@ -45,7 +45,7 @@ impl Lines {
         self.with_prefixes(&ready)
     }
 
-    /// Returns the last bytes to print.
+    /// Returns the remaining bytes to print, when the log has ended.
     pub fn finish(&mut self) -> Bytes {
         let mut rest = std::mem::take(&mut self.pending);
         if self.keeps_whole && !rest.is_empty() {

@@ -18,8 +18,8 @@ use crate::error::CliError;
 use crate::view::text::{self, LogFilter};
 use lines::Lines;
 
-/// Number of pieces of logs in the queue between the connections and standard output. This is enough that neither side
-/// waits for a task switch.
+/// Maximum number of log chunks in the queue between the connections and standard output. With this many, neither side
+/// has to wait for a task switch.
 const QUEUED_PIECES: usize = 16;
 
 /// Prints logs. On a terminal it makes control characters visible, except colours. With `--raw` or without a terminal

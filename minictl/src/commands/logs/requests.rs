@@ -15,7 +15,7 @@ use crate::containers::{self, ContainerChoice};
 use crate::error::CliError;
 use crate::{targets, waiting};
 
-/// Number of last lines of each log that are printed with a selector and without `--tail`, as in kubectl.
+/// With a selector and without `--tail`, `logs` prints this many lines from the end of each log, as kubectl does.
 const SELECTED_TAIL: i64 = 10;
 /// Pause between two checks whether a selected pod has started.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -78,7 +78,7 @@ pub struct LogsArgs {
     pub raw: bool,
 }
 
-/// The requests for the logs to print, in this order.
+/// The requests for the logs to print, in the order in which to print them.
 pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<LogsRequest>, CliError> {
     let has_selection = options.all_pods || !options.selector.is_empty();
     let named = options.named.as_ref().unwrap_or(&options.container);

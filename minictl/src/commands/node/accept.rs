@@ -12,7 +12,7 @@ use crate::view::text;
 /// Accepts the node. `word` is `NAME` or `node/NAME`.
 pub async fn run(connection: &Connection, word: &str) -> Result<(), CliError> {
     let name = targets::name_of(Kind::Node, word)?;
-    // If the node does not exist, this error is clearer than that of `accept_node`.
+    // Reads the node first, because for a missing node this gives a clearer error than `accept_node` does.
     connection.client.get::<Node>("", name).await?;
     connection.client.accept_node(name).await?;
     print(&format!("node/{} accepted: it ends the pods that this cluster does not have\n", text::line(name)))

@@ -105,7 +105,7 @@ pub async fn run(connection: &Connection, options: &PatchArgs) -> Result<(), Cli
     }
 }
 
-/// The name of the patch for errors, and its text.
+/// Reads the patch. Returns the name of its source, for error messages, and its text.
 fn read(options: &PatchArgs) -> Result<(String, String), CliError> {
     match (&options.patch, options.patch_file.as_deref()) {
         (Some(patch), _) => Ok(("the patch".to_owned(), patch.clone())),

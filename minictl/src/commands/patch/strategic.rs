@@ -1,11 +1,13 @@
 //! Strategic patches: a list of named elements changes element by element.
 //!
 //! This is simpler than Kubernetes' patch: it replaces lists such as `finalizers`, and puts new elements last. Scripts
-//! rely on that. So only kinds that came later get Kubernetes' own rules.
+//! rely on that behaviour. So `patch` uses Kubernetes' own rules only for the kinds that minipod added later
+//! (`Kind::is_open`).
 
 use serde_json::Value;
 
-/// Lists in which a strategic patch finds elements by a key, and this key (`patchMergeKey` in Kubernetes' types).
+/// The lists in which a strategic patch finds elements by a key. Each pair has the list's name and that key
+/// (`patchMergeKey` in Kubernetes' types).
 const MERGE_KEYS: [(&str, &str); 13] = [
     ("containers", "name"),
     ("initContainers", "name"),
@@ -21,7 +23,7 @@ const MERGE_KEYS: [(&str, &str); 13] = [
     ("conditions", "type"),
     ("addresses", "type"),
 ];
-/// A field in an element of such a list. Its value `delete` removes the element.
+/// An element of a list in `MERGE_KEYS` is removed if the patch gives it `$patch: delete`.
 const DIRECTIVE: &str = "$patch";
 
 /// Turns a strategic patch into a merge patch for this object. A merge patch can only replace a whole list. So for each

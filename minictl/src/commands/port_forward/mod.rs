@@ -30,7 +30,7 @@ use ports::{ListenAddress, Ports, listen_address};
 /// Bytes read from a local connection at a time.
 const READ_BYTES: usize = 32 << 10;
 
-/// How long minictl waits for the end of open connections when the pod is gone.
+/// How long minictl waits for open connections to close after the pod is gone.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
@@ -76,8 +76,8 @@ pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), C
         }
     }
     let reason = waiting::for_end(connection, &pod).await?;
-    // This accepts no new connections. The open ones get some time, because the last data of the pod may still be on
-    // its way.
+    // Stops accepting new connections. The open ones get some time, because the last data of the pod may still be in
+    // transit.
     listeners.shutdown().await;
     drop(open);
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, closed.recv()).await;
@@ -152,7 +152,8 @@ async fn forward(client: &Client, stream: TcpStream, start: &PortStart) -> Resul
     let (reader, writer) = client.port_forward(start.clone()).await?;
     let (local_reader, local_writer) = stream.into_split();
     tokio::select! {
-        // The pod's side decides when the connection is over. Then both branches are dropped.
+        // The pod's side decides when the connection is over: `to_pod` never returns, and is dropped when `to_local`
+        // ends.
         ended = to_local(reader, local_writer) => ended,
         never = to_pod(local_reader, writer) => match never {},
     }

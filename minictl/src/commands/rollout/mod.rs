@@ -64,7 +64,7 @@ pub async fn run(connection: &Connection, command: &RolloutCommand) -> Result<()
         RolloutCommand::Pause(workload) => (workload, &KINDS[..1], json!({"paused": true}), "paused"),
         RolloutCommand::Resume(workload) => (workload, &KINDS[..1], json!({"paused": null}), "resumed"),
         RolloutCommand::Restart(workload) => {
-            // With microseconds, two restarts within one second differ.
+            // The time has microseconds, so that two restarts within one second still give different templates.
             let now = minipod_proto::v1::MicroTime::from(Time::from(SystemTime::now()));
             let annotations = json!({"kubectl.kubernetes.io/restartedAt": now});
             (workload, &KINDS[..], json!({"template": {"metadata": {"annotations": annotations}}}), "restarted")

@@ -17,7 +17,8 @@ use crate::view::table::Table;
 
 /// The annotation in which users say why they have changed a template.
 const CAUSE: &str = "kubernetes.io/change-cause";
-/// Maximum number of attempts while the controller writes the status.
+/// Maximum number of attempts to update the workload. An update conflicts if the controller writes the status at the
+/// same time.
 const ATTEMPTS: usize = 20;
 
 struct Revision {

@@ -1,5 +1,6 @@
-//! Saves and restores the cluster's cryptographic keys: those of the certificate authority (CA), of Secrets and of
-//! tokens. A snapshot of the store does not contain them, so a backup has them in a second file, `SNAPSHOT.keys`.
+//! Saves and restores the cluster's cryptographic keys: the key of the certificate authority (CA), the keys that
+//! encrypt Secrets, and the key that signs tokens. A snapshot of the store does not contain them, so a backup has them
+//! in a second file, `SNAPSHOT.keys`.
 //!
 //! The file is a JSON object with the name and the text of each file that API servers share. An API server unpacks it
 //! when it finds it as `pki/backup.keys` in its data directory.

@@ -13,8 +13,8 @@ use crate::view::text;
 const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (the API server's --keep-history), or give the store more \
      room (--store-quota of the API server, --quota-bytes of minipod-store)";
 
-/// Advice for a full etcd. A full etcd raises an alarm, and until that is disarmed not even a pod can be deleted. So
-/// deleting objects is the last step.
+/// Advice for a full etcd. A full etcd raises an alarm, and until the alarm is disarmed, not even a pod can be deleted.
+/// So deleting objects is the last step.
 const ETCD_ADVICE: &str = "wait until the API server has compacted the history (its --keep-history), run `etcdctl defrag` for each member, then \
      `etcdctl alarm disarm`, and delete what is not needed; or give each member a larger --quota-backend-bytes";
 
@@ -23,7 +23,8 @@ const ETCD_ADVICE: &str = "wait until the API server has compacted the history (
 pub struct StoreReport {
     /// `embedded`, `minipod-store` or `etcd`.
     pub kind: String,
-    /// The members. An entry with the id 0 is a server that did not answer. Its name is the server's address or empty.
+    /// The members. An entry with the id 0 is a server that did not answer. The name of such an entry is the server's
+    /// address, or empty.
     members: Vec<StoreMember>,
 }
 
@@ -33,7 +34,7 @@ impl StoreReport {
         StoreReport { kind: kind.to_owned(), members: Vec::new() }
     }
 
-    /// Adds an answer about a member. Several answers about the same member become one.
+    /// Adds an answer about a member. Several answers about the same member are merged into one entry.
     pub fn add(&mut self, member: StoreMember) {
         match self.members.iter_mut().find(|known| known.id == member.id && known.id != 0) {
             Some(known) if known.status.is_none() && member.status.is_some() => {
@@ -55,7 +56,7 @@ impl StoreReport {
         name.unwrap_or_else(|| format!("{id:x}"))
     }
 
-    /// The id of the leader, or 0.
+    /// The id of the leader, or 0 if no leader is known.
     fn leader(&self) -> u64 {
         // Raft's term grows with each election, so the member with the highest term has the newest information about
         // the leader.
@@ -231,7 +232,7 @@ mod tests {
         let parsed: Value = serde_json::from_str(&report.json()).expect("JSON");
         assert_eq!(parsed["members"][1]["isLeader"], true);
         assert_eq!(parsed["members"][2]["status"], Value::Null);
-        // minictl also asks an API server of version 0.1.0 itself, and it answers.
+        // minictl also asks an API server of version 0.1.0 directly. Its answer clears the problem.
         report.add(member(3, "c", Some(status(2, 7))));
         assert!(report.problems().is_empty() && !report.table().contains("unreachable"), "{}", report.table());
     }

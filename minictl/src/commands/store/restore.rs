@@ -10,8 +10,8 @@ use minipod_store::tool;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 
-/// The text from which the members of the store derive the id of their cluster. It must be the one that the API servers
-/// use.
+/// The text from which the members of the store derive the id of their cluster. It must equal the token that the API
+/// servers use.
 const CLUSTER_TOKEN: &str = "minipod";
 
 #[derive(Debug, Args)]

@@ -28,7 +28,7 @@ pub struct SnapshotArgs {
     at: EndpointArgs,
 }
 
-/// Saves the snapshot and checks the file.
+/// Saves the snapshot, checks the file, and then saves the cluster's keys.
 pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), CliError> {
     let SnapshotArgs { file, no_keys, at } = options;
     let (saved, from) = match at.endpoints.as_deref().filter(|endpoint| !endpoint.is_empty()) {
@@ -67,8 +67,8 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
         report.keys,
         report.hash
     ))?;
-    // The keys that encrypt Secrets are saved after the snapshot. If a new key is made meanwhile, the snapshot may need
-    // it, and in this order the backup has it.
+    // The keys that encrypt Secrets are saved after the snapshot. The snapshot may need a key that was made while it
+    // was being taken, and only this order puts such a key into the backup.
     super::keys::save(args, file, !no_keys).await
 }
 

@@ -79,7 +79,7 @@ async fn from_members(endpoints: &[String], tls: Option<&PeerTls>) -> StoreRepor
             Ok((members, status)) => {
                 report.kind = if status.is_ours() { "minipod-store" } else { "etcd" }.to_owned();
                 for member in members {
-                    // A member knows the others, but only its own status.
+                    // A member knows the list of all members, but only its own status.
                     let status = (member.id == status.member_id).then(|| status.clone().into());
                     report.add(StoreMember { status, ..member.into() });
                 }
