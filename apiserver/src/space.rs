@@ -1,5 +1,5 @@
-//! Knows how full the store is. The server refuses new objects while there is still space to change and delete the
-//! present ones.
+//! Tracks how full the store is. When the store is nearly full, the server refuses new objects, so that enough space
+//! remains to change and delete existing objects.
 //!
 //! A store that has used up its quota refuses every write of a key. The deletion of a pod needs several writes (the
 //! deletion mark, the status, the node's ledger). So the last twentieth of the quota is reserved for changes and
@@ -43,7 +43,7 @@ pub enum StoreSpace {
     },
 }
 
-/// Derives the space from the status of the members. One full member is enough for a full store.
+/// Derives the store's space from the status of its members. The store counts as full if any one member is full.
 pub fn judge<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> StoreSpace {
     let mut space = StoreSpace::Enough;
     for member in statuses {
@@ -69,7 +69,7 @@ pub fn judge<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> StoreS
 pub struct Space(RwLock<StoreSpace>);
 
 impl Space {
-    /// Notes the present space, and logs a change.
+    /// Records the current space, and logs it if it has changed.
     pub fn set(&self, space: StoreSpace) {
         let mut seen = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut *seen, space) != space {

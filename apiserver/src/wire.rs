@@ -176,9 +176,9 @@ impl Encoded for EncodedMessage {
     }
 }
 
-/// Decodes a message that was just built. The traits of the generated services demand a function for every method, even
-/// for those that [`crate::services::encoded`] answers itself. Only these functions, which nobody calls, and the tests
-/// need this.
+/// Decodes an `Encoded` message into its prost type. The traits of the generated services require a function for every
+/// method, even for the methods that [`crate::services::encoded`] answers itself. Only those functions, which are never
+/// called, and the tests need `decoded`.
 pub fn decoded<M: Message + Default>(encoded: &impl Encoded) -> Result<M, Status> {
     let mut bytes = Vec::new();
     encoded.put(&mut bytes);

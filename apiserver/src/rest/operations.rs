@@ -7,8 +7,8 @@ use serde_json::Value as Json;
 /// Maximum number of operations in a patch, as in Kubernetes.
 const MAX_OPERATIONS: usize = 10_000;
 
-/// Runs the operations of a JSON patch. A few that copy or move could make a huge or a very deep object, so each is
-/// measured first.
+/// Applies the operations of a JSON patch to `object`. A few `copy` or `move` operations could make the object huge or
+/// very deep, so this function checks the size and depth of each operation before it applies the operation.
 ///
 /// # Errors
 /// When an operation fails, or the patch exceeds a limit.
@@ -23,7 +23,7 @@ pub fn run(operations: &[PatchOperation], mut object: Json) -> Result<Json, Stri
             PatchOperation::Replace(replace) => Some(&replace.value),
             PatchOperation::Copy(copy) => object.pointer(copy.from.as_str()),
             PatchOperation::Move(moved) => object.pointer(moved.from.as_str()),
-            // As in Kubernetes, a missing field equals null. kube-rs adds the first finalizer of an object so.
+            // As in Kubernetes, a missing field equals null. kube-rs relies on this to add an object's first finalizer.
             PatchOperation::Test(test) if test.value.is_null() && object.pointer(test.path.as_str()).is_none() => {
                 continue;
             }

@@ -24,7 +24,8 @@ impl Query {
         self.all(name).next().unwrap_or_default()
     }
 
-    /// Whether a switch is on. As in Kubernetes, every value except `0` and `false` switches it on.
+    /// Whether a boolean parameter is true. As in Kubernetes, every value except `0` and `false` means true. An absent
+    /// parameter is false.
     #[must_use]
     pub fn is_on(&self, name: &str) -> bool {
         self.all(name).next().is_some_and(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
@@ -42,7 +43,7 @@ impl Query {
     /// The value of a parameter that is a count or a revision; `None` if it is absent or empty.
     ///
     /// # Errors
-    /// When the value is negative or no number.
+    /// When the value is negative or is not a whole number.
     pub fn number(&self, name: &str) -> Result<Option<i64>, Failure> {
         let number = self.parsed::<u64>(name, "a whole number that is not negative")?;
         Ok(number.map(|number| i64::try_from(number).unwrap_or(i64::MAX)))
@@ -51,7 +52,7 @@ impl Query {
     /// Whether the request must change nothing.
     ///
     /// # Errors
-    /// When `dryRun` has another value than `All`.
+    /// When `dryRun` has a value other than `All`.
     pub fn is_dry_run(&self) -> Result<bool, Failure> {
         self.all("dryRun").try_fold(false, |_, value| match value {
             "All" => Ok(true),

@@ -25,7 +25,7 @@ use crate::entry::Entry;
 pub struct BatchPod<'a> {
     /// The pod.
     pub pod: &'a Pod,
-    /// Its own rules, if it has any.
+    /// The pod's own rules, if it has any.
     pub pod_rules: Option<&'a PodRules>,
 }
 
@@ -45,7 +45,7 @@ enum Rule {
 struct Conditions {
     /// Each condition, with the index of the counter that it applies to.
     checks: Vec<(usize, Rule)>,
-    /// The pod matches all terms of its own affinity.
+    /// Whether the pod matches all terms of its own affinity.
     matches_own_affinity: bool,
     /// Indexes of the counters that count the pod once it is placed.
     counted_by: Vec<usize>,
@@ -75,8 +75,8 @@ impl BatchRules {
         };
         let mut all_conditions: Vec<Conditions> =
             batch_pods.iter().map(|batch_pod| builder.add_own_rules(batch_pod)).collect();
-        // The anti-affinity of bound pods also applies to the pods of the batch. The batch's own rules have their
-        // counters already.
+        // The anti-affinity of bound pods also applies to the pods of the batch, so add counters for those terms.
+        // `add_own_rules` has already added the counters for the batch's own rules.
         let concerns =
             |term: &&Term| batch_pods.iter().any(|batch_pod| builder.query.selects_pod(&term.who, batch_pod.pod));
         let terms: Vec<Term> = builder.query.anti_affinity_terms().filter(concerns).cloned().collect();
@@ -138,7 +138,8 @@ impl BatchRules {
     }
 }
 
-/// `found` has the node's domain and the count there; `most` is the highest count that the rule allows.
+/// Describes the rule that the pod would break. `found` has the node's domain and the count in that domain; it is
+/// `None` if the node has no domain. `most` is the highest count that the rule allows.
 fn refusal_message(counter: &Counts, rule: &Rule, found: Option<(&str, i64)>, most: i64) -> String {
     let key = &counter.key;
     let Some((domain, count)) = found else {

@@ -30,7 +30,8 @@ pub type Change = (Option<Arc<Entry>>, Option<Arc<Entry>>);
 pub enum ChangesSince {
     /// The changes in order, and the revision that they lead to.
     Changes(Vec<Change>, i64),
-    /// The object cache no longer has the changes. It gives all nodes, or all bound pods, and its current revision.
+    /// The object cache no longer has the changes. Instead, this has all nodes or all bound pods, and the cache's
+    /// current revision.
     All(Vec<Arc<Entry>>, i64),
 }
 
@@ -104,7 +105,7 @@ struct DomainCount {
     nodes: usize,
 }
 
-/// The number of certain pods in each domain of one topology key.
+/// Counts the pods that a `Counted` describes, in each domain of one topology key.
 #[derive(Debug)]
 pub struct Counter {
     counted: Counted,
@@ -139,7 +140,8 @@ impl Counter {
         counter
     }
 
-    /// Like [`Counter::new`] without its pass over all nodes. That is enough to report 0 pods for every domain.
+    /// Like [`Counter::new`], but skips the pass over all nodes. Such a counter can only report 0 pods for every
+    /// domain.
     pub fn without_nodes(counted: Counted, topology_key: &str, topology: &mut Topology) -> Counter {
         topology.number_domains(topology_key);
         Counter {
@@ -288,7 +290,7 @@ impl Counter {
     }
 }
 
-/// Adds one domain that has `pods` pods to the histogram, or removes one.
+/// Updates the histogram for one domain that has `pods` pods: adds the domain if `is_added`, and else removes it.
 fn update_histogram(histogram: &mut BTreeMap<i64, usize>, pods: i64, is_added: bool) {
     let frequency = histogram.entry(pods).or_insert(0);
     *frequency = if is_added { *frequency + 1 } else { frequency.saturating_sub(1) };
@@ -304,7 +306,7 @@ pub fn bound_pod(entry: Option<&Entry>) -> Option<(&str, &Pod)> {
 }
 
 /// A batch's copy of a [`Counter`], limited to the domains of the batch's nodes. The batch adds each pod that it
-/// accepts, so the check of the next pod sees it. The `Counter` stays unchanged, because the transaction may fail.
+/// accepts, so the check of the next pod counts it. The `Counter` stays unchanged, because the transaction may fail.
 ///
 /// In the methods, `node` is an index into the list that was passed to [`Counter::counts`].
 #[derive(Debug)]
@@ -324,7 +326,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Pods in a node's domain; `None` if the node has no domain.
+    /// The number of counted pods in a node's domain; `None` if the node has no domain.
     pub fn of(&self, node: usize) -> Option<i64> {
         self.domains.get(node).and_then(|domain| self.by_domain.get(domain)).map(|domain| domain.pods)
     }

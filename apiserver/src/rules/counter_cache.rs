@@ -40,8 +40,8 @@ pub struct ClusterView<'a> {
     pub nodes: &'a dyn Fn(i64) -> ChangesSince,
 }
 
-/// Remembers the results of [`ClusterView::pods`] by its argument. Most counters are at the same revision, so one call
-/// serves them all.
+/// Caches the results of [`ClusterView::pods`] by revision. Most counters are at the same revision, so one call serves
+/// them all.
 #[derive(Default)]
 struct PodChanges(HashMap<i64, Rc<ChangesSince>>);
 
@@ -73,7 +73,7 @@ impl Default for CounterCache {
     }
 }
 
-/// Reads the counts for some nodes, and brings each counter up to date before that.
+/// Reads the counts for some nodes. It updates each counter before it reads the counter.
 pub struct CounterQuery<'a> {
     counter_cache: &'a mut CounterCache,
     cluster_view: ClusterView<'a>,
@@ -82,7 +82,7 @@ pub struct CounterQuery<'a> {
 }
 
 impl CounterCache {
-    /// Prepares reading the counts for these nodes.
+    /// Applies the latest changes of nodes and of anti-affinity terms, and returns a query for the counts of `nodes`.
     pub fn query<'a>(&'a mut self, nodes: &[&str], cluster_view: ClusterView<'a>) -> CounterQuery<'a> {
         if self.topology.needs_rebuild() {
             *self = CounterCache::default();
@@ -178,7 +178,7 @@ impl CounterQuery<'_> {
     fn count_anti_affinity(&mut self, pod: Option<(&str, &Pod)>, delta: i64) {
         let Some((node, pod)) = pod else { return };
         let CounterCache { topology, anti_affinity, .. } = &mut *self.counter_cache;
-        // Equal terms of a pod count once. A pod with an invalid term was never bound.
+        // Equal terms of a pod count once. Errors can be ignored, because a pod with an invalid term is never bound.
         let terms: BTreeSet<Term> = Rules::anti_affinity_of(pod).unwrap_or_default().into_iter().collect();
         let node = topology.id(node);
         for term in terms {
@@ -191,7 +191,7 @@ impl CounterQuery<'_> {
     }
 }
 
-/// Whether a change leaves the pod's anti-affinity and node as they were. Most changes are of the status.
+/// Whether a change leaves the pod's anti-affinity and node as they were. Most changes affect only the status.
 fn keeps_node_and_rules((before, after): &Change) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return false };
     match (bound_pod(Some(before)), bound_pod(Some(after))) {

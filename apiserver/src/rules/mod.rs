@@ -36,7 +36,7 @@ pub struct PodRules {
 }
 
 impl PodRules {
-    /// Reads a pod's rules; `None` if it has none, like most pods.
+    /// Reads a pod's required rules; `None` if it has none, like most pods.
     ///
     /// # Errors
     /// When a rule is invalid. Validation refuses such a pod.

@@ -27,9 +27,9 @@ use prost::Message;
 pub const CONFLICT_KEYS: usize = 16;
 /// After this many new announcements, a server removes the announcements that no pod needs any more.
 const PRUNE_EVERY: usize = 64;
-/// Maximum number of announcements, which take some tens of kilobytes. If there were more, the server merges them:
-/// first into announcements for all pods of a namespace, and if these are too many, into one for all pods of the
-/// cluster.
+/// Maximum number of announcements. So many take some tens of kilobytes. Above this limit, the server merges them:
+/// first into announcements for all pods of a namespace, and if there are still too many, into one announcement for all
+/// pods of the cluster.
 const LIMIT: usize = 512;
 
 /// A set of conflict keys, with one bit for each.
@@ -43,10 +43,10 @@ pub fn numbers(conflict_keys: ConflictKeys) -> impl Iterator<Item = usize> {
 /// The selector of a rule, in the store's format.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Message)]
 pub struct Announcement {
-    /// Namespaces of the pods, sorted; empty with `anywhere`.
+    /// The namespaces of the pods, sorted. Empty if `anywhere` is true.
     #[prost(string, repeated, tag = "1")]
     pub namespaces: Vec<String>,
-    /// The pods may be in any namespace.
+    /// Whether the pods may be in any namespace.
     #[prost(bool, tag = "2")]
     pub anywhere: bool,
     /// A label selector as text; empty: all pods of these namespaces.
@@ -54,7 +54,7 @@ pub struct Announcement {
     pub labels: String,
 }
 
-/// The value of the store's key.
+/// The value of the store's key `/minipod/rules/announced`.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Record {
     #[prost(message, repeated, tag = "1")]
@@ -62,7 +62,7 @@ struct Record {
 }
 
 impl Announcement {
-    /// The announcement for a rule's selector; `None` if it matches no pod.
+    /// The announcement for a rule's selector; `None` if the rule has no label selector, and so matches no pod.
     pub fn of(who: &Who) -> Option<Announcement> {
         let labels = who.labels.as_ref()?.to_string();
         let anywhere = who.namespace_selector.is_some();
@@ -70,7 +70,7 @@ impl Announcement {
         Some(Announcement { namespaces, anywhere, labels })
     }
 
-    /// Whether this announcement certainly matches all pods that the other one matches.
+    /// Whether this announcement certainly matches all pods that `other` matches.
     fn covers(&self, other: &Announcement) -> bool {
         let has_all_namespaces = || {
             !other.anywhere && other.namespaces.iter().all(|namespace| self.namespaces.binary_search(namespace).is_ok())
@@ -78,13 +78,14 @@ impl Announcement {
         (self.labels.is_empty() || self.labels == other.labels) && (self.anywhere || has_all_namespaces())
     }
 
-    /// Its conflict key, by FNV-1a, which gives the same result in every server and every build.
+    /// The announcement's conflict key, as a set with one bit. The hash function is FNV-1a, which gives the same result
+    /// in every server and every build.
     pub fn conflict_key(&self) -> ConflictKeys {
         let bytes = self.encode_to_vec();
         let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
         });
-        // The last step of murmur3. Without it, texts that differ only at their end would share few keys.
+        // The last step of murmur3. Without it, texts that differ only at their end would map to only a few keys.
         let mixed = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
         1 << ((mixed ^ (mixed >> 33)) % CONFLICT_KEYS as u64)
     }
@@ -169,15 +170,17 @@ impl RegisteredRules {
 
     /// Conflict keys of the announcements that cover `announcement` (match all its pods); `None` if none does.
     pub fn covering(&self, announcement: &Announcement) -> Option<ConflictKeys> {
-        // A covering announcement must include every namespace of the given one, so a search in the first is enough.
+        // A covering announcement must include every namespace of `announcement`, so it is enough to search the first
+        // namespace.
         let first = announcement.namespaces.first().map_or("", String::as_str);
         let covering = self.in_namespace(first).filter(|(other, _)| other.covers(announcement));
         let conflict_keys = covering.fold(0, |conflict_keys, (_, (_, conflict_key))| conflict_keys | conflict_key);
         (conflict_keys != 0).then_some(conflict_keys)
     }
 
-    /// Returns a copy with `additions`, and the conflict keys of the announcements that it has pruned. It prunes only
-    /// if `needed` is given: an old announcement then stays if it covers an announcement in `needed`.
+    /// Returns a copy that includes `additions`, and the conflict keys of the pruned announcements. It prunes only if
+    /// `needed` is given: an old announcement then stays only if it covers an announcement in `needed`. If the copy
+    /// would exceed `LIMIT`, its announcements are merged.
     pub fn with(
         &self,
         additions: &[Announcement],

@@ -11,12 +11,12 @@ use crate::entry::Entry;
 /// The domain of a node without the label.
 pub const NO_DOMAIN: u32 = u32::MAX;
 
-/// Deleted nodes keep their numbers until the topology is rebuilt. Up to this many numbered nodes, they are no reason
-/// for a rebuild, see [`Topology::needs_rebuild`].
+/// Deleted nodes keep their numbers until the topology is rebuilt. They cause a rebuild only when more than this many
+/// nodes have a number, see [`Topology::needs_rebuild`].
 const REBUILD_AT: usize = 1 << 16;
 
-/// Maximum number of node labels whose domains are numbered. Each label takes one number for every node. Only labels
-/// that rules use are numbered.
+/// The topology is rebuilt when it has numbered the domains of more node labels than this. Each label needs memory for
+/// one number per node. Only labels that rules use are numbered.
 const KEYS_LIMIT: usize = 1_024;
 
 /// All nodes, with their numbers and domains.
@@ -110,7 +110,8 @@ impl Topology {
         self.changed.push(id);
     }
 
-    /// The number of a node. A node that does not exist gets one too, because pods may be on it.
+    /// Returns the number of a node, and assigns one if the name is new. A node that does not exist gets a number too,
+    /// because pods may still be bound to it.
     pub fn id(&mut self, name: &str) -> usize {
         if let Some(id) = self.ids.get(name) {
             return *id;
@@ -158,8 +159,8 @@ impl Topology {
         &self.changed
     }
 
-    /// Whether so much of the data belongs to deleted nodes and old changes that it is cheaper to build everything
-    /// again.
+    /// Whether the topology should be built again, because too much of its data belongs to deleted nodes, old changes,
+    /// or labels that rules may no longer use.
     pub fn needs_rebuild(&self) -> bool {
         let limit = REBUILD_AT.max(2 * self.nodes.iter().flatten().count());
         self.nodes.len() > limit || self.changed.len() > 2 * limit || self.by_label.len() > KEYS_LIMIT

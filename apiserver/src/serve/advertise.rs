@@ -1,5 +1,5 @@
-//! How clients and other API servers find this one. An API server *relays* a request for a node to the server that the
-//! node's agent is connected to.
+//! Finds the addresses at which clients and other API servers reach this server. Other API servers need an address to
+//! *relay* requests: they pass a request for a node to the server that the node's agent is connected to.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
@@ -54,8 +54,8 @@ fn secure_address(advertise: &str, bound: SocketAddr) -> String {
     SocketAddr::new(default_address().unwrap_or(IpAddr::from(Ipv4Addr::LOCALHOST)), bound.port()).to_string()
 }
 
-/// The address from which this machine reaches others. The kernel knows it from its routes: a UDP socket sends nothing
-/// when it connects. 192.0.2.1 is an address for documentation (RFC 5737).
+/// The source address that this machine uses to reach other machines. Connecting a UDP socket makes the kernel choose
+/// the address from its routes, and sends no packet. 192.0.2.1 is reserved for documentation (RFC 5737).
 fn default_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9)).ok()?;

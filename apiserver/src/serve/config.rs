@@ -21,13 +21,13 @@ use crate::{
 pub enum StoreAt {
     /// An etcd, or another store with etcd's API, at `host:port` addresses.
     Etcd(Vec<String>),
-    /// An embedded store in this directory. It begins alone, and other API servers can join it.
+    /// An embedded store in this directory. It starts with one member, and other API servers can join it.
     Embedded(PathBuf),
     /// A member of an embedded store with a fixed list of members.
     Replica(Replica),
 }
 
-/// One member of an embedded store. Each member is in another API server.
+/// One member of an embedded store. Each member runs in a different API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replica {
     /// The directory of the store's data.
@@ -47,7 +47,7 @@ pub struct Replica {
 pub struct MemberSettings {
     /// `None`: the host name.
     pub name: Option<String>,
-    /// The address on which the member serves the others; `None`: the default.
+    /// The address on which the member serves the other members; `None`: the default.
     pub listen: Option<SocketAddr>,
 }
 
@@ -84,10 +84,11 @@ pub struct StoreListen {
 }
 
 impl StoreListen {
-    /// Checks that strangers cannot reach the store, because every client can read and write everything.
+    /// Checks that other machines cannot use the store without a certificate. Every client of the store can read and
+    /// write everything.
     ///
     /// # Errors
-    /// [`StartError::Exposed`] for an address beyond this machine without certificates.
+    /// [`StartError::Exposed`] if there is no TLS and the address is not a loopback address.
     pub(super) fn check(&self) -> Result<(), StartError> {
         if self.tls.is_none() && !self.address.ip().is_loopback() {
             return Err(StartError::Exposed { address: self.address });
@@ -115,9 +116,9 @@ pub struct SecureListen {
 pub struct Config {
     /// The store of the cluster's objects.
     pub store: StoreAt,
-    /// This server as a member of a store that other API servers join.
+    /// This server's name and address as a member of a store that other API servers join.
     pub member: MemberSettings,
-    /// The snapshots that the server saves by itself, if any.
+    /// The schedule for automatic snapshots of the store, if any.
     pub snapshots: Option<Schedule>,
     /// The certificates and the login for the store, if it is an etcd.
     pub etcd: EtcdAccess,
@@ -127,7 +128,7 @@ pub struct Config {
     pub store_quota_bytes: u64,
     /// Maximum number of operations that the store accepts in a transaction.
     pub max_txn_ops: usize,
-    /// The address of the plain port, and who gets in there. `None`: there is no plain port.
+    /// The address of the plain port (no TLS, no login), and who may use it. `None`: there is no plain port.
     pub listen: Option<(SocketAddr, PlainRule)>,
     /// The secure port; `None`: there is none.
     pub secure: Option<SecureListen>,
@@ -149,9 +150,9 @@ pub struct Config {
     pub keep_history: Option<Duration>,
     /// The audit log.
     pub audit: AuditArgs,
-    /// The provider of OpenID Connect whose tokens are logins.
+    /// The OpenID Connect provider whose tokens the server accepts as logins.
     pub oidc: OidcArgs,
-    /// The Pod Security Standard of namespaces without a label that names one.
+    /// The Pod Security Standard for namespaces that do not choose one with a label.
     pub pod_security: Level,
     /// Limits on the memory of the cache.
     pub limits: Limits,

@@ -34,7 +34,7 @@ pub enum StartError {
         /// The store's error.
         source: minipod_store::service::StoreError,
     },
-    /// The server cannot work as a member that has joined the store.
+    /// The server cannot start as a joined member of the embedded store.
     #[error(transparent)]
     Member(#[from] crate::members::growth::GrowthError),
     /// The TLS configuration for the members of the store is invalid.

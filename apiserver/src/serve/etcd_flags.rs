@@ -1,4 +1,4 @@
-//! The flags for an etcd that needs TLS or a login. Those for TLS have kube-apiserver's names.
+//! The flags for an etcd that needs TLS or a login. The TLS flags have the same names as in kube-apiserver.
 
 use std::path::{Path, PathBuf};
 
@@ -36,7 +36,7 @@ impl EtcdFlags {
     /// Reads the files that the flags name.
     ///
     /// # Errors
-    /// When a file cannot be used, or the store is no etcd.
+    /// When a file cannot be used, or these flags are given for an embedded store.
     pub fn load(&self, store: &StoreAt) -> Result<EtcdAccess, String> {
         if !matches!(store, StoreAt::Etcd(_)) && (self.etcd_cafile.is_some() || self.etcd_user.is_some()) {
             return Err(

@@ -60,8 +60,8 @@ const EXPLANATION_LIMIT_BYTES: usize = 64 << 20;
 /// The gRPC services, and the layer that answers all other requests.
 pub struct Services(Routes, KubernetesLayer);
 
-/// Serves `services` on the connections. `guard` authenticates and authorizes each request first. After the shutdown,
-/// the server takes no more connections, and ends when the last one has closed.
+/// Serves `services` on the connections. `guard` authenticates and authorizes each request first. When the shutdown
+/// begins, the server stops accepting connections. It ends when the last connection has closed.
 pub async fn serve(
     connections: mpsc::Receiver<io::Result<Connection>>,
     Services(services, kubernetes): Services,
@@ -69,7 +69,7 @@ pub async fn serve(
     shutdown: Shutdown,
 ) -> Result<(), tonic::transport::Error> {
     let whole_api = guard.layer(kubernetes.layer(services.clone().prepare()));
-    // tonic's server cannot hand a connection over to another protocol.
+    // tonic's server cannot switch a connection to another protocol, so `upgrades` serves those that may switch.
     let connections = ReceiverStream::new(connections).filter_map(move |connection| match connection {
         Ok(connection) if connection.may_upgrade() => {
             tokio::spawn(upgrades::serve(connection, whole_api.clone()));

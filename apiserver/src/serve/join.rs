@@ -1,4 +1,4 @@
-//! `--join`: a further API server gets the cluster's keys with a join token, before its store starts.
+//! `--join`: an additional API server gets the cluster's keys with a join token, before its store starts.
 
 use std::path::Path;
 
@@ -32,11 +32,12 @@ pub struct JoinFlags {
 }
 
 impl JoinFlags {
-    /// Saves the cluster's keys, and for an embedded store the way to its members. Does nothing without a token, or if
-    /// the server has these keys. Waits as long as no API server answers.
+    /// Fetches and saves the cluster's keys. For an embedded store, it also saves the addresses of the members to join.
+    /// Does nothing without a token, or if the server already has the keys. Waits until an API server answers.
     ///
     /// # Errors
-    /// When the cluster refuses the token, or the data directory belongs to another cluster.
+    /// When the cluster refuses the token, the data directory belongs to another cluster, or a file cannot be read or
+    /// written.
     pub async fn join_cluster(&self, config: &Config) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let Some(token) = &self.join else { return Ok(()) };
         let directory = Directory(config.pki.dir.clone());
@@ -53,7 +54,7 @@ impl JoinFlags {
         }
         let token = daemon::at_servers(token, self.server.as_ref());
         let (keys, join_at) = daemon::cluster_keys(&directory.0, &token, store_dir.is_some()).await?;
-        // The record comes first. With the keys alone, the next start would begin a second store for the cluster.
+        // Write the record first. If only the keys were saved, a restart would create a second store for the cluster.
         if let Some(dir) = store_dir {
             MemberRecord { join_at, ..record.unwrap_or_default() }.write(dir)?;
         }

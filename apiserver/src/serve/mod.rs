@@ -68,11 +68,11 @@ const DRAIN: Duration = Duration::from_secs(1);
 
 /// A running server.
 pub struct Running {
-    /// The address of the plain port, or that of the secure port if there is no plain one.
+    /// The address of the plain port, or of the secure port if there is no plain port.
     pub address: SocketAddr,
     /// The address of the secure port.
     pub secure: Option<SocketAddr>,
-    /// This server's part of the cluster's PKI.
+    /// The cluster's CA and this server's certificate, once the server has them.
     pub pki: PkiSlot,
     /// The address of /healthz and /metrics.
     pub metrics_address: Option<SocketAddr>,
@@ -80,7 +80,7 @@ pub struct Running {
     pub ended: JoinHandle<Result<(), ServeError>>,
 }
 
-/// The routes between the nodes, and the Services and NetworkPolicies.
+/// The tables that the nodes receive: first the routes between nodes, then the Services and NetworkPolicies.
 type NodeTables = (watch::Receiver<Arc<RouteTable>>, RuleTables);
 
 /// The parts that the loops and the services share.
@@ -99,7 +99,7 @@ struct Parts {
 /// Starts a server. It serves at once, but answers UNAVAILABLE until it has reached the store.
 ///
 /// # Errors
-/// When it cannot listen, or its configuration is invalid.
+/// When the server cannot listen or cannot open its embedded store, or its configuration is invalid.
 pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
     config.pki.names.push(config.service_range.api_address().to_string());
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
@@ -108,7 +108,7 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
     let metrics = Arc::new(Metrics::default());
     let cache = Cache::new(config.limits, &metrics);
 
-    // The ways to the nodes: sessions on this server, and relays to other API servers.
+    // The server reaches nodes through its own sessions, and through relays to other API servers.
     let slot = PkiSlot::default();
     let (identity, tls) = advertise::identity(&config, ports.plain_address, ports.secure_address)?;
     let sessions = Sessions::new(identity, Arc::clone(&cache), &metrics);
@@ -131,8 +131,8 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
         settings: config.pki.clone(),
         grace: config.node_grace,
     });
-    // Load the keys for Secrets before the cache first reads the store, so that it can decrypt them. If loading fails,
-    // the task `pki` tries again and logs the reason.
+    // Load the keys for Secrets before the cache first reads the store, so that the cache can decrypt Secrets. If
+    // loading fails, the task `pki` tries again and logs the reason.
     let _ = keeper.load();
     let mut registry = Registry::new(storage, cache, &metrics).with_pod_security(config.pod_security);
     registry.service_range = config.service_range;
@@ -187,7 +187,7 @@ async fn serve(
 }
 
 impl Parts {
-    /// The way of all writes but those of nodes and schedulers.
+    /// Creates `Writes`, which handles all writes except those of nodes and schedulers.
     fn writes(&self) -> Arc<Writes> {
         let registry = || Arc::clone(&self.registry);
         Arc::new(Writes {
@@ -205,7 +205,7 @@ impl Parts {
         tokio::spawn(controllers.run(config.has_controllers, shutdown.clone()));
     }
 
-    /// Starts the tasks that get the cluster's keys and this server's certificate.
+    /// Starts the tasks that get the cluster's keys and this server's certificate, and the task for service accounts.
     fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
         let listen = config.secure.map_or(SocketAddr::from(([0, 0, 0, 0], 0)), |secure| secure.address);
@@ -226,7 +226,8 @@ impl Parts {
         }
     }
 
-    /// Starts the tasks that run for the life of the process. Returns the tables for the nodes, which they update.
+    /// Starts the tasks that run for the life of the process. Returns the tables for the nodes, which these tasks keep
+    /// up to date.
     fn start_loops(&self, config: &Config, queue: Queue, reporter: HealthReporter, shutdown: &Shutdown) -> NodeTables {
         let registry = || Arc::clone(&self.registry);
         let cache = || Arc::clone(&self.registry.cache);

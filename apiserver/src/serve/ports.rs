@@ -79,8 +79,8 @@ impl Ports {
     }
 }
 
-/// Maximum number of connections that wait to be accepted. All nodes connect while a server starts, and one that finds
-/// no place loses seconds. The kernel's `net.core.somaxconn` may lower the number.
+/// Maximum number of connections that wait to be accepted. All nodes connect while a server starts, and a node that
+/// finds the queue full loses seconds. The kernel's `net.core.somaxconn` may lower the number.
 const BACKLOG: u32 = 8_192;
 
 fn bind(address: SocketAddr) -> Result<TcpListener, StartError> {

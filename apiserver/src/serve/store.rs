@@ -37,21 +37,21 @@ use crate::{
     },
 };
 
-/// The port on which joined members serve each other.
+/// The default port on which joined members serve each other.
 const DEFAULT_PEER_PORT: u16 = 7660;
 
 /// The store, open or connected.
 pub struct OpenStore {
-    /// Reads and writes its keys.
+    /// Reads and writes the store's keys.
     pub storage: Storage,
-    /// Its members.
+    /// The store's members.
     pub members: Members,
     /// The store itself, if it is embedded.
     pub embedded: Option<Store>,
 }
 
-/// Opens the store. `dialer` reaches the API servers with its other members, and `tunnels` carries out the requests for
-/// nodes that these API servers relay to this one.
+/// Opens the store. `dialer` connects to the API servers that run the store's other members. `tunnels` carries out the
+/// requests for nodes that those API servers relay to this server.
 pub async fn open(
     config: &Config,
     dialer: Dialer,
@@ -96,7 +96,7 @@ async fn open_growing(
         if !join_at.is_empty() {
             options.cluster = Cluster::Join { at: join_at, own_urls: vec![url] };
         } else if !growth::has_log(dir) {
-            // Without this check the member would begin a second, empty store with the cluster's keys.
+            // Without this check the member would create a second, empty store with the cluster's keys.
             return Err(lost("log").into());
         }
         let keys = config.pki.shared_files().map_err(|error| GrowthError::Certificate(error.to_string()))?;
@@ -109,8 +109,8 @@ async fn open_growing(
     Ok((store, members))
 }
 
-/// The name and the addresses that this server has as a joined member. Those of its record stay as they are, because
-/// the other members know them.
+/// The name and the addresses that this server has as a joined member. If `record` already has a name and a URL, they
+/// stay unchanged, because the other members know them.
 fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identity) -> Seat {
     let own_ip = config.secure.map_or(IpAddr::from([0, 0, 0, 0]), |secure| secure.address.ip());
     let port = host_and_port(&record.url).map_or(DEFAULT_PEER_PORT, |(_, port)| port);
@@ -174,9 +174,9 @@ async fn open_replica(
     options.peer_tls = tls;
     options.name = replica.name.clone();
     options.cluster = Cluster::New { members: replica.members.clone(), token: "minipod".to_owned() };
-    // Each member publishes its client URLs when it runs. If a member with such a URL starts with an empty directory,
-    // the others know that it has lost its data. So the member needs a URL even if the store serves no clients, and
-    // then publishes that of the API.
+    // Each member publishes its client URLs when it runs. If a member that has published a URL starts with an empty
+    // directory, the other members know that it has lost its data. So a member needs a URL even if the store serves no
+    // clients. In that case it publishes the URL of the API.
     let api = || format!("http://{}", tunnels.identity().address);
     options.client_urls = vec![config.store_listen.as_ref().map_or_else(api, StoreListen::url)];
     // Bind the address first, so that a wrong one is reported before the directory is changed.

@@ -1,4 +1,4 @@
-//! The service ClusterKeys: the rotation of the key for Secrets, and the keys for a backup.
+//! The service ClusterKeys: rotates the key that encrypts Secrets, and exports the cluster's keys for a backup.
 
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
-//! The services Objects and Nodes as they are served. They answer with messages that are already encoded
-//! ([`crate::wire`]).
+//! Wrappers for the services Objects and Nodes, which answer with messages that are already encoded ([`crate::wire`]).
 //!
-//! The services that tonic generates cannot do this, because they encode whole messages. Therefore [`Objects`] and
-//! [`Nodes`] wrap them, and answer the requests for such messages themselves.
+//! The services that tonic generates cannot do this, because they encode every message themselves. So [`Objects`] and
+//! [`Nodes`] handle the calls that return such messages, and pass all other calls to the generated services.
 
 use std::{
     convert::Infallible,

@@ -1,7 +1,7 @@
 //! The service Explaining: passes users' questions (why does a pod wait, do these pods fit) to the schedulers.
 //!
-//! A scheduler listens on no port except that of its health endpoint. Like an agent, it opens a stream to the API
-//! server, sends its name, and gets questions on this stream.
+//! A scheduler listens only on the port of its health endpoint. Like an agent, it opens a stream to the API server,
+//! sends its name, and gets questions on this stream.
 
 use std::{
     collections::HashMap,
@@ -29,8 +29,8 @@ use crate::{error::ApiError, keys, registry::Registry};
 
 /// Time limit for the first message (hello) of a scheduler.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time limit for a scheduler's answer. After that the question goes to another scheduler of the same name, because
-/// this one may be stopped.
+/// Time limit for a scheduler's answer. A scheduler that does not answer may be stopped, so the question then goes to
+/// another scheduler of the same name.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of questions that wait for one scheduler.
 const MAX_QUEUED_QUESTIONS: usize = 16;
@@ -38,7 +38,7 @@ const MAX_QUEUED_QUESTIONS: usize = 16;
 const STREAMS: usize = 1_024;
 /// Maximum number of pods in one question.
 const PODS_LIMIT: usize = 1_000;
-/// Maximum number of copies of these pods in one question.
+/// Maximum `count` in a `FitRequest`: the number of copies of its pods.
 const COPIES_LIMIT: i32 = 10_000;
 
 /// The service Explaining.
@@ -168,7 +168,8 @@ impl ExplainingApi {
     }
 }
 
-/// The error for an answer that does not match the question. The scheduler is another program, or of another version.
+/// The error for an answer that does not match the question. This happens if the scheduler is a different program or
+/// has a different version.
 fn wrong_answer() -> Status {
     Status::internal("the scheduler has answered another question than it was asked")
 }

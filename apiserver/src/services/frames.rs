@@ -1,4 +1,4 @@
-//! Sends a stream of messages as the body of a gRPC answer, without a buffer that lasts.
+//! Sends a stream of messages as the body of a gRPC answer, without keeping a buffer between frames.
 //!
 //! tonic's own body keeps a buffer of the size of its largest message until the stream ends. A node's session begins
 //! with large messages and then lasts for months, and an API server has thousands of sessions. The format is that of
@@ -17,12 +17,12 @@ use tonic::{Status, body::Body, codegen::http, metadata::GRPC_CONTENT_TYPE};
 
 use crate::wire::Encoded;
 
-/// Messages that are ready go into one frame until it has this size.
+/// Messages that are ready to send are collected in one frame until the frame has at least this size.
 const FULL_BYTES: usize = 32 << 10;
-/// Each message follows a byte that says "not compressed", and its length in four bytes.
+/// The size of the prefix of each message: one byte that says "not compressed", then four bytes with the length.
 const PREFIX_BYTES: usize = 5;
 
-/// The answer with these messages. The first error ends it.
+/// Makes a response that streams `messages`. The first error ends the response.
 pub fn response<E: Encoded>(messages: BoxStream<'static, Result<E, Status>>) -> http::Response<Body> {
     let mut response = http::Response::new(Body::new(Frames { messages: Some(messages), end: None }));
     response.headers_mut().insert(http::header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
@@ -32,7 +32,7 @@ pub fn response<E: Encoded>(messages: BoxStream<'static, Result<E, Status>>) -> 
 struct Frames<E> {
     /// `None` after the last message.
     messages: Option<BoxStream<'static, Result<E, Status>>>,
-    /// The status of the call, from the last message until the trailers are sent.
+    /// The final status of the call. It is set after the last message, and taken when the trailers are sent.
     end: Option<Status>,
 }
 

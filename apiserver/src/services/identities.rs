@@ -1,4 +1,5 @@
-//! The service Identities: who a caller is and what they may do, and certificates for machines that join.
+//! The service Identities: tells who a caller is and what they may do, issues and reviews tokens, and signs
+//! certificates for machines that join.
 
 use std::{
     sync::Arc,
@@ -51,9 +52,10 @@ const DAY_S: i64 = 86_400;
 const LONGEST_S: i64 = 365 * DAY_S;
 /// Largest number of machines for one join token.
 const MOST_USES: i32 = 10_000;
-/// Attempts to write the use of a token, because other machines may use it at the same time.
+/// Maximum number of attempts to record a token's use. An attempt fails if another machine uses the token at the same
+/// time.
 const ATTEMPTS: usize = 20;
-/// How long a pod's token waits for the keys of a server that has just started.
+/// How long a request for a pod's token waits for the signing key. A server that has just started may lack the key.
 const KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The parts of a transaction that reserve a node name for a machine.
@@ -62,8 +64,8 @@ struct NodeClaim {
     guard: Guard,
     /// Records the machine as the owner of the name; `None` if it is the owner already.
     write: Option<Write>,
-    /// Certificates for this name that were issued before this time are revoked. So a new one must not be dated
-    /// earlier, even if this server's clock is behind that of the server that deleted the previous node.
+    /// Certificates for this name that were issued before this time are revoked. So a new certificate must not be dated
+    /// before this time, even if this server's clock is behind the clock of the server that deleted the previous node.
     revoked_before: SystemTime,
 }
 
@@ -102,7 +104,7 @@ impl IdentitiesApi {
         Ok(found)
     }
 
-    /// Says what a token is for, without using it.
+    /// Checks a join token and returns the daemon that it is for. This does not count as a use of the token.
     async fn examine_token(&self, token: &str) -> Result<JoinResponse, Status> {
         let token: BootstrapToken = token.parse().map_err(|error| refused(&error))?;
         let (stored, _) = self.registry.storage.get(keys::join_token(&token.id)).await.map_err(ApiError::from)?;
@@ -112,8 +114,8 @@ impl IdentitiesApi {
         Ok(JoinResponse { daemon: daemon.name().to_owned(), no_member_reason, ..JoinResponse::default() })
     }
 
-    /// Writes that a machine uses the token. Returns the daemon that the token is for, and the time of issue for its
-    /// certificate.
+    /// Records in the store that a machine uses the join token. Returns the daemon that the token is for, and the time
+    /// of issue for the machine's certificate.
     async fn use_token(&self, request: &JoinRequest) -> Result<(Daemon, SystemTime), Status> {
         let token: BootstrapToken = request.token.parse().map_err(|error| refused(&error))?;
         if request.machine.is_empty() || request.machine.len() > 64 {
@@ -152,7 +154,7 @@ impl IdentitiesApi {
         Err(Status::unavailable("many machines use the join token at this moment; try again"))
     }
 
-    /// Checks that no other machine is this node.
+    /// Checks that no other machine owns the node name, and prepares the write that reserves the name for `machine`.
     async fn claim_node(&self, node: &str, machine: &str) -> Result<NodeClaim, Status> {
         keys::object_key(Kind::Node, "", node)?;
         let key = keys::node_identity(node);
@@ -174,7 +176,7 @@ impl IdentitiesApi {
         Ok(NodeClaim { guard, write: Some(Write::Put(key, record.encode_to_vec())), revoked_before })
     }
 
-    /// The name and uid of an object that exists. `uid`: the uid that it must have; empty: any.
+    /// Looks up an object, and returns its name and uid. If `uid` is not empty, the object must have this uid.
     async fn object_id(&self, kind: Kind, namespace: &str, name: &str, uid: &str) -> Result<ObjectId, ApiError> {
         let key = keys::object_key(kind, namespace, name)?;
         let known = match self.registry.cache.get(kind, &key) {
@@ -188,7 +190,7 @@ impl IdentitiesApi {
         }
     }
 
-    /// The name and uid of a service account. Creates the account `default` if a new namespace lacks it yet.
+    /// The name and uid of a service account. Creates the account `default` if a new namespace does not have it yet.
     async fn account_id(&self, namespace: &str, name: &str) -> Result<ObjectId, ApiError> {
         keys::object_key(Kind::ServiceAccount, namespace, name)?;
         if name == DEFAULT_ACCOUNT {
@@ -197,7 +199,7 @@ impl IdentitiesApi {
         self.object_id(Kind::ServiceAccount, namespace, name, "").await
     }
 
-    /// Signs a machine's request. `user`: the name and the group in the certificate.
+    /// Signs a machine's certificate request. The certificate gets `name` and `group` as its subject.
     fn sign(
         &self,
         signing_request: &str,
@@ -281,7 +283,8 @@ impl identities_server::Identities for IdentitiesApi {
             let pod = entry.object.as_pod();
             entry.object.meta().uid == uid && pod.and_then(|pod| pod.node_name()) == Some(node.as_str())
         };
-        // Read the store if the cache lacks the pod: the agent may have got it from an API server whose cache is ahead.
+        // Read the store if the cache lacks the pod: the agent may know the pod from an API server whose cache is
+        // ahead.
         let pod = match self.registry.cache.get(Kind::Pod, &key).filter(|entry| is_requested_pod(entry)) {
             Some(known) => known,
             None => {

@@ -47,7 +47,8 @@ impl ImagesApi {
         ImagesApi { registry, tunnels }
     }
 
-    /// The nodes that a request names. If it names none, these are all ready nodes.
+    /// Returns the nodes in `wanted`, which must exist but need not be ready. If `wanted` is empty, returns all ready
+    /// nodes.
     fn ready_nodes(&self, wanted: &[String]) -> Result<Vec<String>, ApiError> {
         if !wanted.is_empty() {
             wanted.iter().try_for_each(|node| keys::check_name("nodes", node))?;
@@ -139,8 +140,8 @@ impl images_server::Images for ImagesApi {
                 let _ = sender.send(Piece::Data(data.clone())).await;
             }
         }
-        // A stream that the user broke off looks like one that has ended. So only the last message tells the nodes that
-        // the image is complete.
+        // A stream that the user aborted looks like one that ended normally. So the nodes are told that the image is
+        // complete only if the user has sent the message `Complete`.
         for sender in senders.into_iter().filter(|_| complete) {
             let _ = sender.send(Piece::Complete).await;
         }
@@ -289,9 +290,9 @@ async fn load_one(
     })
 }
 
-/// Pulls an image on one node: sends the progress to the user, and returns the image. Nodes report every change, and
-/// give up a registry that stalls. So the time limit here is long: the pull fails if the node sends nothing for the
-/// time that the largest image takes to unpack.
+/// Pulls an image on one node: sends the progress to the user, and returns the image. The node reports all progress,
+/// and detects a stalled registry itself. So the time limit here is long: the pull fails only if the node sends nothing
+/// for `UNPACK_TIMEOUT`.
 async fn pull_one(
     tunnels: &Tunnels,
     node: &str,
@@ -302,7 +303,7 @@ async fn pull_one(
     loop {
         let late = |_| Status::deadline_exceeded(format!("nothing came within {} s", UNPACK_TIMEOUT.as_secs()));
         let frame = tokio::select! {
-            // Cancel safe: if the other arm is faster, the tunnel ends.
+            // Cancel safe: if the other arm completes first, the function returns and drops the tunnel.
             frame = tokio::time::timeout(UNPACK_TIMEOUT, tunnel.next()) => frame.map_err(late)??,
             () = out.closed() => return Err(Status::cancelled("the user is gone")),
         };

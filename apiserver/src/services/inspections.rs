@@ -28,7 +28,7 @@ use crate::{
 
 /// Time limit for a node's answer. The agent reads a few small files for each pod.
 const NODE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The number of keys in one read of the store. The server holds one such page for each request.
+/// The number of keys in one read of the store. The server holds one such page in memory for each request.
 const PAGE_KEYS: i64 = 500;
 /// A piece is sent when its values have this size, in bytes.
 const PIECE_BYTES: usize = 1 << 20;
@@ -57,7 +57,7 @@ impl Inspections for InspectionsApi {
         let storage = self.registry.storage.clone();
         let revision = storage.revision().await.map_err(ApiError::from)?;
         let empty = StorePiece { revision, now_ms: self.registry.now().unix_ms(), ..StorePiece::default() };
-        // One piece waits while the next one is read.
+        // The channel holds one piece, so the task can read the next piece while the previous one is sent.
         let (sender, pieces) = mpsc::channel(1);
         tokio::spawn(async move {
             if let Err(error) = send_store(&storage, &empty, &sender).await {
@@ -80,7 +80,7 @@ impl Inspections for InspectionsApi {
     async fn node(&self, request: Request<InspectNodeRequest>) -> Result<Response<NodeInspection>, Status> {
         let request = request.into_inner();
         let node = keys::object_key(Kind::Node, "", &request.node)?;
-        // A client takes UNAVAILABLE for a fault of the API server, and would change to another one.
+        // A client treats UNAVAILABLE as a fault of the API server, and would switch to another server.
         let unreachable = |status: Status| match status.code() {
             tonic::Code::Unavailable => Status::failed_precondition(status.message()),
             _ => status,
@@ -101,7 +101,8 @@ impl Inspections for InspectionsApi {
     }
 }
 
-/// Sends all nodes, pods and ledgers at the revision of `empty`. Ends early if the client has gone.
+/// Sends all nodes, pods and ledgers in pieces. `empty` is the template for each piece, and has the revision to read
+/// at. Ends early if the client has disconnected.
 async fn send_store(storage: &Storage, empty: &StorePiece, sender: &PieceSender) -> Result<(), ApiError> {
     let (mut piece, mut bytes) = (empty.clone(), 0);
     for prefix in [keys::kind_prefix(Kind::Node), keys::kind_prefix(Kind::Pod), keys::ledger_prefix()] {

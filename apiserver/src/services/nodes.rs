@@ -27,7 +27,7 @@ use crate::{
     wire,
 };
 
-/// Time limit for the agent's answer to the call Accept, for which the agent only writes a small file.
+/// Time limit for the agent's answer to the call Accept. The agent only has to write a small file.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The service NodeAccess.

@@ -32,8 +32,8 @@ use crate::{
 /// Maximum number of bytes of one page of a list. Clients accept messages of 4 MiB unless they set another limit.
 const LIST_LIMIT_BYTES: usize = 3 * 1024 * 1024;
 
-/// Maximum number of objects in one CreateMany. Clients do not put more into a message, and the server can easily hold
-/// as many.
+/// Maximum number of objects in one CreateMany. Clients do not put more into a message, and this many easily fit into
+/// the server's memory.
 const CREATE_LIMIT: usize = 1_000;
 
 /// Maximum number of objects of one CreateMany that are written at the same time: about as many as fit into one
@@ -65,7 +65,7 @@ impl ObjectsApi {
         ObjectsApi { registry, writes }
     }
 
-    /// Changes a part of an object.
+    /// Updates one part of an object: its spec, its status or its ephemeral containers.
     async fn update_part(&self, request: Request<UpdateRequest>, part: Changed) -> Result<Response<Object>, Status> {
         let (user, UpdateRequest { object, dry_run }) = (Caller::of(&request).user, request.into_inner());
         let (kind, key, given) = registry::target(object)?;
@@ -115,8 +115,8 @@ impl ObjectsApi {
         self.page_of(kind, &filter, &request, LIST_LIMIT_BYTES).await
     }
 
-    /// As [`ObjectsApi::page`], with a limit on the bytes of the page. The kind and the selectors of `request` do not
-    /// count.
+    /// Like [`ObjectsApi::page`], with a limit on the bytes of the page. Uses `kind` and `filter`, and ignores the
+    /// kind, the namespace and the selectors of `request`.
     pub(crate) async fn page_of(
         &self,
         kind: Kind,
@@ -150,8 +150,8 @@ impl ObjectsApi {
         Ok(page.finish(kind, revision))
     }
 
-    /// Makes a later page of a list. The first page came from the cache. Later pages come from the store, at the
-    /// revision of the first one.
+    /// Makes the page for a continue token. The first page came from the cache. Later pages come from the store, at the
+    /// revision of the first page.
     async fn later_page(
         &self,
         kind: Kind,
@@ -295,7 +295,7 @@ struct PageBuilder {
     items: Vec<Arc<Entry>>,
     limit: usize,
     bytes_left: usize,
-    /// At least one more item exists, but the page cannot take it.
+    /// Whether the page has rejected an item, which means that another page follows.
     full: bool,
 }
 
@@ -317,8 +317,8 @@ impl PageBuilder {
     }
 }
 
-/// The content of a continue token: the revision of the list, and the last key of the previous page. Without a key,
-/// the token gives the first page.
+/// The content of a continue token: the revision of the list, and the last key of the previous page, for example
+/// `42/default/web`. With an empty key, the token gives the first page.
 struct Token {
     revision: i64,
     key: String,

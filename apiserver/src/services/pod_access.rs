@@ -55,7 +55,7 @@ impl PodAccessApi {
         Ok(connect(self.enter(user, &pod, &node, RequestKind::Exec(start)).await?, input))
     }
 
-    /// Connects to the input and output of a container's own program.
+    /// Connects to the input and output of a container's main process.
     pub(crate) async fn open_attach(
         &self,
         user: &User,
@@ -95,7 +95,8 @@ impl PodAccessApi {
         self.tunnels.open(node, request, pod.uid()).await
     }
 
-    /// Finds a pod, its node and the container. A pod with one container needs no container name.
+    /// Finds a pod, and returns it with the names of its node and of the container. `container` may be empty if the pod
+    /// has only one container.
     async fn find(&self, namespace: &str, name: &str, container: &str) -> Result<(Pod, String, String), ApiError> {
         let (pod, node) = self.find_pod(namespace, name).await?;
         let container = container_of(&pod, &keys::object_key(Kind::Pod, namespace, name)?, container)?;

@@ -23,13 +23,13 @@ use crate::{
 
 /// Maximum number of items in one call.
 const ITEMS_LIMIT: usize = 4_096;
-/// Maximum number of victims (pods that a preemption ends) of one call that are written at the same time.
+/// For one call, the maximum number of victims (pods that a preemption ends) that are written at the same time.
 const VICTIMS_AT_ONCE: usize = 16;
-/// Maximum number of reports of one call that are written at the same time: about as many as fit into one transaction
-/// of the store.
+/// For one call, the maximum number of reports that are written at the same time: about as many as fit into one
+/// transaction of the store.
 const REPORTS_AT_ONCE: usize = 128;
-/// Longest message, in characters; longer ones are cut. In a large cluster a message may have a reason for each node,
-/// and its beginning says enough.
+/// Maximum length of a message, in characters. Longer messages are truncated. In a large cluster a message may have a
+/// reason for each node, and the first reasons are enough.
 const MESSAGE_LIMIT: usize = 1_024;
 
 /// The service Scheduling.
@@ -49,7 +49,7 @@ impl SchedulingApi {
         let key = keys::object_key(Kind::Pod, &item.namespace, &item.pod)?;
         let reason = if item.reason.is_empty() { "Unschedulable" } else { &item.reason };
         let message: String = item.message.chars().take(MESSAGE_LIMIT).collect();
-        // Most reports repeat the last one. The cache is new enough to show that, and nothing has to be written.
+        // Most reports repeat the pod's previous report and need no write. The cache is recent enough to detect this.
         let cached = self.registry.cache.get(Kind::Pod, &key);
         let known = cached.as_ref().and_then(|entry| entry.object.as_pod());
         let same = |pod: &Pod| {
@@ -145,7 +145,7 @@ impl scheduling_server::Scheduling for SchedulingApi {
         let (api, scheduler) = (self, &scheduler);
         let report = |item: Item| async move { api.report(&item, scheduler).await.err() };
         let reports = stream::iter(items).map(report).buffer_unordered(REPORTS_AT_ONCE);
-        // If one report cannot be written, the others still are.
+        // A report that fails does not stop the other reports.
         let failed: Vec<ApiError> = reports.filter_map(std::future::ready).collect().await;
         match failed.into_iter().next() {
             None => Ok(Response::new(ReportUnschedulableResponse {})),

@@ -1,4 +1,4 @@
-//! The service Timelines: the times of a pod's start that its status does not have.
+//! The service Timelines: reports when the stages of a pod's startup happened. The pod's status lacks these times.
 //!
 //! The store keeps none of these times, so they cost no write. The time of the commit is in this server's cache, and
 //! the stages on the node are in the agent's record of the pod.
@@ -16,8 +16,8 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::{error::ApiError, keys, registry::Registry, tunnels::Tunnels};
 
-/// Time limit for the agent's answer. It is longer than a tunnel's wait for an agent that connects again, and shorter
-/// than the time limit of clients.
+/// Time limit for the agent's answer. It is longer than the time that a tunnel waits for an agent to reconnect, and
+/// shorter than the time limit of clients.
 const NODE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The service Timelines.

@@ -1,4 +1,4 @@
-//! The service Usage: asks the nodes for the present use of CPU and memory, for `minictl top`.
+//! The service Usage: asks the nodes for their current CPU and memory usage, for `minictl top`.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use crate::{cache::Filter, entry::Entry, error::ApiError, keys, registry::Regist
 
 /// Time limit for the answers of all nodes. It is shorter than the time limit of clients.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Maximum number of nodes that measure at the same time. So 5,000 nodes fit into the time limit.
+/// Maximum number of nodes that measure at the same time. With this number, 5,000 nodes fit into the time limit.
 const NODES_AT_ONCE: usize = 512;
 
 /// The service Usage.
@@ -41,7 +41,7 @@ impl UsageApi {
         Ok(vec![cache.get(kind, &key).ok_or(ApiError::NotFound { kind, key })?])
     }
 
-    /// Asks each node for the use of its machine, and of its pods with the given uids.
+    /// Asks each node for the usage of the whole machine and of the pods with the given uids.
     async fn measure(&self, uids_by_node: BTreeMap<String, Vec<String>>) -> Vec<NodeUsage> {
         let deadline = Instant::now() + TIMEOUT;
         let answers = stream::iter(uids_by_node).map(|(node, pod_uids)| async move {
@@ -83,7 +83,7 @@ impl Usage for UsageApi {
                 uids_by_node.entry(entry.node().to_owned()).or_default().push(entry.object.meta().uid.clone());
             }
         }
-        // The caller may have the right for pods alone.
+        // Hide the figures of the whole machine, because the caller may be allowed to read only pods.
         let without_machine = |usage| NodeUsage { used: None, capacity: None, ..usage };
         Ok(Response::new(UsageReport {
             nodes: self.measure(uids_by_node).await.into_iter().map(without_machine).collect(),

@@ -1,12 +1,12 @@
-//! The way of a client's write, through gRPC or through Kubernetes' HTTP API. A write passes these steps:
+//! Carries out the writes of clients, from gRPC and from Kubernetes' HTTP API. A write passes these steps:
 //!
 //! 1. The server records who owns the changed fields.
 //! 2. The mutating webhooks change the object.
 //! 3. A custom resource is checked against its definition. Any other object is checked by a dry run of the registry.
 //! 4. The validating webhooks allow or refuse the result.
-//! 5. The registry stores it, a custom resource in its stored version.
+//! 5. The registry stores the object. A custom resource is first converted to its storage version.
 //!
-//! Most writes concern no webhook and no custom kind. They go from the first step to the last.
+//! Most writes concern no webhook and no custom kind, so they skip steps 2 to 4.
 
 use std::sync::Arc;
 
@@ -76,7 +76,7 @@ impl Writes {
             kind.ok_or_else(|| ApiError::Invalid("object: missing, or of a kind that is not known here".into()))?;
         let (served, dry_run) = (creator.served.as_ref(), request.dry_run);
         let attempt = Attempt { served, dry_run, ..Attempt::new(&creator.user, Operation::Create, kind) };
-        // The rarer futures are boxed, so that they do not enlarge that of every creation.
+        // The futures of rare steps are boxed, so that they do not enlarge the future of every creation.
         if let Some(object) = request.object.take_if(|_| self.extensions.concern(&attempt)) {
             request.object = Some(Box::pin(self.review_creation(&attempt, object)).await?);
         }
@@ -102,7 +102,8 @@ impl Writes {
 
     async fn charge_creation(&self, object: Object, dry_run: bool) -> Result<(), ApiError> {
         match self.registry.admitted(object).await? {
-            // The creation will fail, with a better error.
+            // The object already exists. The creation will fail with that error, which is more useful than a quota
+            // error.
             (kind, key, _) if self.registry.cache.get(kind, &key).is_some() => Ok(()),
             (.., admitted) => self.registry.charge_quotas(None, &admitted, dry_run).await,
         }
@@ -123,9 +124,11 @@ impl Writes {
         self.extensions.convert_one(attempt.served.map(Served::stored).as_ref(), object).await
     }
 
-    /// Replaces a part of an object with that of the object which `edit` makes of it. If the object has changed
-    /// meanwhile, `edit` is called again. `manager` becomes the owner of the changed fields. Without one, `edit` must
-    /// set the owners itself. `edit` and the caller get a custom resource in the version of `attempt`.
+    /// Updates one part of an object, such as its spec or its status. `edit` gets the current object and returns the
+    /// new one, from which that part is taken. If the object has changed meanwhile, `edit` is called again.
+    ///
+    /// `manager` becomes the owner of the changed fields. If `manager` is `None`, `edit` must set the owners itself.
+    /// For a custom resource, the argument of `edit` and the result have the version that `attempt` names.
     ///
     /// # Errors
     /// As [`Registry::rewrite`], and when a webhook refuses the change.
@@ -145,7 +148,7 @@ impl Writes {
             }
             Ok(new)
         };
-        // A webhook that guards the whole object must see a change of its replicas too.
+        // A webhook for the whole object must also see a change of its replicas, so `scale` counts as a plain update.
         let attempt =
             &Attempt { subresource: if attempt.subresource == "scale" { "" } else { attempt.subresource }, ..*attempt };
         let can_grow =
@@ -162,12 +165,12 @@ impl Writes {
         Ok(object)
     }
 
-    /// An object in a namespace that has a quota.
+    /// The cached object, if it exists and its namespace has a quota.
     fn limited(&self, kind: Kind, key: &str) -> Option<Arc<Entry>> {
         self.registry.cache.get(kind, key).filter(|old| self.registry.has_quota(&old.object))
     }
 
-    /// Describes a client for the record of owners.
+    /// Describes a client as an owner of fields, for `managedFields`.
     pub fn writer(&self, manager: &str, attempt: &Attempt) -> Writer {
         let [manager, api_version, subresource] =
             [manager, attempt.api_version(), attempt.subresource].map(str::to_owned);
@@ -276,7 +279,7 @@ impl Writes {
     /// Asks the webhooks about a request that they can only allow or refuse, see [`Extensions::permit`].
     ///
     /// # Errors
-    /// When a webhook refuses it.
+    /// When a webhook refuses the request.
     pub async fn permit(
         &self,
         attempt: &Attempt<'_>,
@@ -293,8 +296,8 @@ impl Writes {
         .await
     }
 
-    /// After a write of a role, a definition or a webhook, waits until this server uses it. So the change applies to
-    /// the caller's next request.
+    /// After a write of a role, a custom resource definition or a webhook configuration, waits until this server uses
+    /// the change. So the change applies to the caller's next request.
     async fn take_effect(&self, written: Kind) {
         if !roles::KINDS.contains(&written) && !extensions::KINDS.contains(&written) {
             return;

@@ -13,14 +13,15 @@ fn text(item: Item) -> String {
 }
 
 impl Storage {
-    /// The cluster's id. The first API server that calls this writes a random id; servers that start together agree on
-    /// one. `None`: the store has no id yet and is too full to store one.
+    /// The cluster's id. If the store has none yet, this writes a random id; servers that start together agree on one.
+    /// `None`: the store has no id yet and is too full to store one.
     ///
     /// # Errors
     /// [`StoreError::Replaced`] if the store held another cluster before, and all errors of reads and writes.
     pub async fn cluster(&self) -> Result<Option<String>, StoreError> {
-        // This line must come before the read. In the other order, another task could store and remember the first id
-        // between the two. This task would then see a remembered id but none in the store, and report a replaced store.
+        // This line must come before the read. In the opposite order, another task could store and remember the first
+        // id between the two steps. This task would then see a remembered id but none in the store, and report a
+        // replaced store.
         let known = self.cluster.get();
         let found = match (self.get(key()).await?.0, known) {
             (Some(item), _) => text(item),
@@ -37,7 +38,7 @@ impl Storage {
         Err(StoreError::Replaced { known: known.clone(), found: Some(found) })
     }
 
-    /// Writes an id. If another API server has just written one, that id counts.
+    /// Writes a random id and returns it. If another API server has just written an id, returns that id instead.
     async fn name_cluster(&self) -> Result<String, StoreError> {
         let id = uuid::Uuid::new_v4().to_string();
         let write = Write::Put(key(), id.clone().into_bytes());

@@ -1,5 +1,5 @@
-//! Translates transactions for the embedded store. They borrow keys and values, so nothing is copied before it is
-//! encoded.
+//! Translates transactions into the types of the embedded store, and its answers back. The translated transactions
+//! borrow keys and values, so nothing is copied before it is encoded.
 
 use minipod_store::{
     direct::{Answer, Done, Found},
@@ -8,12 +8,12 @@ use minipod_store::{
 
 use super::{Guard, Item, Outcome, Part, Write};
 
-/// A guard compares the revision of a key's last write. These are `Compare.CompareTarget.MOD`, and the number of the
-/// field `mod_revision` in `Compare` (etcd's rpc.proto).
+/// A guard compares the revision of a key's last write. In etcd's rpc.proto, `MOD` is the value of
+/// `Compare.CompareTarget.MOD`, and `MOD_REVISION` is the number of the field `Compare.mod_revision`.
 const MOD: i64 = 2;
 const MOD_REVISION: u64 = 6;
 
-/// One transaction.
+/// Translates one transaction. If a guard fails, the transaction reads the keys of all guards.
 pub fn txn(part: &Part) -> Txn<'_> {
     Txn {
         compare: part.guards.iter().map(compare).collect(),
@@ -38,12 +38,12 @@ fn change(write: &Write) -> Op<'_> {
     }
 }
 
-/// Several transactions in one, each of which succeeds or fails by itself.
+/// Nests several transactions in one. Each nested transaction succeeds or fails by itself.
 pub fn each(parts: &[Part]) -> Txn<'_> {
     Txn { success: parts.iter().map(|part| Op::Txn(txn(part))).collect(), ..Txn::default() }
 }
 
-/// Translates the store's answer. `revision` is that of the transaction.
+/// Translates the store's answer. `revision` is the revision of the transaction.
 pub fn outcome(answer: Answer, revision: i64) -> Outcome {
     if answer.succeeded {
         return Outcome::Done { revision };

@@ -1,4 +1,4 @@
-//! Encrypts Secrets on their way into the store, and decrypts them on their way out.
+//! Encrypts Secrets before they are written to the store, and decrypts them after they are read.
 //!
 //! If this server lacks the encryption key of a Secret, a read returns the encrypted bytes. Such a Secret is *locked*,
 //! and readers detect it with [`is_locked`]. A *rotation* replaces the encryption key of all Secrets.
@@ -27,14 +27,14 @@ pub struct Encryption {
     /// The id of the key for all writes; `None`: plain text.
     #[prost(fixed64, optional, tag = "1")]
     pub key: Option<u64>,
-    /// The cluster is new. Writes wait for its first key.
+    /// Whether the cluster is new and has no key yet. Writes of Secrets then wait for the first key.
     #[prost(bool, tag = "2")]
     pub is_awaited: bool,
     /// The id of the key that a rotation is about to use. All servers fetch it.
     #[prost(fixed64, optional, tag = "3")]
     pub next_key: Option<u64>,
-    /// The store's files must not keep values that were replaced up to this revision, because those are in plain text
-    /// or use an old key. Each member of an embedded store rewrites its files when this changes.
+    /// The store's files must not keep values that were replaced up to this revision, because those values are in plain
+    /// text or use an old key. Each member of an embedded store rewrites its files when this field changes.
     #[prost(int64, tag = "4")]
     pub purge_revision: i64,
 }
@@ -67,7 +67,7 @@ impl Part {
 }
 
 impl Storage {
-    /// Encrypts and decrypts with these keys.
+    /// Sets the keys with which Secrets are encrypted and decrypted.
     #[must_use]
     pub fn with_keys(self, keys: SharedKeyring) -> Storage {
         Storage { keys, ..self }
@@ -90,8 +90,8 @@ impl Storage {
         outcome
     }
 
-    /// Reads how Secrets are written, with a guard that holds until this changes. In a new cluster, the first call
-    /// writes that they will be encrypted.
+    /// Reads the `Encryption` record, and returns it with a guard that holds until the record changes. In a new
+    /// cluster, the first call writes a record that makes writes of Secrets wait for the first key.
     ///
     /// # Errors
     /// When the store cannot be read or written.

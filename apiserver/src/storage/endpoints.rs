@@ -1,5 +1,5 @@
-//! The addresses of the store's members. Requests go to one of them. When it cannot be reached, they go to the next
-//! one.
+//! The addresses of the store's members. All requests go to one member. When that member cannot be reached, they go to
+//! the next member.
 //!
 //! etcd-client can spread requests over several addresses by itself, but it also sends requests to addresses that
 //! refuse connections.
@@ -39,9 +39,9 @@ struct Endpoint {
 }
 
 struct Clients {
-    /// Reads and writes.
+    /// The client for reads and writes.
     kv: KvClient,
-    /// Watches.
+    /// The client for watches.
     follower: Client,
 }
 
@@ -183,7 +183,7 @@ impl Endpoints {
         }
     }
 
-    /// Makes later requests go to the endpoint after this one.
+    /// Makes later requests go to the endpoint after the one at `index`.
     pub fn switch_from(&self, index: usize) {
         let next = (index + 1) % self.0.endpoints.len();
         // Several requests may fail at the same endpoint. Only the first of them changes the choice.

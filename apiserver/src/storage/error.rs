@@ -56,8 +56,8 @@ pub enum StoreError {
         /// Advice for the user.
         advice: &'static str,
     },
-    /// The store holds another cluster than when this server started. For example, a disk is not mounted, and an empty
-    /// store has taken its place.
+    /// The store holds a different cluster than when this server started. For example, a disk is not mounted, so the
+    /// store has started empty.
     #[error(
         "the store holds {}, and not cluster {known} as when this API server started: bring the former store back, or restart this API server to \
          use this one", found.as_ref().map_or_else(|| "no cluster".to_owned(), |found| format!("cluster {found}"))
@@ -74,7 +74,8 @@ pub enum StoreError {
         /// The action that needs the key, such as `encrypt Secrets`.
         action: String,
     },
-    /// Anything else: a bug of the API server, or a store that does not speak etcd's API.
+    /// Any other error: for example a bug of the API server, a refused login, or a store that does not speak etcd's
+    /// API.
     #[error("{operation}: the store refuses: {detail}")]
     Refused {
         /// The operation that failed.
@@ -85,7 +86,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// The error for a Secret, `namespace/name`, that this server cannot decrypt.
+    /// The error for a Secret that this server cannot decrypt. `secret` is `namespace/name`.
     pub fn locked(secret: &str) -> StoreError {
         StoreError::NoKey { action: format!("decrypt Secret {secret}") }
     }
@@ -139,7 +140,8 @@ pub(super) fn write_error(operation: &'static str, error: &etcd_client::Error) -
     }
 }
 
-/// Whether the request was never sent, because no connection could be made.
+/// Whether the store certainly did not process the request: no connection could be made, or etcd has answered "not
+/// capable".
 fn never_sent(error: &etcd_client::Error) -> bool {
     let etcd_client::Error::GRpcStatus(status) = error else { return false };
     let causes = std::iter::successors(status.source(), |cause: &&(dyn Error + 'static)| Error::source(*cause));

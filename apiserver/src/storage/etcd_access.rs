@@ -20,7 +20,7 @@ use tokio_rustls::{
 use tonic::transport::Endpoint;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval of pings, and time limit for their answers. Without pings, a watch would wait for ever for an etcd that has
+/// Interval of pings, and time limit for their answers. Without pings, a watch would wait forever for an etcd that has
 /// vanished without closing its connections.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
@@ -55,7 +55,7 @@ impl EtcdAccess {
         Ok(EtcdAccess { tls: Some(Arc::new(config)), ..self })
     }
 
-    /// Logs in as a user of the etcd.
+    /// Sets the user and the password with which clients log in to the etcd.
     #[must_use]
     pub fn with_login(self, user: String, password: Secret) -> EtcdAccess {
         EtcdAccess { login: Some((user, password)), ..self }

@@ -35,7 +35,7 @@ pub struct Feed {
 }
 
 /// Options for a client that watches the store: the watch ends when its member has no leader. Otherwise a member that
-/// is cut off from the majority would be silent, as if nothing happened. Clients for reads and writes do without this
+/// is cut off from the majority would stay silent, as if nothing changed. Clients for reads and writes do not set this
 /// option, so that they wait while a leader is elected.
 pub fn following() -> ConnectOptions {
     ConnectOptions::new().with_require_leader(true)
@@ -47,8 +47,8 @@ impl Storage {
     /// # Errors
     /// When the store cannot be reached. If the revision has been compacted, the first [`Feed::next`] says so.
     pub async fn feed(&self, from: i64) -> Result<Feed, StoreError> {
-        // The watch has all keys, not only those of minipod. So the revisions of its events and progress reports follow
-        // the store's revision, even if another program writes to the store.
+        // The watch covers all keys, not only minipod's. So the revisions of its events and progress reports follow the
+        // store's revision, even if another program writes to the store.
         let options = WatchOptions::new().with_all_keys().with_start_revision(from).with_progress_notify();
         let watch = self.endpoints.watch(|mut watch| {
             let options = options.clone();

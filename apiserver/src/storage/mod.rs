@@ -1,5 +1,5 @@
 //! Reads, writes and watches the keys of the store. All other modules do this through [`Storage`]. It uses an etcd
-//! client, for an etcd as well as for the embedded store. Only the transactions of an embedded store take a shorter way
+//! client, both for an etcd and for the embedded store. Only transactions of the embedded store bypass the client
 //! ([`direct`]).
 //!
 //! A transaction has guards and writes. A guard ([`Guard`]) demands that a key has not changed since a revision. If all
@@ -36,9 +36,9 @@ pub const PREFIX: &str = "/minipod/";
 /// Maximum number of comparisons, and of operations, in one transaction: etcd's default for `--max-txn-ops`.
 pub const DEFAULT_MAX_OPS: usize = 128;
 
-/// The same limit for the embedded store. It is high enough to bind a scheduler's whole batch of pods in one
-/// transaction. That saves work: a transaction costs a log entry, a disk sync and three wake-ups, whether it binds one
-/// pod or hundreds.
+/// The maximum number of comparisons, and of operations, in one transaction of the embedded store. It is high enough to
+/// bind a scheduler's whole batch of pods in one transaction. That saves work: a transaction costs a log entry, a disk
+/// sync and three wake-ups, whether it binds one pod or hundreds.
 pub const EMBEDDED_MAX_OPS: usize = 1_024;
 
 /// The time limit of a read or a write.
@@ -66,7 +66,7 @@ pub struct Page {
     pub items: Vec<Item>,
     /// The store's revision when the page was read.
     pub revision: i64,
-    /// The range has more items after the last one.
+    /// Whether the range has more items after this page.
     pub more: bool,
 }
 
@@ -85,7 +85,7 @@ pub struct Storage {
 
 impl Storage {
     /// Connects to a store at `host:port` addresses. While one address cannot be reached, requests go to the next one.
-    /// This call waits for no connection: the first request makes it.
+    /// This call does not wait for a connection. The first request connects.
     ///
     /// # Errors
     /// When an address is invalid.
@@ -123,7 +123,7 @@ impl Storage {
         self.max_ops
     }
 
-    /// Reads a key and the store's revision, linearizable.
+    /// Reads a key and the store's revision. The read is linearizable: it sees every write that has completed before.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -138,8 +138,8 @@ impl Storage {
         Ok((answer.take_kvs().into_iter().next().map(|kv| self.decrypted(item(kv))), revision))
     }
 
-    /// Reads several keys, linearizable, and returns their items in the same order. It needs as few requests as
-    /// [`Storage::max_ops`] allows.
+    /// Reads several keys, and returns their items in the same order. The reads are linearizable. One request reads up
+    /// to [`Storage::max_ops`] keys.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -153,7 +153,7 @@ impl Storage {
         Ok(items)
     }
 
-    /// Reads the store's revision, linearizable.
+    /// Reads the store's revision. The read is linearizable.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -176,7 +176,7 @@ impl Storage {
         Ok(get.await?.kvs().iter().map(etcd_client::KeyValue::mod_revision).collect())
     }
 
-    /// Reads items of the range `from..end` at a revision (0: the present one).
+    /// Reads up to `limit` items of the range `from..end` at `revision` (0: the current revision).
     ///
     /// # Errors
     /// When the store cannot be read, or the revision is compacted away.

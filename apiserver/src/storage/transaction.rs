@@ -1,4 +1,4 @@
-//! Transactions: their guards and writes, and their way to an etcd or to the embedded store.
+//! Transactions: defines their guards and writes, and sends them to an etcd or to the embedded store.
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnOpResponse, TxnResponse};
 use minipod_store::{
@@ -33,9 +33,9 @@ impl Guard {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Write {
-    /// Key and value.
+    /// Sets a key (the first field) to a value (the second field).
     Put(Vec<u8>, Vec<u8>),
-    /// Key.
+    /// Deletes a key.
     Delete(Vec<u8>),
 }
 
@@ -150,7 +150,7 @@ fn transaction(part: Part) -> Txn {
     Txn::new().when(compares).and_then(writes).or_else(present)
 }
 
-/// Translates the store's answer. `revision` is that of the transaction.
+/// Translates the store's answer. `revision` is the revision of the transaction.
 fn outcome(answer: &TxnResponse, revision: i64) -> Outcome {
     if answer.succeeded() {
         return Outcome::Done { revision };

@@ -3,7 +3,7 @@
 //! A node does not listen for API servers. So the API server makes a random id, and sends it on the node's *session*,
 //! the stream that the agent keeps open to one API server. The agent then opens a new stream that begins with this id.
 //! Frames flow through small bounded queues, so that a slow side slows down the other. If another API server holds the
-//! node's session, this one relays the request to it ([`relay`]).
+//! node's session, this server relays the request to that server ([`relay`]).
 
 pub mod relay;
 pub mod streams;
@@ -31,7 +31,7 @@ use relay::{Dialer, RelayError};
 
 /// Time limit for an agent to open its stream.
 const ARRIVAL: Duration = Duration::from_secs(10);
-/// Maximum number of frames that wait for an agent. A frame has up to 64 KiB, so these are 1 MiB.
+/// Maximum number of frames that wait to be sent to an agent. A frame has up to 64 KiB, so the queue holds up to 1 MiB.
 const FRAMES: usize = 16;
 /// How long a request waits for a node without a session. An agent whose API server has died opens its next session in
 /// a fraction of this time.
@@ -58,7 +58,8 @@ pub struct Tunnels {
     sessions: Arc<Sessions>,
     cache: Arc<Cache>,
     dialer: Dialer,
-    /// The requests that wait for an agent's stream, by the id with which the stream begins, each with its node.
+    /// The requests that wait for an agent's stream, by the id with which the stream begins. Each value has the node's
+    /// name and the channel that passes the stream to the request.
     waiting: Mutex<HashMap<String, (String, oneshot::Sender<Ends>)>>,
 }
 
@@ -122,8 +123,9 @@ impl Tunnels {
         }
     }
 
-    /// The longest time to wait for a node's next session. There is no wait if its Ready condition is `Unknown` or
-    /// missing, because the agent is silent. With `False` the agent still runs, and will connect again.
+    /// The longest time to wait for a node's next session. There is no wait if the node's Ready condition is `Unknown`
+    /// or missing, because the agent is then silent. If the condition is `False`, the agent still runs and will
+    /// reconnect.
     fn session_wait(&self, node: &str) -> Duration {
         let Some(entry) = self.cache.get(Kind::Node, node) else { return CACHE_DELAY };
         let ready = entry.object.as_node().and_then(|node| node.condition("Ready"));
@@ -189,7 +191,7 @@ impl Tunnels {
 }
 
 impl Tunnel {
-    /// The agent's next frame. Cancel safe.
+    /// The agent's next frame; `None` when the agent has ended the request without an error. Cancel safe.
     ///
     /// # Errors
     /// When the agent ends the request with an error, or the stream breaks.

@@ -2,9 +2,9 @@
 //! never relays it further.
 //!
 //! The store has a record for each session ([`SessionRecord`]), with the address, id and key of its API server. API
-//! servers with a replicated embedded store use the peer addresses and certificates of the store. Others use the
-//! address of the API. The sender must always send the key, which proves that it can read the store. The id shows
-//! whether the address leads to the right server.
+//! servers with a replicated embedded store use the peer addresses and certificates of the store. Other API servers use
+//! the address of the API. The sender must always send the key, which proves that the sender can read the store. The id
+//! shows whether the address leads to the right server.
 
 use std::{pin::Pin, time::Duration};
 
@@ -39,7 +39,7 @@ const MARGIN: Duration = Duration::from_secs(3);
 /// Connects to other API servers.
 #[derive(Clone, Default)]
 pub struct Dialer {
-    /// The certificates of the store's members, for their addresses.
+    /// The certificates of the store's members, for connections to their peer addresses.
     pub tls: Option<PeerTls>,
     /// This server's certificate, for the secure ports of other API servers.
     pub pki: PkiSlot,
@@ -48,7 +48,7 @@ pub struct Dialer {
 /// Why a relay failed.
 #[derive(Debug)]
 pub(super) enum RelayError {
-    /// The other server does not hold the session (any more). The agent has not got the request.
+    /// The other server cannot be reached, or does not hold the session (any more). The agent has not got the request.
     Elsewhere(String),
     /// The request failed on the other server. The agent may have begun it.
     Failed(Status),
@@ -75,7 +75,7 @@ impl Dialer {
         };
         let (outbound, frames) = mpsc::channel::<Result<TunnelFrame, Status>>(FRAMES);
         let frame = |frame| RelayFrame { frame: Some(frame) };
-        // No caller sends an error here. It would end the stream.
+        // No caller sends an error into this channel. An error would end the stream.
         let frames =
             ReceiverStream::new(frames).map_while(Result::ok).map(move |tunnel| frame(Relayed::Tunnel(tunnel)));
         let frames = tokio_stream::once(frame(Relayed::Start(start))).chain(frames);
@@ -142,7 +142,7 @@ impl RelayApi {
 /// Checks that a request is meant for this server, and that its sender can read the store.
 fn check(replica: &str, key: &str, own: &Identity) -> Result<(), Status> {
     if replica != own.id {
-        // The server of this address has ended, or several servers advertise the same address.
+        // The server that had this address has ended, or several servers advertise the same address.
         return Err(Status::not_found(format!(
             "another API server answers here ({}) than the one that holds the session: it has ended, or its --advertise is wrong",
             own.address
@@ -201,7 +201,7 @@ impl key_peers_server::KeyPeers for RelayApi {
 /// Copies frames in both directions until one side ends.
 async fn carry(mut tunnel: Tunnel, mut inbound: Streaming<RelayFrame>, out: mpsc::Sender<Result<TunnelFrame, Status>>) {
     let to_agent = tunnel.outbound.clone();
-    // A task of its own, so that an agent that reads nothing can still send.
+    // The input has its own task, so that an agent that reads nothing can still send.
     let input = tokio::spawn(async move {
         while let Ok(Some(frame)) = inbound.message().await {
             if let Some(Relayed::Tunnel(frame)) = frame.frame

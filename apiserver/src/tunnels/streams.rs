@@ -11,22 +11,21 @@ use tonic::Status;
 
 use super::{Tunnel, frame};
 
-/// Maximum number of messages that wait for a user in this server. Further messages wait in the connections, and
-/// finally on the node.
+/// Maximum number of messages that wait for a user in this server. Additional messages wait in the buffers of the
+/// connections, and finally on the node.
 pub const READY: usize = 16;
-/// Time limit for the first message of a user's stream, which must be its start.
+/// Time limit for the first message of a user's stream. That message must be the `start` message.
 pub const FIRST_MESSAGE: Duration = Duration::from_secs(10);
 /// Maximum number of bytes of a user's input that the agent has not passed on to the program yet. The agent's stream
-/// accepts more than this without reading it (1 MiB). So the end of the stream reaches the agent even if the program
-/// reads nothing.
+/// buffers more than this (1 MiB). So the end of the stream reaches the agent even if the program reads nothing.
 const INPUT_BYTES: usize = 256 << 10;
 
-/// The messages from a user. An error ends them.
+/// The stream of messages from a user. An error ends the stream.
 pub trait Input<T>: Stream<Item = Result<T, Status>> + Send + Unpin + 'static {}
 
 impl<T, S: Stream<Item = Result<T, Status>> + Send + Unpin + 'static> Input<T> for S {}
 
-/// The messages for a user. Dropping them ends the request on the node.
+/// The stream of messages for a user. Dropping it ends the request on the node.
 pub type Output<T> = ReceiverStream<Result<T, Status>>;
 
 /// A type of message that flows in both directions between a user and an agent.
@@ -93,15 +92,15 @@ impl TwoWay for CopyFrame {
         prost::Message::encoded_len(self)
     }
 
-    /// Sends `End` and not `Complete`: the user may have broken off, and the agent must not take a partial copy for
+    /// Returns `End` and not `Complete`: the user may have aborted, and the agent must not treat a partial copy as
     /// complete.
     fn closed() -> Frame {
         Frame::End(TunnelEnd::default())
     }
 }
 
-/// Sends the data of a tunnel to a user, until one of them ends. `chunk_of` makes the user's message, and skips frames
-/// that are not for the user.
+/// Sends the data of a tunnel to a user, until the tunnel ends or the user leaves. `chunk_of` converts a frame to the
+/// user's message, and returns `None` for frames that are not for the user.
 pub async fn pump_data<T>(mut tunnel: Tunnel, out: mpsc::Sender<Result<T, Status>>, chunk_of: fn(Frame) -> Option<T>) {
     loop {
         // Both arms are cancel safe. When the user leaves, the tunnel ends, and the agent notices that.
@@ -145,7 +144,7 @@ async fn pump<T: TwoWay>(mut tunnel: Tunnel, inbound: impl Input<T>, out: mpsc::
         };
         let sent = match next {
             Ok(Some(Frame::Taken(bytes))) => {
-                // The credit never exceeds its first value, whatever the agent reports.
+                // The credit never exceeds `INPUT_BYTES`, whatever the agent reports.
                 let missing = INPUT_BYTES.saturating_sub(credit.available_permits());
                 credit.add_permits(usize::try_from(bytes).unwrap_or(usize::MAX).min(missing));
                 Ok(())
