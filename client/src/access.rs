@@ -28,12 +28,12 @@ use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
 use crate::transport::Transport;
 
-/// Maximum number of frames that wait to be sent, for each process, port or copy. A frame has up to some ten KiB, so a
-/// few frames keep the connection busy. When the queue is full, the sender waits.
+/// Maximum number of frames that wait to be sent, for each process, port or copy. A frame has up to some tens of KiB,
+/// so a few frames keep the connection busy. When the queue is full, the sender waits.
 const SEND_QUEUE_FRAMES: usize = 8;
 /// Time limit for an answer about images. A node reads all layers of an image before it sends the first byte, and a
-/// slow disk needs time to remove many. The server gives each node half an hour. If the server itself is gone, the
-/// connection breaks much earlier.
+/// slow disk needs time to remove many images. The server gives each node half an hour. If the server itself is gone,
+/// the connection breaks much earlier.
 const IMAGES_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A log that is being read. Dropping it ends the stream.
@@ -59,8 +59,8 @@ impl Logs {
         }
     }
 
-    /// Returns the number of lines that log rotation has deleted before they were read, since the last call of this
-    /// function. The lines stood after the bytes that [`Logs::next`] has returned last.
+    /// Returns how many lines log rotation has deleted before they were read, counted since the last call of this
+    /// function. The missing lines came after the bytes that [`Logs::next`] returned last.
     pub fn take_missed_lines(&mut self) -> u64 {
         std::mem::take(&mut self.missed_lines)
     }
@@ -210,7 +210,7 @@ impl Exec {
 pub enum PortEvent {
     /// Bytes from the program.
     Data(Bytes),
-    /// The program sends no more. It may still read.
+    /// The program has closed its output. It may still read.
     Closed,
 }
 
@@ -225,7 +225,7 @@ impl PortReader {
     /// The next event; `None` when both directions have ended. Cancel safe.
     ///
     /// # Errors
-    /// When nothing listens there, or the connection broke.
+    /// When nothing listens on the port, or the connection broke.
     pub async fn next(&mut self) -> Result<Option<PortEvent>, ClientError> {
         loop {
             match self.frames.message().await {
@@ -315,7 +315,8 @@ impl Copy {
 
 impl Client {
     /// Begins a call in which both sides send frames. `first` is the client's first frame. If a server cannot be
-    /// reached, the next one gets the same first frame.
+    /// reached, the next server gets the same first frame. Returns the server's frames, and the sender for the client's
+    /// later frames.
     async fn open_duplex<F, A, Fut>(
         &self,
         operation: &Operation,
@@ -392,9 +393,9 @@ impl Client {
         Ok(Exec { frames, stdin: with_stdin.then_some(stdin), terminal, _idle_sender: None, operation })
     }
 
-    /// Attaches to the streams of a container's main process. The output begins now, or earlier with
-    /// `start.from_start`. The events are those of [`Client::exec`]. Dropping the result does not end the process. With
-    /// `tty` the container has a terminal, and [`Exec::take_terminal`] can change its size.
+    /// Attaches to the streams of a container's main process. The output begins now; with `start.from_start` it also
+    /// includes earlier output. The events are the same as for [`Client::exec`]. Dropping the result does not end the
+    /// process. `tty` says whether the container has a terminal; [`Exec::take_terminal`] can then change its size.
     ///
     /// # Errors
     /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors that every call has.
@@ -412,8 +413,8 @@ impl Client {
         Ok(Exec { frames, stdin, terminal, _idle_sender: idle_sender, operation })
     }
 
-    /// Loads an image archive into nodes. `data` yields the file's bytes in pieces of at most a few hundred KiB. If it
-    /// yields an error, the load is cancelled and no node stores anything.
+    /// Loads an image archive into nodes. `data` yields the file's bytes in pieces of at most a few hundred KiB. If
+    /// `data` yields an error, the load is cancelled and no node stores anything.
     ///
     /// # Errors
     /// `Input` when `data` fails, and the errors that every call has. The summary has the errors of single nodes.
@@ -457,7 +458,7 @@ impl Client {
         }
     }
 
-    /// Lists the images that nodes store. If `nodes` is empty: the images of every ready node.
+    /// Lists the images that `nodes` store. If `nodes` is empty, lists the images of every ready node.
     ///
     /// # Errors
     /// The errors that every call has. The summary has the errors of single nodes.
@@ -482,8 +483,8 @@ impl Client {
         self.call_for(IMAGES_TIMEOUT, Operation::new("prune", "images"), Retry::Always, call).await
     }
 
-    /// Removes names of images. An image without any name is removed too. If `nodes` is empty, this happens on every
-    /// ready node.
+    /// Removes names of images. An image that loses its last name is removed too. If `nodes` is empty, this happens on
+    /// every ready node.
     ///
     /// # Errors
     /// The errors that every call has. The summary has the removed names and the errors of single nodes, such as an
@@ -506,7 +507,7 @@ impl Client {
     /// ready nodes are searched.
     ///
     /// # Errors
-    /// `NotFound` when none has it, and the errors that every call has.
+    /// `NotFound` when no node has the image, and the errors that every call has.
     pub async fn save_image(&self, nodes: Vec<String>, image: &str) -> Result<ImageArchive, ClientError> {
         self.save_images(nodes, vec![image.to_owned()]).await
     }
@@ -515,7 +516,7 @@ impl Client {
     /// empty, all ready nodes are searched.
     ///
     /// # Errors
-    /// `NotFound` when none has all of them, and the errors that every call has.
+    /// `NotFound` when no node has all of the images, and the errors that every call has.
     pub async fn save_images(&self, nodes: Vec<String>, mut images: Vec<String>) -> Result<ImageArchive, ClientError> {
         let operation = Operation::new("save", format!("image {}", images.join(", ")));
         // Older servers know only the field for a single image.
@@ -528,7 +529,7 @@ impl Client {
         Ok(ImageArchive { stream, operation })
     }
 
-    /// Makes nodes pull an image from its registry. If `request.nodes` is empty: every ready node.
+    /// Makes nodes pull an image from its registry. If `request.nodes` is empty, every ready node pulls it.
     ///
     /// # Errors
     /// The errors that every call has. The messages of the pull have the errors of single nodes.
@@ -543,7 +544,8 @@ impl Client {
     }
 }
 
-/// A client with a larger message limit, because one answer has the images of all nodes, some ten KiB for each node.
+/// A client with a larger message limit, because one answer has the images of all nodes, some tens of KiB for each
+/// node.
 fn images_client(channel: Transport) -> ImagesClient<Transport> {
     ImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }

@@ -1,5 +1,5 @@
-//! Functions for the calls about objects, scheduling and explanations. Each call exists in one or two forms: for a type
-//! such as `Pod`, and for a [`Kind`] that is known only at run time.
+//! Calls about objects, scheduling, explanations, timelines, usage, versions and the acceptance of nodes. Most calls
+//! about objects exist in two forms: for a type such as `Pod`, and for a [`Kind`] that is known only at run time.
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
@@ -66,7 +66,7 @@ impl Query {
     }
 }
 
-/// Objects of one kind, exact at one revision.
+/// Objects of one kind, as they were at one revision.
 #[derive(Debug, Clone, PartialEq)]
 pub struct List<K> {
     /// The objects.
@@ -119,7 +119,7 @@ pub struct EvictOptions {
     pub grace_seconds: Option<i64>,
     /// Evict the pod only if it has this uid; empty: any.
     pub uid: String,
-    /// Only check whether the eviction is allowed.
+    /// Whether to only check that the eviction is allowed, and not evict the pod.
     pub dry_run: bool,
 }
 
@@ -129,7 +129,7 @@ const PAGE: i64 = 500;
 /// MiB for a message.
 const CREATE_OBJECTS: usize = 500;
 const CREATE_BYTES: usize = 3 << 20;
-/// Number of times that a list starts over when the store has compacted its revision.
+/// Maximum number of times that a list starts over because the store has compacted its revision.
 const LIST_RESTARTS: usize = 3;
 
 impl Client {
@@ -144,7 +144,7 @@ impl Client {
         typed(object, || Operation::new("get", subject(K::KIND, namespace, name)))
     }
 
-    /// Lists objects. Reads all pages of the list, which is exact at one revision.
+    /// Lists objects. Reads all pages, which together show the state at one revision.
     ///
     /// # Errors
     /// `Invalid` for a bad selector, and the errors that every call has.
@@ -208,11 +208,11 @@ impl Client {
         typed(object, || Operation::new("patch", subject(K::KIND, namespace, name)))
     }
 
-    /// Changes CPU and memory of a pod's containers in place. If the node lacks the room, the returned pod has the
+    /// Changes CPU and memory of a pod's containers in place. If the node lacks the capacity, the returned pod has the
     /// condition `PodResizePending`.
     ///
     /// # Errors
-    /// `NotFound`, `Conflict`, `Refused` for another uid, `Invalid`, and the errors that every call has.
+    /// `NotFound`, `Conflict`, `Refused` if the uid does not match, `Invalid`, and the errors that every call has.
     pub async fn resize(&self, request: ResizeRequest) -> Result<Pod, ClientError> {
         let operation = Operation::new("resize", subject(Kind::Pod, &request.namespace, &request.name));
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.resize(request).await };
@@ -224,8 +224,8 @@ impl Client {
     /// only marked for deletion.
     ///
     /// # Errors
-    /// `NotFound`, `Refused` for another uid, `Conflict` for another resourceVersion, and the errors that every call
-    /// has.
+    /// `NotFound`, `Refused` if the uid does not match, `Conflict` if the resourceVersion does not match, and the
+    /// errors that every call has.
     pub async fn delete<K: Resource>(
         &self,
         namespace: &str,
@@ -255,7 +255,7 @@ impl Client {
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.evict(request).await };
         let answer = self.objects(operation.clone(), Retry::NeverSent, request, call).await;
         let answer = answer.map_err(|error| match error {
-            // A full store has the same code. Only the server's message distinguishes the two errors.
+            // A full store gives the same gRPC code. Only the server's message distinguishes the two errors.
             ClientError::TooLarge { operation, message } if message.contains("disruption budget") => {
                 ClientError::Budget { operation, message }
             }
@@ -265,11 +265,11 @@ impl Client {
         Ok((typed(answer.object.ok_or_else(missing)?, || operation)?, answer.gone))
     }
 
-    /// Reads the times of a pod's start that its status does not have.
+    /// Reads when the stages of a pod's startup happened. The pod's status lacks these times.
     ///
     /// # Errors
-    /// `NotFound`, `Refused` for another uid, `Unsupported` from an API server of version 0.1.0, and the errors that
-    /// every call has.
+    /// `NotFound`, `Refused` if the uid does not match, `Unsupported` from an API server of version 0.1.0, and the
+    /// errors that every call has.
     pub async fn timeline(&self, request: TimelineRequest) -> Result<Timeline, ClientError> {
         let operation = Operation::new("get the timeline of", subject(Kind::Pod, &request.namespace, &request.pod));
         let call = |channel| {
@@ -279,7 +279,7 @@ impl Client {
         self.call(operation, Retry::Always, call).await
     }
 
-    /// Measures the use of CPU and memory: of nodes for [`Kind::Node`], else of pods. It takes half a second.
+    /// Measures CPU and memory usage: of nodes if `kind` is [`Kind::Node`], else of pods. This takes half a second.
     ///
     /// # Errors
     /// `NotFound`, `Unsupported` from an API server of version 0.1.0, and the errors that every call has.
@@ -293,7 +293,7 @@ impl Client {
         self.call(operation, Retry::Always, call).await
     }
 
-    /// The version of the API server, with its commit if it knows that.
+    /// The version of the API server, with the git commit if the server knows it.
     ///
     /// # Errors
     /// `Unsupported` from an API server of version 0.1.0, and the errors that every call has.
@@ -302,8 +302,8 @@ impl Client {
         Ok(self.call(Operation::new("get the version of", "the API server"), Retry::Always, call).await?.version)
     }
 
-    /// Lets a node that has pods of another cluster join this one. The node ends its pods that do not exist in this
-    /// cluster.
+    /// Lets a node that has pods of another cluster join this cluster. The node ends those of its pods that do not
+    /// exist in this cluster.
     ///
     /// # Errors
     /// `Refused` when the node belongs to this cluster already, and the errors that every call has.
@@ -367,7 +367,7 @@ impl Client {
     }
 
     /// Creates many objects with few calls. Returns one result for each object, in the same order. The server creates
-    /// the objects in any order, so no object may need another one of them. `dry_run` stores nothing.
+    /// the objects in any order, so they must not depend on each other. `dry_run` stores nothing.
     ///
     /// # Errors
     /// For each object as [`Client::create`]. If a whole call fails, all its objects get the error.
@@ -499,8 +499,8 @@ impl Client {
 
     // --------------------------------------------------------------------------------------------------- scheduling
 
-    /// Binds pods to nodes. Returns one result for each item, in order. After an error, any of the pods may be bound or
-    /// not. A watch of the pods shows which ones are.
+    /// Binds pods to nodes. Returns one result for each item, in order. After an error, each pod may or may not be
+    /// bound. A watch of the pods shows which are bound.
     ///
     /// # Errors
     /// The errors that every call has. If a single pod cannot be bound, only its result says so.
@@ -537,7 +537,7 @@ impl Client {
         .map(|_| ())
     }
 
-    /// Ends pods, with their own grace periods, so that a pod of higher priority gets their room.
+    /// Ends pods, with their own grace periods, to free their resources for a pod of higher priority.
     ///
     /// # Errors
     /// The errors that every call has. The answer lists pods that could not be ended.
@@ -557,7 +557,8 @@ impl Client {
     /// Asks the scheduler of a pod why the pod has no node.
     ///
     /// # Errors
-    /// `NotFound`; `Unavailable` when its scheduler has no stream to the server; and the errors that every call has.
+    /// `NotFound`; `Unavailable` when the pod's scheduler has no stream to the server; and the errors that every call
+    /// has.
     pub async fn explain(&self, namespace: &str, pod: &str) -> Result<Explanation, ClientError> {
         let operation = Operation::new("explain", subject(Kind::Pod, namespace, pod));
         let request = ExplainRequest { namespace: namespace.to_owned(), pod: pod.to_owned() };
@@ -572,7 +573,8 @@ impl Client {
     /// Asks a scheduler on which nodes it would place pods. The pods do not exist, and the call does not create them.
     ///
     /// # Errors
-    /// `Invalid`; `Unavailable` when their scheduler has no stream to the server; and the errors that every call has.
+    /// `Invalid`; `Unavailable` when the pods' scheduler has no stream to the server; and the errors that every call
+    /// has.
     pub async fn fit(&self, request: FitRequest) -> Result<FitResponse, ClientError> {
         let operation = Operation::new("fit", format!("{} pods", request.pods.len()));
         self.call(operation, Retry::Always, |channel| {

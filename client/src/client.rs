@@ -1,4 +1,4 @@
-//! Connections to the API servers. The client uses one server, and changes to the next one when that server cannot be
+//! Connections to the API servers. The client uses one server, and switches to the next one when that server cannot be
 //! reached.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -160,7 +160,7 @@ impl Client {
         self.call_for(self.request_timeout(), operation, retry, call).await
     }
 
-    /// As [`Client::call`], with another time limit.
+    /// As [`Client::call`], with `timeout` instead of the configured time limit.
     pub(crate) async fn call_for<A, Fut>(
         &self,
         timeout: Duration,
@@ -211,8 +211,8 @@ impl Client {
     }
 
     /// Chooses a server that answers a probe, if there are several servers. Without the probe, the request could go to
-    /// a stopped server: its kernel would accept the request, nobody would answer, and the client would not know
-    /// whether the request was carried out. If no server answers the probe, the request itself fails.
+    /// a server whose process is suspended: its kernel would accept the request, nobody would answer, and the client
+    /// would not know whether the request was carried out. The last remaining server is used without a probe.
     pub(crate) async fn choose(&self) {
         let servers = &self.shared.servers;
         for _ in 1..servers.len() {
@@ -236,14 +236,14 @@ impl Client {
     }
 
     /// As [`Client::choose`], before a streamed request, which the client cannot repeat. Such a request must not be
-    /// refused for lack of TLS, so this also changes to TLS beforehand if the server demands it.
+    /// refused for lack of TLS, so this also switches to TLS beforehand if the server demands it.
     pub(crate) async fn choose_for_stream(&self) {
         self.choose().await;
         let servers = &self.shared.servers;
         let server = &servers[self.shared.current.load(Ordering::Relaxed) % servers.len()];
         if server.is_plain() && (servers.len() > 1 || !server.answered_lately()) {
-            // Any call changes to TLS on demand. An error is ignored here, because the caller's own request will report
-            // it.
+            // Any ordinary call switches to TLS if the server demands it. An error is ignored here, because the
+            // caller's own request will report it.
             let _ = tokio::time::timeout(PROBE_TIMEOUT, self.who_am_i()).await;
         }
     }
@@ -271,7 +271,7 @@ impl Client {
         ClientError::from_status(operation, &status)
     }
 
-    /// Changes from the server at `index`, which does not answer, to the next one.
+    /// Switches from the server at `index`, which does not answer, to the next server.
     fn fail_over(&self, index: usize) {
         let next = (index + 1) % self.shared.servers.len();
         // If several calls fail at the same time, only the first one changes the server.

@@ -54,7 +54,7 @@ pub enum JoinError {
         /// The cause.
         source: std::io::Error,
     },
-    /// No key could be made.
+    /// The private key for the certificate could not be generated.
     #[error(transparent)]
     Key(#[from] minipod_identity::authority::AuthorityError),
     /// The API server refuses the daemon.
@@ -111,7 +111,8 @@ impl DaemonLogin {
         self.keep_renewed_at(Vec::new).await;
     }
 
-    /// As [`DaemonLogin::keep_renewed`]. If no server of the file answers, it asks those that `more_servers` returns.
+    /// As [`DaemonLogin::keep_renewed`]. If no server of the file renews the certificate, it asks the servers that
+    /// `more_servers` returns.
     pub async fn keep_renewed_at(&self, more_servers: impl Fn() -> Vec<String>) {
         loop {
             let renew_at = self
@@ -168,8 +169,8 @@ pub fn at_servers(token: &JoinToken, servers: Option<&Servers>) -> JoinToken {
 /// Fetches the keys that all API servers share, for a new API server. The token must be one for API servers. A secret
 /// id of this machine is stored in `dir`. With that id, the machine may use the same token again.
 ///
-/// With `wants_member`, the new server will carry the embedded store too. The result then also has the URLs at which
-/// the store's members accept it.
+/// `wants_member` says that the new server will also be a member of the embedded store. The second part of the result
+/// then has the URLs of the members at which it joins the store.
 ///
 /// # Errors
 /// As [`DaemonLogin::open`].
@@ -183,8 +184,8 @@ pub async fn cluster_keys(
     Ok((answer.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))?, answer.store_peers))
 }
 
-/// Asks the cluster what a token is for, without using it. The answer has `daemon` and `no_member_reason`. It asks each
-/// API server of the token once.
+/// Asks the cluster what a token is for, without using the token up. The answer has `daemon` and `no_member_reason`.
+/// Tries each API server of the token at most once.
 ///
 /// # Errors
 /// When the cluster refuses the token, or no API server answers.
@@ -197,8 +198,8 @@ fn urls(token: &JoinToken) -> Vec<String> {
     token.servers.iter().map(|server| format!("https://{server}")).collect()
 }
 
-/// Asks the API servers of the token for a certificate, until one answers. Returns the certificate's key and the
-/// answer.
+/// Asks the API servers of the token for a certificate, and retries until one answers. Returns the certificate's
+/// private key and the answer.
 async fn request_certificate(
     path: &Path,
     token: &JoinToken,
@@ -225,8 +226,8 @@ async fn request_certificate(
     }
 }
 
-/// Sends a request to the API servers of the token, until one answers. The inner error has the problem of each server,
-/// if a later attempt may succeed.
+/// Sends a request to one API server of the token after the other, until one answers. The outer error is permanent. The
+/// inner error means that a later attempt may succeed; it has the problem of each server.
 async fn ask_each(token: &JoinToken, request: &JoinRequest) -> Result<Result<JoinResponse, Vec<String>>, JoinError> {
     let credentials = Credentials::none(Trust::Fingerprint(token.authority));
     let mut problems = Vec::new();

@@ -51,7 +51,7 @@ pub enum ClientError {
         /// The server's message.
         message: String,
     },
-    /// Another client changed the object in between. Read it again and retry.
+    /// Another client has changed the object meanwhile. Read the object again and retry.
     #[error("{operation}: {message}")]
     Conflict {
         /// The call.
@@ -59,7 +59,7 @@ pub enum ClientError {
         /// The server's message.
         message: String,
     },
-    /// The object's state forbids the call, or the object has another uid than the request names.
+    /// The object's state forbids the call, or the object's uid differs from the uid in the request.
     #[error("{operation}: {message}")]
     Refused {
         /// The call.
@@ -83,7 +83,7 @@ pub enum ClientError {
         /// The server's message. It names the oldest revision from which a watch can resume.
         message: String,
     },
-    /// The request exceeds a size limit. The message names the limit.
+    /// The request or the answer exceeds a limit, or the store is full. The message says which.
     #[error("{operation}: {message}")]
     TooLarge {
         /// The call.
@@ -201,7 +201,7 @@ impl ClientError {
                 let problems = message.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned);
                 ClientError::Invalid { operation, problems: problems.collect() }
             }
-            // tonic has this code for a message above its limit. minipod's own use of the code is an expired revision.
+            // tonic uses this code for a message above its size limit. minipod itself uses it for an expired revision.
             Code::OutOfRange if message.contains("message length too large") => {
                 let mut sizes = message
                     .split(' ')
@@ -228,7 +228,7 @@ impl ClientError {
         matches!(self, ClientError::NotFound { .. })
     }
 
-    /// Whether another client was faster. Read the object again and retry.
+    /// Whether another client has changed the object meanwhile. Read the object again and retry.
     #[must_use]
     pub fn is_conflict(&self) -> bool {
         matches!(self, ClientError::Conflict { .. })
@@ -294,7 +294,7 @@ pub(crate) fn reason(status: &Status) -> String {
     sources(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
-/// Whether the connection failed, and the server did not answer at all.
+/// Whether the error comes from a failed connection, and not from an answer of the server.
 pub(crate) fn connection_broke(status: &Status) -> bool {
     sources(status).any(|error| error.is::<tonic::transport::Error>())
 }

@@ -15,11 +15,11 @@ use crate::{Client, ClientError, Operation, client::MAX_MESSAGE_BYTES, servers::
 /// A request to Kubernetes' HTTP API.
 #[derive(Debug, Clone)]
 pub struct HttpRequest {
-    /// Such as `GET`.
+    /// The HTTP method, such as `GET`.
     pub method: &'static str,
     /// The path with its query.
     pub path: String,
-    /// The media type of the body. For `GET` it is that of the wanted answer.
+    /// The media type of the body. For `GET`, it is the media type that the client accepts in the answer.
     pub media_type: &'static str,
     /// Empty for `GET`.
     pub body: String,
@@ -71,7 +71,7 @@ async fn send(mut channel: Transport, request: &HttpRequest) -> Result<Response<
     Ok(answer)
 }
 
-/// The error of gRPC for an HTTP code and Kubernetes' `Status`.
+/// Converts an HTTP status code and Kubernetes' `Status` object to a gRPC error.
 fn status(code: u16, json: &Json) -> Status {
     let code = match code {
         400 | 415 | 422 => Code::InvalidArgument,

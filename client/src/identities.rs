@@ -1,4 +1,5 @@
-//! Calls about logins: who the caller is, what they may do, and the tokens with which machines join.
+//! Calls about logins: who the caller is, what they may do, tokens for service accounts, and the tokens with which
+//! machines join.
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
@@ -24,10 +25,10 @@ impl Client {
         .await
     }
 
-    /// Whether the caller, or the user in the request, may do something.
+    /// Asks whether the caller, or the user in the request, may do something.
     ///
     /// # Errors
-    /// `Denied` if the caller may not ask for another user, and the errors that every call has.
+    /// `Denied` if the caller may not ask about another user, and the errors that every call has.
     pub async fn can_i(&self, request: &CanIRequest) -> Result<CanIResponse, ClientError> {
         self.call(Operation::new("ask for", "rights"), Retry::Always, |channel| {
             let request = request.clone();

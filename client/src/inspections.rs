@@ -26,7 +26,7 @@ impl Client {
     /// least one piece.
     ///
     /// # Errors
-    /// The errors that every call has. Then `take` has not got all pieces.
+    /// The errors that every call has. After an error, `take` may have received only some of the pieces.
     pub async fn inspect_store(&self, mut take: impl FnMut(StorePiece)) -> Result<(), ClientError> {
         let operation = Operation::new("inspect", "the store");
         let call = |channel| async move { api(channel).store(InspectStoreRequest {}).await };
@@ -50,7 +50,7 @@ impl Client {
         self.call_for(TIMEOUT, Operation::new("inspect", "the members of the store"), Retry::Always, call).await
     }
 
-    /// Reads the things of pods that a node's kernel and disk have.
+    /// Reads what exists for pods in a node's kernel and on its disk, such as processes, cgroups and directories.
     ///
     /// # Errors
     /// `Refused` when the node does not answer, `Unsupported` when its agent is too old, and the errors that every call

@@ -1,5 +1,5 @@
 //! The client of minipod's API: typed calls, a cache of objects, and a work queue. A *list-watch* keeps the cache up to
-//! date: it lists all objects once and then watches for changes. It continues after errors.
+//! date: it lists all objects once and then watches for changes. The list-watch resumes after errors.
 //!
 //! - [`Client`]: typed calls over [`minipod_proto::Resource`]. It uses one of several API servers, and changes to the
 //!   next one when that server cannot be reached. It starts no task.

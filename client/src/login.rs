@@ -1,8 +1,9 @@
-//! Finds the login (certificate or token) for an `https://` server when the caller has given only the address.
+//! Finds the login (certificate or token) for an `https://` server when the caller has given only the address. Also
+//! finds minictl's configuration file, and the address of the API server on this machine.
 //!
-//! It looks in the file that `MINIPOD_KUBECONFIG` names, in the kubeconfig files of minictl's contexts, and then in the
-//! file that an API server on this machine has written for its administrator. It never reads `~/.kube/config`, which
-//! may be for a production cluster.
+//! The search for a login looks in the file that `MINIPOD_KUBECONFIG` names, in the kubeconfig files of minictl's
+//! contexts, and then in the file that an API server on this machine has written for its administrator. It never reads
+//! `~/.kube/config`, which may be for a production cluster.
 
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -43,7 +44,8 @@ pub fn find(server: &str, config: Option<&Path>) -> Option<Login> {
 }
 
 /// The address of the API server on this machine, normally [`DEFAULT_SERVER`], which has no TLS. If nothing listens
-/// there, the address in [`LOCAL_ADMIN`] is used, provided that it accepts connections.
+/// there, this returns the address in [`LOCAL_ADMIN`], provided that it accepts connections. The function blocks while
+/// it tries to connect.
 #[must_use]
 pub fn local_server() -> String {
     let is_open = |url: &str| {
@@ -56,8 +58,8 @@ pub fn local_server() -> String {
     }
 }
 
-/// The path of minictl's configuration file: the given one, that of `MINIPOD_CONFIG`, or a file in the user's directory
-/// for configuration. `None` if there is no home directory.
+/// The path of minictl's configuration file: `given`, or else the value of `MINIPOD_CONFIG`, or else
+/// `minipod/config.yaml` in `$XDG_CONFIG_HOME` or `$HOME/.config`. `None` if none of these is set.
 #[must_use]
 pub fn config_path(given: Option<&Path>) -> Option<PathBuf> {
     given.map(Path::to_owned).or_else(|| variable("MINIPOD_CONFIG")).or_else(|| {
@@ -81,7 +83,7 @@ fn contexts(config: &Path) -> Option<Vec<(String, PathBuf)>> {
     Some(found.collect())
 }
 
-/// The logins of a kubeconfig file. That of its current context is first.
+/// The logins of a kubeconfig file. The login of the current context comes first.
 fn logins(path: &Path) -> Vec<Login> {
     let file = Kubeconfig::read(path).inspect_err(|error| tracing::debug!(%error, "no login from this file"));
     let Ok(file) = file else { return Vec::new() };

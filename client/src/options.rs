@@ -25,7 +25,8 @@ pub struct Options {
     /// client closes the connection.
     pub keep_alive: Duration,
     /// The credentials for `https://` servers. `None`: the client looks for them in the file that `MINIPOD_KUBECONFIG`
-    /// names, in those of minictl's contexts, and in that of an API server on this machine.
+    /// names, in the kubeconfig files of minictl's contexts, and in the administrator's kubeconfig of an API server on
+    /// this machine.
     pub credentials: Option<Credentials>,
     /// minictl's configuration file, if it is not the usual one.
     pub config: Option<PathBuf>,
@@ -36,7 +37,7 @@ pub struct Options {
     /// The trace that the client's requests belong to, as a traceparent of W3C Trace Context. Pods that the client
     /// creates join this trace.
     pub traceparent: Option<String>,
-    /// Gets each warning that a server adds to an answer.
+    /// Is called with each warning that a server adds to an answer.
     pub on_warning: fn(&str),
 }
 
@@ -65,7 +66,8 @@ impl From<Servers> for Options {
 }
 
 impl Options {
-    /// The servers of a text like that of `MINIPOD_SERVER`: addresses separated by commas. The client checks them.
+    /// Default options with the servers in `text`: addresses separated by commas, as in `MINIPOD_SERVER`. `Client::new`
+    /// validates the addresses.
     #[must_use]
     pub fn servers(text: &str) -> Options {
         Options { servers: text.split(',').map(str::to_owned).collect(), ..Options::default() }
@@ -81,7 +83,7 @@ impl Options {
     }
 }
 
-/// The user that a client acts as. The client's own user needs the verb `impersonate`.
+/// The user that a client acts as. The client's own user must be allowed the RBAC verb `impersonate`.
 #[derive(Debug, Clone)]
 pub struct Impersonation {
     /// The name of the user.

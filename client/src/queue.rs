@@ -1,8 +1,8 @@
 //! A queue of keys that need work. A key is in the queue at most once, and at most one worker has it at a time. A key
 //! may have a delay, which grows while its job keeps failing.
 //!
-//! The queue holds keys, not jobs: a worker looks at the present state of the key's object. So the queue never has more
-//! entries than there are objects, and the API server limits these.
+//! The queue holds keys, not jobs: a worker looks at the current state of the key's object. So the queue never has more
+//! entries than there are objects, and the API server limits the number of objects.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -45,15 +45,15 @@ pub struct Job<K: Clone + Eq + Hash> {
 enum Outcome {
     /// The job succeeded. The key's back-off starts over.
     Done,
-    /// A worker gets the key again after that time. The job has not failed.
+    /// The job has not failed, but a worker gets the key again after this delay.
     Again(Duration),
     /// The job failed. A worker gets the key again after the key's back-off.
     Failed,
 }
 
 impl<K: Clone + Eq + Hash> WorkQueue<K> {
-    /// Makes an empty queue. A key whose job fails waits for `first`, and after each further failure twice as long, up
-    /// to `limit`.
+    /// Makes an empty queue. A key whose job fails waits for up to `first`. The wait doubles with each additional
+    /// failure, up to `limit`.
     #[must_use]
     pub fn new(first: Duration, limit: Duration) -> WorkQueue<K> {
         let core =
@@ -67,14 +67,14 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         self.add_after(key, Duration::ZERO);
     }
 
-    /// Adds a key that needs work after that time. A key that is due earlier stays as it is.
+    /// Adds a key that needs work after `wait`. If the key is already due before then, nothing changes.
     pub fn add_after(&self, key: K, wait: Duration) {
         let due = Instant::now() + wait;
         self.shared.lock().add(key, due);
         self.shared.changed.notify_one();
     }
 
-    /// Removes a key that needs no more work, and forgets its failures. If a worker has the key, its job continues.
+    /// Removes a key from the queue, and forgets its failures. If a worker has the key, its job continues.
     pub fn remove(&self, key: &K) {
         self.shared.lock().remove(key);
     }
@@ -130,7 +130,7 @@ impl<K: Clone + Eq + Hash> Job<K> {
     /// Ends the job as a success. The queue forgets the key's failures.
     pub fn done(self) {}
 
-    /// Ends the job without a failure, and adds the key again after that time.
+    /// Ends the job without a failure, and adds the key again after `wait`.
     pub fn again_after(mut self, wait: Duration) {
         self.outcome = Outcome::Again(wait);
     }
@@ -164,14 +164,14 @@ struct Core<K> {
 #[derive(Debug)]
 struct Entry {
     state: KeyState,
-    /// Set after a failure.
+    /// The key's back-off. It is set after a failure, and cleared after a success.
     backoff: Option<Backoff>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KeyState {
     Waiting(Slot),
-    /// A worker has the key. If the key was added again meanwhile: the time when it is due.
+    /// A worker has the key. If the key was added again meanwhile, the value is the time when it is due.
     InProgress(Option<Instant>),
 }
 
@@ -239,7 +239,7 @@ impl<K: Clone + Eq + Hash> Core<K> {
             Outcome::Failed => Some(now + entry.backoff.get_or_insert_with(|| self.backoff.clone()).next_wait()),
         };
         let due = match (retry_time, requeue_time) {
-            // Adding a failing key again does not shorten its back-off.
+            // If the key was added again during a job that failed, it still waits for its whole back-off.
             (Some(retry_time), _) if outcome == Outcome::Failed => Some(retry_time),
             (Some(retry_time), Some(again)) => Some(retry_time.min(again)),
             (one, other) => one.or(other),

@@ -46,7 +46,7 @@ pub enum Input<T> {
     Page {
         /// The objects of the page.
         items: Vec<T>,
-        /// The revision at which the list is exact.
+        /// The revision of the store that the list shows.
         revision: i64,
         /// Token of the next page; empty after the last page.
         next: String,
@@ -73,7 +73,7 @@ pub enum Output<T> {
     Reset {
         /// All objects.
         items: Vec<T>,
-        /// The revision at which the list is exact.
+        /// The revision of the store that the list shows.
         revision: i64,
     },
     /// This object is new or changed.
@@ -90,7 +90,7 @@ pub enum Output<T> {
         /// The revision of the change.
         revision: i64,
     },
-    /// No object has changed, but the copy is now known to be exact at a newer revision.
+    /// No object has changed, but the copy is now known to be up to date at a newer revision.
     Progress {
         /// The newer revision.
         revision: i64,
@@ -104,7 +104,7 @@ impl<T> Default for State<T> {
 }
 
 impl<T> State<T> {
-    /// A list from the beginning.
+    /// The initial state, which reads the first page of a list.
     #[must_use]
     pub fn start() -> State<T> {
         State::Listing { items: Vec::new(), page: String::new() }

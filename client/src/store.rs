@@ -68,8 +68,8 @@ impl Client {
         Ok(StoreSnapshot { stream, operation })
     }
 
-    /// Adds a member to the store and returns all members. `member` is its name in `--peers` of the API servers. For an
-    /// etcd, it is the member's peer address.
+    /// Adds a member to the store and returns all members. For an embedded store, `member` is the member's name in
+    /// `--peers` of the API servers. For an etcd, it is the member's peer address.
     ///
     /// # Errors
     /// `Refused`, with advice, when the change is not possible now; and the errors that every call has.

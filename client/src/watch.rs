@@ -38,7 +38,7 @@ pub struct Change<T> {
 /// An event about an object of a kind that is known at run time.
 pub type ObjectChange = Change<Object>;
 
-/// A running watch. Dropping it ends it.
+/// A running watch. Dropping it ends the stream.
 #[derive(Debug)]
 pub struct Watch<T> {
     stream: Streaming<WatchEvent>,

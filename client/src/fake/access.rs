@@ -73,8 +73,8 @@ impl PodAccess for Shared {
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
-    /// Keeps copies into containers for the test. A copy out of a container has the frames that the test has set, for
-    /// any path.
+    /// Records copies into containers, so that the test can inspect them. A copy out of a container returns the frames
+    /// that the test has set, whatever the path.
     async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<Self::CopyStream>, Status> {
         let mut input = request.into_inner();
         let out = self.call("copy")?.copy_out.clone();
@@ -104,7 +104,8 @@ impl PodAccess for Shared {
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
-    /// Every container is a `cat`, which ends with exit code 5 at the end of its input.
+    /// With input, every container acts as `cat`, and exits with code 5 at the end of its input. Without input, it
+    /// prints `attached` and exits with code 4.
     async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::AttachStream>, Status> {
         let mut input = request.into_inner();
         drop(self.call("attach")?);
@@ -124,8 +125,8 @@ impl PodAccess for Shared {
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
-    /// Knows the commands `cat`, `exit N`, `echo TEXT` and `err TEXT`, which prints to stderr. Any other command fails
-    /// to start.
+    /// Knows the commands `cat`, `exit N`, `echo TEXT` and `err TEXT`. `err` prints to stderr and exits with code 1.
+    /// Any other command fails to start.
     async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::ExecStream>, Status> {
         let mut input = request.into_inner();
         drop(self.call("exec")?);

@@ -1,7 +1,7 @@
 //! An API server in memory, for tests of clients. It keeps objects, revisions and a history, and fails calls if the
 //! test wants that.
 //!
-//! It serves tests of connections, so it checks hardly anything about objects.
+//! It is meant for tests of connections, so it does almost no validation of objects.
 
 mod access;
 mod objects;
@@ -130,7 +130,8 @@ impl Fake {
         Client::new(&options)
     }
 
-    /// Creates or replaces an object without checks. Only uid and creation time are filled in. Returns the revision.
+    /// Creates or replaces an object without checks. Fills in only the uid, the creation time and the resourceVersion.
+    /// Returns the revision.
     pub fn put(&self, object: impl Into<Object>) -> i64 {
         let revision = self.lock().put(object.into());
         self.changed();

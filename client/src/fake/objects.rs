@@ -80,7 +80,7 @@ fn find(state: &State, kind: Kind, key: &str) -> Result<Object, Status> {
     found.ok_or_else(|| Status::not_found(format!("{} {key:?} not found", kind.name())))
 }
 
-/// Completes an object that a client wants to write, and returns it with its kind and key.
+/// Applies the defaults to an object that a client wants to write, and returns the object with its kind and key.
 fn prepare_write(object: Option<Object>) -> Result<(Object, Kind, String), Status> {
     let mut object = object.ok_or_else(|| Status::invalid_argument("object: required"))?;
     object.set_type();
@@ -189,7 +189,8 @@ impl Objects for Shared {
         let mut state = self.call("list")?;
         let selection =
             Selection::new(&request.kind, &request.namespace, &request.label_selector, &request.field_selector)?;
-        // The token consists of the revision of the first page and the number of objects in the earlier pages.
+        // The token is `REVISION:OFFSET`: the revision of the first page, and the number of objects in the earlier
+        // pages.
         let (revision, start) = match request.r#continue.split_once(':') {
             None => (state.revision, 0),
             Some((revision, start)) => (revision.parse().unwrap_or(0), start.parse().unwrap_or(0)),
