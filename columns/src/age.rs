@@ -7,7 +7,7 @@ const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 const YEAR: i64 = 365 * DAY;
 
-/// The time since `then`. `<unknown>` if there is no such time.
+/// Formats the time from `then` to `now`. Returns `<unknown>` if `then` is `None`.
 #[must_use]
 pub fn since(then: Option<Time>, now: Time) -> String {
     then.map_or_else(|| "<unknown>".to_owned(), |then| human(now.seconds.saturating_sub(then.seconds)))

@@ -13,10 +13,10 @@ use crate::{
     or_none,
 };
 
-/// Says how a cell is made from an object. Most cells have a JSONPath.
+/// Says how a cell is made from an object. The strings in the variants are JSONPaths.
 #[derive(Clone, Copy)]
 enum Cell {
-    /// The values, separated by commas.
+    /// The values that the path finds, separated by commas.
     Text(&'static str),
     /// As `Text`, with `<none>` for no value.
     Any(&'static str),
@@ -24,11 +24,11 @@ enum Cell {
     Count(&'static str),
     /// Two numbers: `2/3`.
     Share(&'static str, &'static str),
-    /// The time since a moment.
+    /// The time since a timestamp, such as `3m20s`.
     Since(&'static str),
     /// A label selector, or a map of labels.
     Selector(&'static str),
-    /// A cell that needs code.
+    /// A function computes the cell from the object.
     With(fn(&Json) -> String),
 }
 use Cell::{Any, Count, Selector, Share, Since, Text, With};
@@ -42,7 +42,7 @@ const SELECTOR: Column = ("SELECTOR", Selector(".spec.selector"));
 const TEMPLATE: &[Column] = &[CONTAINERS, IMAGES, SELECTOR];
 const READY: Column = ("READY", Share(".status.readyReplicas", ".spec.replicas"));
 
-/// The columns of a kind after the name, and the further ones of `-o wide`.
+/// The columns of a kind that follow the column NAME, and the additional columns of `-o wide`.
 fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
     match kind {
         Kind::ServiceAccount => (&[("SECRETS", With(|account| length(&account["secrets"]))), AGE], &[]),
@@ -169,7 +169,7 @@ fn external_addresses(service: &Json) -> String {
     or_none(&all.filter_map(Json::as_str).collect::<Vec<_>>().join(","))
 }
 
-/// The present and the wanted value of each metric of an autoscaler: `cpu: 35%/80%`.
+/// The current and the target value of each metric of an autoscaler: `cpu: 35%/80%`.
 fn targets(scaler: &Json) -> String {
     fn source(metric: &Json) -> &Json {
         metric.get("resource").unwrap_or(&metric["containerResource"])
@@ -204,12 +204,12 @@ fn shown(kind: Kind, is_wide: bool) -> impl Iterator<Item = &'static Column> {
     narrow.iter().chain(wide.iter().filter(move |_| is_wide))
 }
 
-/// The titles after the name.
+/// The titles of the columns that follow the column NAME.
 pub(super) fn titles<'a>(kind: Kind, is_wide: bool) -> impl Iterator<Item = &'a str> {
     shown(kind, is_wide).map(|(title, _)| *title)
 }
 
-/// The cells after the name.
+/// The cells of the columns that follow the column NAME.
 pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String> {
     let object = document.to_json();
     let find = |path: &str| Path::parse(path).map(|path| path.of(&object)).unwrap_or_default();

@@ -24,7 +24,7 @@ enum Part {
 }
 
 /// A path to values in an object. The outer list has the segments of the path, and an inner list has the alternatives
-/// of one segment: `.x['a', 'b']` is `[[x], [a, b]]`. All values that `a` finds come before those of `b`.
+/// of one segment: `.x['a', 'b']` is `[[x], [a, b]]`. All values that `a` finds come before the values that `b` finds.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Path(Vec<Vec<Step>>);
 
@@ -32,11 +32,12 @@ pub struct Path(Vec<Vec<Step>>);
 enum Step {
     /// The member with this name.
     Member(String),
-    /// The member with this name, which was in quotes. If there is none, the name is used as a path, as in kubectl.
+    /// The member with this name, which was in quotes. If there is no such member, the name is used as a path, as in
+    /// kubectl: `['a.b']` then means `.a.b`.
     Quoted(String),
     /// The element with this index. A negative index counts from the end.
     Element(i64),
-    /// Elements from the first index up to the second one, which is excluded. The last number is the step width.
+    /// `[start:end:step]`: the elements from `start` up to `end`, which is excluded.
     Slice(Option<i64>, Option<i64>, usize),
     /// All members or elements.
     All,
@@ -63,7 +64,7 @@ enum Relation {
     AtLeast,
 }
 
-/// Longer signs come first, such as `<=` before `<`, because the first match wins.
+/// The comparison operators. Longer ones come first, such as `<=` before `<`, because the first match wins.
 const RELATIONS: [(&str, Relation); 6] = [
     ("==", Relation::Equal),
     ("!=", Relation::Unequal),
@@ -82,7 +83,7 @@ impl Template {
         if !text.contains('{') && text.starts_with(['.', '$', '[']) {
             return Ok(Self(vec![Part::Value(Path::parse(text)?)]));
         }
-        // The first entry has the parts outside of all ranges. Each open range has a further entry.
+        // A stack. The first entry has the parts outside of all ranges. Each open range has an additional entry.
         let mut open: Vec<(Path, Vec<Part>)> = vec![(Path::default(), Vec::new())];
         let add = |open: &mut Vec<(Path, Vec<Part>)>, part| {
             if let Some((_, parts)) = open.last_mut() {
@@ -129,7 +130,7 @@ impl Template {
         }
     }
 
-    /// Replaces the paths with the object's values.
+    /// Renders the template: replaces each path with the values that it finds in `object`.
     #[must_use]
     pub fn render(&self, object: &Value) -> String {
         let mut out = String::new();
@@ -236,7 +237,7 @@ fn children(value: &Value) -> Vec<&Value> {
 }
 
 /// Converts an index of a path, which counts from the end if it is negative, to an index of the list. An index before
-/// the first element becomes `usize::MAX`, which finds nothing.
+/// the first element becomes `usize::MAX`, which is beyond the end of every list.
 fn from_end(place: i64, length: usize) -> usize {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     usize::try_from(if place < 0 { place.saturating_add(length) } else { place }).unwrap_or(usize::MAX)

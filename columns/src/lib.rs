@@ -152,7 +152,7 @@ fn title(key: &str) -> String {
     key.rsplit('/').next().unwrap_or(key).to_uppercase()
 }
 
-/// Number of a pod's readiness gates that are true, of all: `1/2`.
+/// How many of a pod's readiness gates are true, and how many it has: `1/2`.
 fn gates(pod: &Pod) -> String {
     let gates = &pod.spec().readiness_gates;
     let open = gates.iter().filter(|gate| pod.condition_true(&gate.condition_type)).count();
@@ -171,7 +171,7 @@ fn pod_cells(pod: &Pod, now: Time) -> [String; 5] {
 }
 
 /// `Ready`, `NotReady` (also if the node no longer answers), or `Unknown` if the node has never reported its state. A
-/// cordoned node also has `SchedulingDisabled`.
+/// cordoned node gets a suffix, as in `Ready,SchedulingDisabled`.
 #[must_use]
 pub fn node_status(node: &Node) -> String {
     let ready = match node.condition("Ready").map(|condition| condition.status.as_str()) {

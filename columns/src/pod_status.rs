@@ -56,7 +56,7 @@ pub fn summary(pod: &Pod) -> Summary {
     if !initializing || pod.condition_true("Initialized") {
         app_containers(pod, &mut summary);
     }
-    // For the user the eviction is more important than the way in which the containers ended.
+    // For the user, the eviction is more important than how the containers ended.
     if status.reason == "Evicted" {
         summary.status.clone_from(&status.reason);
     }
@@ -98,8 +98,8 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
             _ => word = Some(format!("Init:{index}/{}", spec.init_containers.len())),
         }
     }
-    // Until all init containers are done, their restarts count for the pod. Afterwards only those of the sidecars
-    // count.
+    // Until all init containers are done, their restarts count for the pod. Afterwards only the restarts of the
+    // sidecars count.
     summary.restarts = if word.is_some() { restarts } else { sidecar_restarts };
     let initializing = word.is_some();
     if let Some(word) = word {
