@@ -1,4 +1,4 @@
-//! Sets the replicas of a workload by the CPU and memory that its pods use (HorizontalPodAutoscaler).
+//! The HorizontalPodAutoscaler: sets the replicas of a workload according to the CPU and memory that its pods use.
 
 use minipod_kube_schema::{elements, rules::pod_selector, text};
 use minipod_proto::{
@@ -18,19 +18,20 @@ use crate::{
 
 /// Pause between two decisions.
 const PERIOD_S: i64 = 15;
-/// The use may differ from the target by this part before the replicas change.
+/// The replicas change only if the usage differs from the target by more than this fraction.
 const TOLERANCE: f64 = 0.1;
-/// The replicas go down only to the highest wish of this time, unless `behavior` has another one.
+/// The default stabilization window for scaling down. The replicas do not fall below the highest number that the
+/// metrics have asked for within this window.
 const DOWN_WINDOW_S: i64 = 300;
-/// The longest window and period that `behavior` may have.
+/// How long `History` keeps its entries. This is the longest window or period that `behavior` may have.
 const MEMORY_S: i64 = 3_600;
 
 /// The earlier decisions of one autoscaler. They exist only in memory, as in Kubernetes.
 #[derive(Debug, Default)]
 pub struct History {
-    /// The replicas that the measurements have asked for.
+    /// The *wishes*: the numbers of replicas that the metrics have asked for, each with its time.
     wishes: Vec<(Time, i64)>,
-    /// The replicas that there were before each change.
+    /// The time of each scaling, and the number of replicas before it.
     changes: Vec<(Time, i64)>,
 }
 
@@ -50,7 +51,8 @@ pub fn selector(key: &str, view: &dyn View) -> Option<String> {
     Some(pod_selector(workload.kind, workload.spec()).ok()?.to_string())
 }
 
-/// The next step of an autoscaler. `usage` has the containers of the pods that [`selector`] selects.
+/// Plans the next step of an autoscaler, and records the decision in `history`. `usage` has the measurements for the
+/// containers of the pods that [`selector`] selects.
 #[must_use]
 pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), moment: &Moment) -> Plan {
     let mut plan = Plan::default();
@@ -95,7 +97,8 @@ pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), mome
     plan
 }
 
-/// The replicas that the metrics ask for, and the metrics for the status.
+/// The replicas that the metrics ask for, and the metrics for the status. The replicas are `None` if the metrics allow
+/// no decision. Also sets the condition `ScalingActive`.
 fn measure(
     scaler: &Owner,
     workload: &Owner,
@@ -115,7 +118,7 @@ fn measure(
     let results: Vec<_> =
         elements(&scaler.spec()["metrics"]).iter().map(|metric| wish(metric, &active, usage, present)).collect();
     let problem = results.iter().find_map(|result| result.as_ref().err());
-    // A metric without figures might need all present pods.
+    // If a metric has no measurements, it might need all current pods. So the other metrics may not scale down.
     let most =
         results.iter().flatten().map(|(wish, _)| *wish).max().filter(|most| problem.is_none() || *most >= present);
     match problem.filter(|_| most.is_none()) {
@@ -137,7 +140,8 @@ fn wish(metric: &Json, pods: &[&Pod], usage: &[ContainerUsage], present: i64) ->
     let amount =
         |quantity: Quantity| if resource == CPU { quantity.milli_value_ceil() } else { quantity.value_ceil() } as f64;
     let (mut used, mut aim, mut requested, mut measured) = (0.0, 0.0, 0.0, 0);
-    // The targets of the pods without figures: of those that are not ready, and of the others.
+    // The targets of the pods that do not count as measured: pods that are not ready, and ready pods without
+    // measurements.
     let (mut unready, mut missing) = (Vec::new(), Vec::new());
     for pod in pods {
         let running =
@@ -175,7 +179,8 @@ fn wish(metric: &Json, pods: &[&Pod], usage: &[ContainerUsage], present: i64) ->
     });
     let mut status = json!({"type": metric["type"], field: {"name": resource, "current": current}});
     source.get("container").into_iter().for_each(|container| status[field]["container"] = container.clone());
-    // Pods without figures count against the change: as idle if it goes up, and as on target if it goes down.
+    // Unmeasured pods dampen the change. For scaling up, they count as idle. For scaling down, ready pods count as
+    // exactly on target, and pods that are not ready are ignored.
     let goes_up = used > aim;
     let assumed: Vec<f64> = missing.into_iter().chain(unready.into_iter().filter(|_| goes_up)).collect();
     let assumed_aim: f64 = assumed.iter().sum();
@@ -186,12 +191,14 @@ fn wish(metric: &Json, pods: &[&Pod], usage: &[ContainerUsage], present: i64) ->
 }
 
 impl History {
-    /// Notes a wish, and returns the replicas that the windows and the rates of `behavior` allow for it.
+    /// Records `wish`, and returns the number of replicas that the stabilization windows and the rate limits of
+    /// `behavior` allow for it.
     fn steady(&mut self, behavior: &Json, (present, wish): (i64, i64), now: Time) -> i64 {
         let within = |list: &[(Time, i64)], seconds: i64| -> Vec<(Time, i64)> {
             list.iter().filter(|(time, _)| (0..seconds).contains(&(now.seconds - time.seconds))).copied().collect()
         };
-        // Another API server may have decided meanwhile.
+        // Without recent wishes, another API server may have run this autoscaler until now. So the current number of
+        // replicas counts as a wish.
         if within(&self.wishes, 4 * PERIOD_S).is_empty() {
             self.wishes.push((now, present));
         }
@@ -233,7 +240,7 @@ mod tests {
     use super::*;
     use crate::fake::{Cluster, TEMPLATE};
 
-    /// The replicas after each period, in which the ready pods share a load in thousandths of a CPU.
+    /// The replicas after each period. In each period the ready pods share one of the `loads`, given in millicores.
     fn replicas(fields: &str, loads: &[u64]) -> String {
         let template = TEMPLATE.replace("image: old", "image: old, resources: {requests: {cpu: 125m}}");
         let mut cluster = Cluster::with(&format!(

@@ -15,15 +15,15 @@ use crate::{
 
 /// The finalizer that keeps a deleted object until its dependents are gone.
 pub const FOREGROUND: &str = "foregroundDeletion";
-/// The finalizer that keeps a deleted object until its dependents no longer name it.
+/// The finalizer that keeps a deleted object until its dependents no longer name it as their owner.
 pub const ORPHAN: &str = "orphan";
 
 /// The state of an object's owner.
 #[derive(PartialEq, Eq)]
 enum State {
-    /// It exists, or its kind is not known here.
+    /// The owner exists, or `locate` cannot resolve the reference.
     Present,
-    /// It is deleted, and waits for its dependents.
+    /// The owner is being deleted in the foreground, and waits for its dependents.
     Waiting,
     Gone,
 }
@@ -32,7 +32,7 @@ fn has_finalizer(object: &Object, name: &str) -> bool {
     object.meta().finalizers.iter().any(|other| other == name)
 }
 
-/// Whether a deleted object has this finalizer.
+/// Whether the object is being deleted and still has this finalizer.
 pub(crate) fn waits(object: &Object, finalizer: &str) -> bool {
     object.meta().deletion_timestamp.is_some() && has_finalizer(object, finalizer)
 }
@@ -72,7 +72,7 @@ pub(crate) fn plan(kind: Kind, key: &str, moment: &Moment) -> Plan {
     let dependents = || -> Vec<Held> {
         view.dependents(&meta.uid).into_iter().filter(|dependent| view.obeys_owners(&dependent.meta().uid)).collect()
     };
-    // No Job will count this pod any more.
+    // If a pod's Job is gone, no Job will count the pod any more, so the finalizer `TRACKING` must be removed.
     let job = || controller_of(meta).filter(|job| job.kind == Kind::Job.name());
     if has_finalizer(&object, TRACKING)
         && view.obeys_owners(&meta.uid)
@@ -95,7 +95,8 @@ pub(crate) fn plan(kind: Kind, key: &str, moment: &Moment) -> Plan {
     plan
 }
 
-/// Deletes an object that has no owner left. If it has one, it only forgets the others.
+/// Deletes an object whose owners are all gone or waiting. If an owner is still present, this only removes the
+/// references to the other owners.
 fn follow_owners(object: &Object, view: &dyn View, dependents: impl Fn() -> Vec<Held>, plan: &mut Plan) {
     let meta = object.meta();
     let owners: Vec<_> =
@@ -107,7 +108,7 @@ fn follow_owners(object: &Object, view: &dyn View, dependents: impl Fn() -> Vec<
     }
     let below = if has(State::Waiting) { dependents() } else { Vec::new() };
     let is_blocking = meta.owner_references.iter().any(|owner| owner.block_owner_deletion == Some(true));
-    // Objects that own each other would wait for ever.
+    // Objects that own each other would wait for each other forever.
     if is_blocking && below.iter().any(|dependent| waits(dependent, FOREGROUND)) {
         return plan.change(object, Change::UnblockOwners);
     }

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 pub(crate) struct Conditions {
     list: Vec<Json>,
     now: Time,
-    /// The kind's field for the time of the last `set`, such as `lastUpdateTime`.
+    /// The field in which this kind records when a condition was last written, such as `lastUpdateTime`.
     touched: Option<&'static str>,
 }
 
@@ -17,7 +17,7 @@ impl Conditions {
         Conditions { list: elements(&status["conditions"]).to_vec(), now, touched }
     }
 
-    /// A condition; null if it is absent.
+    /// The condition whose `type` is `kind`; null if it is absent.
     pub fn get(&self, kind: &str) -> &Json {
         self.list.iter().find(|one| one["type"] == kind).unwrap_or(&Json::Null)
     }
@@ -30,7 +30,7 @@ impl Conditions {
         self.get(kind)["status"] == "True"
     }
 
-    /// Sets a condition, unless it says the same already.
+    /// Sets a condition, unless it already has this status, reason and message.
     pub fn set(&mut self, kind: &str, status: &str, reason: &str, message: &str) {
         let old = self.get(kind);
         if old["status"] != status || old["reason"] != reason || old["message"] != message {
@@ -38,7 +38,8 @@ impl Conditions {
         }
     }
 
-    /// Sets a condition with the present time.
+    /// Sets a condition even if it is unchanged, so that the field `touched` gets the current time.
+    /// `lastTransitionTime` changes only with the status.
     pub fn renew(&mut self, kind: &str, status: &str, reason: &str, message: &str) {
         let old = self.get(kind);
         let since = if old["status"] == status { old["lastTransitionTime"].clone() } else { json!(self.now) };

@@ -1,4 +1,5 @@
-//! Creates the Jobs of a CronJob at their times. A Job's name has its time, so no time gets two Jobs.
+//! Creates the Jobs of a CronJob at their scheduled times. A Job's name contains its scheduled time, so no time gets
+//! two Jobs.
 
 use croner::{
     Cron,
@@ -18,9 +19,9 @@ use crate::{
     owner::{Owner, at_most, created_ms, document, int, name_with, time},
 };
 
-/// The annotation of a Job with the time that it was made for.
+/// The annotation that holds a Job's scheduled time.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
-/// Longest schedule. The longest one that makes sense lists all minutes, hours and days.
+/// Maximum length of a schedule. It is enough to list all minutes, hours and days.
 const SCHEDULE_BYTES: usize = 1_000;
 
 struct Schedule(Cron, TimeZone);
@@ -56,7 +57,7 @@ impl Schedule {
         ))
     }
 
-    /// The last time up to `now`, and the first one after it.
+    /// The last scheduled time up to `now`, and the first scheduled time after `now`.
     fn around(&self, now: Time) -> (Option<Time>, Option<Time>) {
         let Ok(now) = Timestamp::from_second(now.seconds).map(|now| now.to_zoned_datetime(self.1.clone())) else {
             return (None, None);
@@ -69,7 +70,7 @@ impl Schedule {
     }
 }
 
-/// The problem with the schedule or the time zone in the spec of a CronJob.
+/// Checks the schedule and the time zone in the spec of a CronJob, and returns the first problem.
 #[must_use]
 pub fn problem(spec: &Json) -> Option<Problem> {
     Schedule::of(spec).err()
@@ -93,7 +94,7 @@ pub(crate) fn plan(cron: &Owner, moment: &Moment, plan: &mut Plan) {
         "lastSuccessfulTime": latest("lastSuccessfulTime", &|job| time(&job.status()["completionTime"])),
     });
     cron.set_status(status, plan);
-    // A Job may go only when the status has its time.
+    // Write the status first. A Job may be deleted only after the status has recorded its scheduled time.
     if !plan.writes.is_empty() || cron.is_deleted() {
         return;
     }
@@ -111,7 +112,8 @@ pub(crate) fn plan(cron: &Owner, moment: &Moment, plan: &mut Plan) {
     }
 }
 
-/// Starts the Job of the last time, unless that is not after `since`. Earlier times that were missed get no Job.
+/// Starts the Job for the most recent scheduled time, if that time is after `since` and the spec allows it. Missed
+/// times before the most recent one get no Job.
 fn start_if_due(
     cron: &Owner,
     schedule: &Schedule,
@@ -121,7 +123,7 @@ fn start_if_due(
     plan: &mut Plan,
 ) {
     let (spec, (due, next)) = (cron.spec(), schedule.around(moment.now));
-    // The clock may jump, so the plan comes back at least once a minute.
+    // The clock may jump, so plan again at least once a minute.
     plan.wake_at(moment.now.plus_seconds(60));
     next.into_iter().for_each(|next| plan.wake_at(next));
     let Some(due) = due.filter(|due| since.is_none_or(|since| due.unix_ms() > since.unix_ms())) else { return };
@@ -180,7 +182,7 @@ mod tests {
             ("suspend: true", 60, "Running", 0),
             ("successfulJobsHistoryLimit: 2", 60, "Succeeded", 2),
             ("successfulJobsHistoryLimit: 0", 60, "Succeeded", 0),
-            // Of the missed times only the last one gets a Job.
+            // If several times were missed, only the last one gets a Job.
             ("suspend: false", 6_000, "Running", 5),
             ("startingDeadlineSeconds: 5", 6_010, "Running", 0),
         ] {

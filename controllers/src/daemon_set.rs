@@ -1,5 +1,5 @@
-//! Keeps one pod of a DaemonSet on each node that its template allows. The scheduler binds the pods, by an affinity to
-//! their node.
+//! Keeps one pod of a DaemonSet on each node that its template allows. Each pod gets a node affinity for its node, and
+//! the scheduler binds it.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +23,9 @@ type Pods<'a> = Vec<(&'a Object, &'a Pod)>;
 /// A node that should have a pod.
 struct Place<'a> {
     node: &'a str,
-    /// The node's pod of the present template, and whether it is available.
+    /// The node's pod with the current template, and whether that pod is available.
     new: Option<(&'a Object, bool)>,
-    /// The same for a pod of another template.
+    /// The node's pod with an outdated template, and whether that pod is available.
     old: Option<(&'a Object, bool)>,
     /// Whether the node has a pod that has ended or is ending.
     is_clearing: bool,
@@ -96,7 +96,7 @@ impl Place<'_> {
     }
 }
 
-/// The next step of an update: the nodes that get a new pod beside their old one, and the old pods that go.
+/// The next step of an update. Returns the nodes that get a new pod beside their old one, and the old pods to delete.
 fn update<'a>(set: &Owner, places: &[Place<'a>]) -> (Vec<&'a str>, Vec<&'a Object>) {
     let strategy = &set.spec()["updateStrategy"];
     let limit = |name: &str| share(&strategy["rollingUpdate"][name], count(places), true);
@@ -121,7 +121,7 @@ fn update<'a>(set: &Owner, places: &[Place<'a>]) -> (Vec<&'a str>, Vec<&'a Objec
     (surged, outdated)
 }
 
-/// Lets the pods run on nodes that are cordoned, silent or under pressure.
+/// Adds tolerations, so that the pods also run on nodes that are cordoned, not ready, unreachable or under pressure.
 fn tolerate_trouble(spec: &mut PodSpec) {
     let for_all = [
         ("not-ready", NO_EXECUTE),
@@ -157,7 +157,7 @@ fn for_node(model: &Pod, node: &str) -> Object {
     pod.into()
 }
 
-/// The node that a pod has or waits for.
+/// The node that a pod is bound to, or else the node that its affinity names.
 fn node_of(pod: &Pod) -> &str {
     let wanted = || {
         let term = scheduling::required_node_affinity(pod.spec())?.node_selector_terms.first()?;

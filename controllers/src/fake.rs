@@ -1,4 +1,4 @@
-//! A cluster in memory with a clock that tests move. It performs all plans after each change, until none is left.
+//! A cluster in memory, with a clock that tests advance. After each change it performs plans until no task is left.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,14 +55,15 @@ pub struct Cluster {
     due: BTreeSet<Task>,
     timers: BTreeMap<Task, Time>,
     now: Time,
-    /// Numbers of the generated names so far, of the revisions, and of the planned writes.
+    /// Three counters: the generated names, the revisions, and the planned writes so far.
     counts: (u32, i64, u32),
-    /// Of the controllers' writes, those with a multiple of this number fail. 0: none.
+    /// On average, one in this many writes of the controllers is lost. 0: no write is lost.
     pub loses_every: u32,
 }
 
 impl Cluster {
-    /// A cluster with the objects of YAML documents that need no `apiVersion`. The uid of an object is `KIND-NAME`.
+    /// A cluster with the objects of YAML documents, which need no `apiVersion`. The uid of an object is `KIND-NAME`. A
+    /// pod's uid also ends with a number, so that a recreated pod gets a new uid.
     pub fn with(documents: &str) -> Cluster {
         let mut cluster = Cluster { now: Time::from_unix(1_800_000_000, 0), ..Cluster::default() };
         for document in documents.split("\n---\n") {
@@ -128,7 +129,7 @@ impl Cluster {
         let mut is_whole = true;
         for write in writes {
             self.counts.2 += 1;
-            // Losses in a fixed rhythm could hit the same write of each attempt.
+            // Hash the counter, because losses at fixed intervals could hit the same write in each attempt.
             if (self.counts.2.wrapping_mul(2_654_435_761) >> 16).checked_rem(self.loses_every) == Some(0) {
                 is_whole = false;
                 continue;

@@ -4,15 +4,16 @@
 //! returns a [`Plan`] of writes. [`Triggers`] says which objects need a new plan after a change. The API server performs
 //! the plans (`apiserver/src/controllers`).
 //!
-//! A plan has only the next step. Its writes cause changes, and these cause the next plan. The API server makes that
-//! plan only when its cache shows the writes of the last one. So no controller has to remember what it has asked for.
+//! A plan has only the next step. Its writes cause changes, and these changes cause the next plan. The API server makes
+//! the next plan only when its cache shows the writes of the previous plan. So no controller has to remember what it
+//! has asked for.
 //!
 //! | module | what it decides |
 //! |---|---|
 //! | `replica_set`, `deployment`, `stateful_set`, `daemon_set`, `job`, [`cron_job`] | the pods and the status of these kinds |
 //! | `endpoints` | the EndpointSlices and Endpoints of a Service |
 //! | [`autoscaler`] | the number of replicas |
-//! | [`collector`] | which objects go because their owners are gone |
+//! | [`collector`] | which objects are deleted because their owners are gone |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
 //! | [`network`] | the Services and NetworkPolicies in the form that nodes need |
 #![forbid(unsafe_code)]

@@ -15,7 +15,8 @@ fn amounts<'a>(item: &'a Json, field: &str) -> impl Iterator<Item = (&'a String,
     item[field].as_object().into_iter().flatten().map(|(resource, amount)| (resource, text(amount)))
 }
 
-/// Completes and checks an object that has its own defaults.
+/// Fills in the default requests and limits from `ranges`, and checks the bounds. The API's own defaults must already
+/// be applied to `object`.
 ///
 /// # Errors
 /// The message for the user when an amount is out of bounds.
@@ -45,7 +46,8 @@ pub fn apply(object: &mut Object, ranges: &[Json]) -> Result<(), String> {
     Ok(())
 }
 
-/// The parts of an object that an item of this type bounds.
+/// The parts of an object to which a LimitRange item of type `kind` applies. Each has its name for messages, and its
+/// requests and limits.
 fn subjects(object: &Object, kind: &str) -> Vec<(String, ResourceRequirements)> {
     match (kind, object.as_pod().map(|pod| pod.spec()), object.as_claim()) {
         ("Container", Some(spec), _) => spec

@@ -101,7 +101,8 @@ pub fn policy(key: &str, view: &dyn View) -> Option<PodPolicy> {
     })
 }
 
-/// The pods of the pod network that a selector selects. An absent selector selects all.
+/// The pods that a selector matches, without pods that have ended, use the host's network or have no IP address. An
+/// absent selector matches all pods.
 fn select(view: &dyn View, namespace: &str, selector: &Json) -> Vec<Held> {
     let selector = if selector.is_null() { Ok(LabelSelector::default()) } else { rules::selector(selector) };
     let mut selected = selector.map(|selector| view.select(Kind::Pod, namespace, &selector)).unwrap_or_default();
@@ -115,8 +116,8 @@ fn addresses(selected: &[Held]) -> impl Iterator<Item = String> {
     pods::pods(selected).map(|(_, pod)| pod.status().pod_ip.clone())
 }
 
-/// The connections that one rule allows. A named port gets its number from the pods in `receivers`, or from the
-/// peers if that is `None`.
+/// The connections that one rule allows. A named port gets its number from the pods in `receivers`. If `receivers` is
+/// `None`, it gets its number from all pods of the cluster.
 fn permits(
     view: &dyn View,
     namespace: &str,

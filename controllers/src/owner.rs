@@ -1,4 +1,5 @@
-//! The object that a controller works for, and the ways in which it owns other objects.
+//! The object that a controller works for, and the ways in which it owns other objects. Also small helpers for JSON
+//! values and names.
 
 use minipod_kube_schema::rules::pod_selector;
 use minipod_proto::{
@@ -48,13 +49,13 @@ impl Owner {
         format!("{}/{name}", self.meta().namespace)
     }
 
-    /// The metadata for a new object that this one controls.
+    /// The metadata for a new object whose controller is `self`.
     pub fn child(&self) -> ObjectMeta {
         let (namespace, owner_references) = (self.meta().namespace.clone(), vec![reference_to(&self.object)]);
         ObjectMeta { namespace, owner_references, ..ObjectMeta::default() }
     }
 
-    /// The objects of a kind that this one controls.
+    /// The objects of a kind whose controller is `self`.
     pub fn children(&self, view: &dyn View, kind: Kind) -> Vec<Held> {
         let mut children = view.dependents(&self.meta().uid);
         children.retain(|child| {
@@ -66,7 +67,7 @@ impl Owner {
     }
 
     /// The children that match the selector and `is_ours`. If an orphan has to be adopted or a child has to be released
-    /// first, this plans only that and returns `None`.
+    /// first, this plans only that and returns `None`. It also returns `None` if the selector is invalid or empty.
     pub fn claim(
         &self,
         (view, kind): (&dyn View, Kind),
@@ -91,7 +92,8 @@ impl Owner {
                 plan.writes.push(Write::Change(Target::unchanged(&orphan), adoption));
             }
         }
-        // The garbage collector may have freed these orphans just now, because this owner is being deleted.
+        // The garbage collector may have just orphaned these objects because this owner is being deleted. So adopt them
+        // only if the owner is still unchanged.
         let is_unchanged = || view.get(self.kind, &self.object.key()).is_some_and(|now| now.meta() == self.meta());
         if plan.writes.len() > planned && !is_unchanged() {
             plan.writes.truncate(planned);
@@ -100,7 +102,7 @@ impl Owner {
         (plan.writes.len() == planned).then_some(matching)
     }
 
-    /// A copy of the object with other content.
+    /// A copy of the object, with `change` applied to its JSON fields.
     pub fn with(&self, change: impl FnOnce(&mut Json)) -> Object {
         let mut json = self.json.clone();
         change(&mut json);
@@ -115,7 +117,7 @@ impl Owner {
     }
 }
 
-/// An object of a kind that is stored as JSON.
+/// Builds an object of a kind that is stored as JSON.
 pub(crate) fn document(kind: Kind, meta: ObjectMeta, content: Json) -> Object {
     let mut document = Document { metadata: Some(meta), ..Document::empty(kind) };
     document.set_content(content);
@@ -128,7 +130,7 @@ pub fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
     meta.owner_references.iter().find(|owner| owner.controller == Some(true))
 }
 
-/// The entry of `ownerReferences` that names a controller.
+/// Builds the entry of `ownerReferences` that names `owner` as the controller.
 pub(crate) fn reference_to(owner: &Object) -> OwnerReference {
     let kind = owner.kind_of().unwrap_or(Kind::Custom);
     OwnerReference {
@@ -141,7 +143,7 @@ pub(crate) fn reference_to(owner: &Object) -> OwnerReference {
     }
 }
 
-/// Whether two values are equal, if zeros and empty values count as absent. The server leaves most of them out.
+/// Whether two values are equal when zeros and empty values count as absent. The server omits most such values.
 pub(crate) fn is_same(a: &Json, b: &Json) -> bool {
     match (a, b) {
         (Json::Object(left), Json::Object(right)) => {
@@ -161,12 +163,12 @@ pub(crate) fn int(value: &Json) -> i64 {
     value.as_i64().unwrap_or(0)
 }
 
-/// A length as the type of counts in JSON.
+/// Counts the items. The result is an `i64`, like the counts in JSON.
 pub(crate) fn count<T>(items: impl IntoIterator<Item = T>) -> i64 {
     i64::try_from(items.into_iter().count()).unwrap_or(i64::MAX)
 }
 
-/// A count as a length. Negative counts are 0.
+/// Converts a count to `usize`. A negative count becomes 0.
 pub(crate) fn at_most(count: i64) -> usize {
     usize::try_from(count).unwrap_or(0)
 }
@@ -180,7 +182,7 @@ pub(crate) fn created_ms(object: &Object) -> i64 {
     object.meta().creation_timestamp.map_or(0, |time| time.unix_ms())
 }
 
-/// A number, or a percentage of `total` such as `25%`.
+/// Resolves a value that is either a number, or a percentage of `total` such as `25%`.
 pub(crate) fn share(value: &Json, total: i64, rounds_up: bool) -> i64 {
     match value.as_str().and_then(|text| text.strip_suffix('%')?.parse::<i32>().ok()) {
         Some(percent) => (i64::from(percent) * total + if rounds_up { 99 } else { 0 }) / 100,
@@ -188,7 +190,8 @@ pub(crate) fn share(value: &Json, total: i64, rounds_up: bool) -> i64 {
     }
 }
 
-/// A hash of `text` for names: up to 13 letters and digits without vowels, the same in all builds.
+/// A hash of `text` for use in names: `length` consonants and digits. The hash has enough bits for 13 characters, and
+/// is the same in all builds.
 pub(crate) fn letters(text: &str, length: usize) -> String {
     const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     // FNV-1a.

@@ -5,25 +5,25 @@ use minipod_proto::{
     v1::{Object, ObjectMeta, OwnerReference, Time},
 };
 
-/// The object that a write concerns. The write fails if the name has another uid by then.
+/// The object that a write concerns. The write fails if the object with this key has a different uid by then.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say what the fields are")]
 pub struct Target {
     pub kind: Kind,
     pub key: String,
     pub uid: String,
-    /// If it is not empty, the write also fails when the object has changed.
+    /// If this is not empty, the write also fails when the object has a different resourceVersion.
     pub resource_version: String,
 }
 
 impl Target {
-    /// The object, in whatever state it is.
+    /// A target that matches the object even if it changes before the write.
     pub(crate) fn of(object: &Object) -> Target {
         let (kind, uid) = (object.kind_of().unwrap_or(Kind::Custom), object.meta().uid.clone());
         Target { kind, key: object.key(), uid, resource_version: String::new() }
     }
 
-    /// The object, as long as it does not change.
+    /// A target that matches the object only as long as it does not change.
     pub(crate) fn unchanged(object: &Object) -> Target {
         Target { resource_version: object.meta().resource_version.clone(), ..Target::of(object) }
     }
@@ -32,12 +32,12 @@ impl Target {
 /// The policy for the dependents of a deleted object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Propagation {
-    /// They are deleted after it.
+    /// The dependents are deleted after the object.
     #[default]
     Background,
-    /// They are deleted before it.
+    /// The dependents are deleted before the object.
     Foreground,
-    /// They stay.
+    /// The dependents are not deleted.
     Orphan,
 }
 
@@ -48,7 +48,7 @@ pub enum Change {
     AddOwner(OwnerReference),
     /// Removes the owner with this uid.
     RemoveOwner(String),
-    /// Lets all owners go without waiting for this object.
+    /// Sets `blockOwnerDeletion` to false for all owners, so that their deletion does not wait for this object.
     UnblockOwners,
     /// Removes a finalizer.
     RemoveFinalizer(&'static str),
@@ -89,12 +89,13 @@ pub enum Write {
 /// The next step of a controller.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// The writes. They may happen in any order, except that deletions come last, and only if no other write has
-    /// found its object changed.
+    /// The writes. They may happen in any order, except that deletions come last. Deletions are skipped if another
+    /// write has failed because its object had changed.
     pub writes: Vec<Write>,
-    /// The reasons of the writes, as events of the controlled object: a word, and a sentence.
+    /// Events for the controlled object that explain the writes. Each has a reason, such as `SuccessfulCreate`, and a
+    /// message.
     pub events: Vec<(&'static str, String)>,
-    /// A problem that the user has to solve, in the same form.
+    /// The reason and the message of a warning event, for a problem that the user has to solve.
     pub warning: Option<(&'static str, String)>,
     /// The time at which the task needs a new plan, even if nothing changes.
     pub again_at: Option<Time>,
@@ -113,7 +114,7 @@ impl Plan {
         self.writes.push(Write::Delete(Target::of(object), Propagation::Background));
     }
 
-    /// Creates pods, with one event for all of them. Many events would displace those of other objects.
+    /// Creates pods, with one event for all of them. One event for each pod would displace the events of other objects.
     pub(crate) fn create_pods(&mut self, pods: impl IntoIterator<Item = Object>, why: &str) {
         let pods: Vec<Object> = pods.into_iter().collect();
         self.tell("SuccessfulCreate", "created", pods.iter(), why);

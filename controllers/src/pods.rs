@@ -44,10 +44,11 @@ fn ready_since(pod: &Pod) -> Option<Time> {
     pod.condition("Ready").filter(|_| is_ready(pod)).map(|ready| ready.last_transition_time.unwrap_or_default())
 }
 
-/// Whether a pod has been ready for `min_ready_s`. If that is only a matter of time, the plan comes back then.
+/// Whether a pod has been ready for `min_ready_s`. If the pod is ready but not yet for long enough, this asks for a new
+/// plan at the time when it becomes available.
 pub(crate) fn is_available(pod: &Pod, min_ready_s: i64, moment: &Moment, plan: &mut Plan) -> bool {
     let Some(due) = ready_since(pod).map(|since| since.plus_seconds(min_ready_s)) else { return false };
-    // The time comes from the node's clock, which may be ahead.
+    // The time comes from the node's clock, which may be ahead. So do not compare it if `min_ready_s` is 0.
     let is_due = min_ready_s == 0 || moment.is_past(due);
     if !is_due {
         plan.wake_at(due);
@@ -55,10 +56,11 @@ pub(crate) fn is_available(pod: &Pod, min_ready_s: i64, moment: &Moment, plan: &
     is_due
 }
 
-/// Sorts pods so that the first one is missed least.
+/// Sorts pods in the order in which they should be deleted: the least valuable pod comes first.
 pub(crate) fn sort_for_deletion(pods: &mut [(&Object, &Pod)]) {
     let mut on_node: HashMap<Option<&str>, usize> = HashMap::new();
-    // The second pod of a node goes before the first pod of any node, so that the rest stays spread.
+    // Rank the pods of each node. The second pod of a node is deleted before the first pod of any node, so that the
+    // remaining pods stay spread over the nodes.
     pods.sort_by_key(|(object, pod)| (!is_ready(pod), ready_since(pod).map(|time| time.unix_ms()), created_ms(object)));
     let ranks: HashMap<&str, usize> = pods
         .iter()
@@ -72,8 +74,9 @@ pub(crate) fn sort_for_deletion(pods: &mut [(&Object, &Pod)]) {
     });
 }
 
-/// Whether new pods must wait, because the last ones have failed. Without a pause, a node that refuses the pods at
-/// once would get thousands of them. The pause doubles with each pod that was created in the last minutes and has failed.
+/// Whether new pods must wait because recent pods have ended. If so, this asks for a new plan at the end of the pause.
+/// Without a pause, a node that refuses the pods at once would get thousands of them. The pause doubles with each ended
+/// pod that was created in the last five minutes.
 pub(crate) fn waits_after_failures(owned: &[Held], moment: &Moment, plan: &mut Plan) -> bool {
     const RECENT_MS: i64 = 5 * 60_000;
     const LONGEST_PAUSE_MS: i64 = 30_000;
@@ -89,8 +92,8 @@ pub(crate) fn waits_after_failures(owned: &[Held], moment: &Moment, plan: &mut P
     !moment.is_past(due)
 }
 
-/// Deletes the pods that have ended, so that new ones can take their places. Each stays until it is a few seconds old,
-/// which limits the rate if all new pods fail too.
+/// Deletes the pods that have ended, so that new pods can replace them. Each pod stays until it is a few seconds old,
+/// which limits the rate of replacements if all new pods fail too.
 pub(crate) fn delete_ended(owned: &[Held], moment: &Moment, plan: &mut Plan) {
     const LEAST_AGE_S: i64 = 3;
     let mut old_enough = Vec::new();

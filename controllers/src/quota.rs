@@ -1,7 +1,8 @@
-//! Counts what the objects of a namespace use of a ResourceQuota, and decides whether a new one fits.
+//! Counts how much of a ResourceQuota the objects of a namespace use, and decides whether a new or changed object fits.
 //!
-//! A creation adds its share to the quota's `status.used` before the object is written. The controller counts again
-//! when objects go, and regularly, which gives back the shares of creations that have failed.
+//! The API server adds a new object's usage to the quota's `status.used` before it writes the object. The controller
+//! recounts when objects are deleted, and at regular intervals. This releases the amounts of creations that have
+//! failed.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ const RECOUNT_S: i64 = 10;
 /// Amounts by their names in `spec.hard`.
 type Usage = BTreeMap<String, Quantity>;
 
-/// Whether an object uses more than its name. A pod that has ended does not.
+/// Whether an object counts against more than its `count/…` quota. That is true for all objects except ended pods.
 pub(crate) fn is_counted(object: &Object) -> bool {
     object.as_pod().is_none_or(|pod| !pod.is_terminal())
 }
@@ -84,7 +85,7 @@ fn usage(object: &Object, quota: &Json) -> Usage {
     usage
 }
 
-/// Whether an object meets all scopes of a quota. Only pods meet any.
+/// Whether an object matches all scopes of a quota. Only pods can match a scope.
 fn is_in_scope(object: &Object, quota: &Json) -> bool {
     let meets = |pod: &Pod, scope: &str, rule: &Json| {
         let (spec, is_best_effort) = (pod.spec(), resources::qos_class(pod.spec()) == Ok(QosClass::BestEffort));
@@ -108,7 +109,7 @@ fn quantity(value: &Json) -> Quantity {
     text(value).parse().unwrap_or(Quantity::ZERO)
 }
 
-/// The status of a quota by the objects that exist.
+/// Computes the status of a quota from the objects that exist.
 fn counted(spec: &Json, namespace: &str, view: &dyn View) -> Json {
     let names = spec["hard"].as_object().into_iter().flatten().map(|(name, _)| name);
     let mut used: Usage =
@@ -129,7 +130,8 @@ pub(crate) fn plan(quota: &Owner, moment: &Moment, plan: &mut Plan) {
     plan.wake_at(moment.now.plus_seconds(RECOUNT_S));
 }
 
-/// The status of a quota after the change of an object from `old` to `new`. `None` if the object needs no more of it.
+/// The status of a quota after the change of an object from `old` to `new`. `None` if the change does not raise any
+/// amount that the quota limits.
 ///
 /// # Errors
 /// The message for the user when the object does not fit.
@@ -162,7 +164,8 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
     Ok(Some(status))
 }
 
-/// A container that leaves out an amount which the quota limits could use any amount.
+/// Returns a message if a container omits a CPU or memory amount that the quota limits. Such a container could use any
+/// amount.
 fn unstated(pod: &Pod, quota: &Json) -> Option<String> {
     let limited = |part: &str, resource: &str| {
         !quota["hard"][format!("{part}.{resource}")].is_null()

@@ -1,4 +1,4 @@
-//! Keeps the number of pods of a ReplicaSet or a ReplicationController.
+//! Keeps the desired number of pods for a ReplicaSet or a ReplicationController.
 
 use std::cmp::Reverse;
 

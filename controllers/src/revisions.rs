@@ -12,11 +12,13 @@ use crate::{
 /// The label of a pod that names its revision.
 pub(crate) const LABEL: &str = "controller-revision-hash";
 
-/// The revisions of one object, oldest first. The last one has the present template.
+/// The revisions of one object, oldest first. The newest revision has the current template.
 pub(crate) struct Revisions(Vec<Owner>);
 
 impl Revisions {
-    /// Finds the revisions. If the last one has to be written first, this plans only that and returns `None`.
+    /// Finds the revisions. If the revision for the current template has to be written first, or a revision has to be
+    /// adopted or released, this plans only that and returns `None`. It also returns `None` for a deleted `set` whose
+    /// newest revision lacks the current template.
     pub fn of(set: &Owner, moment: &Moment, plan: &mut Plan) -> Option<Revisions> {
         let owned = set.claim((moment.view, Kind::ControllerRevision), |_| true, plan)?;
         let mut all: Vec<Owner> = owned.into_iter().filter_map(Owner::of).collect();
@@ -41,7 +43,8 @@ impl Revisions {
         self.0.iter().find(|revision| label(revision) == wanted).map(template)
     }
 
-    /// Deletes the oldest revisions beyond the limit. Those of `pods` stay, and so does `current`.
+    /// Deletes the oldest unused revisions beyond `revisionHistoryLimit`. The newest revision, `current` and the
+    /// revisions of `pods` count as used.
     pub fn trim(&self, set: &Owner, (pods, current): (&[Held], &str), plan: &mut Plan) {
         let has_pods =
             |wanted: &str| pods.iter().any(|pod| pod.meta().labels.get(LABEL).is_some_and(|it| it == wanted));
@@ -51,7 +54,8 @@ impl Revisions {
     }
 }
 
-/// The pods of a DaemonSet have only the hash of their revision. Those of a StatefulSet have its whole name.
+/// The value of `LABEL` for the pods of a revision. For a DaemonSet it is only the revision's hash, and for a
+/// StatefulSet the revision's whole name.
 fn label(revision: &Owner) -> &str {
     revision.meta().labels.get(LABEL).map_or(revision.name(), String::as_str)
 }

@@ -22,7 +22,7 @@ use crate::{
 struct Set<'a> {
     owner: &'a Owner,
     moment: &'a Moment<'a>,
-    /// The numbers that should have a pod.
+    /// The pod numbers (ordinals) that should have a pod.
     wanted: Range<i64>,
     pods: BTreeMap<i64, (&'a Object, &'a Pod)>,
     revisions: &'a Revisions,
@@ -55,7 +55,7 @@ pub(crate) fn plan(owner: &Owner, moment: &Moment, plan: &mut Plan) {
         return;
     }
     revisions.trim(owner, (&owned, set.current), plan);
-    // A claim must have its right owner before its pod goes.
+    // A claim must have the right owner before its pod is deleted.
     if set.own_claims(plan) {
         pods::delete_ended(&owned, moment, plan);
         let _ = set.grow(plan) && set.shrink(plan) && set.update(plan);
@@ -104,7 +104,8 @@ impl Set<'_> {
         self.owner.spec()["persistentVolumeClaimRetentionPolicy"][when] == "Delete"
     }
 
-    /// Gives each claim the owner with which the garbage collector shall delete it. Returns whether all have it.
+    /// Plans to give each claim the owner whose deletion should also delete the claim: its pod, the StatefulSet, or
+    /// none. Returns true if no claim needs a change.
     fn own_claims(&self, plan: &mut Plan) -> bool {
         let planned = plan.writes.len();
         for (number, (pod, _)) in &self.pods {
@@ -116,7 +117,7 @@ impl Set<'_> {
                     continue;
                 };
                 let has = |owner: &Object| claim.meta().owner_references.iter().any(|it| it.uid == owner.meta().uid);
-                // An object has only one controller, so the wrong one goes first.
+                // An object has only one controller, so the wrong owner must be removed first.
                 if let Some((wrong, _)) = owners.iter().find(|(owner, is_wanted)| !is_wanted && has(owner)) {
                     plan.change(&claim, Change::RemoveOwner(wrong.meta().uid.clone()));
                 } else if let Some((missing, _)) = owners.iter().find(|(owner, is_wanted)| *is_wanted && !has(owner))
@@ -156,7 +157,7 @@ impl Set<'_> {
                 has_all = false;
                 continue;
             };
-            // The claim of an earlier pod with this number is about to go.
+            // A claim that a pod owns belongs to a former pod with this number, and is about to be deleted.
             let is_stale = claim.meta().owner_references.iter().any(|owner| owner.kind == Kind::Pod.name());
             if is_stale || claim.meta().deletion_timestamp.is_some() {
                 plan.wake_at(self.moment.now.plus_seconds(1));
@@ -179,7 +180,7 @@ impl Set<'_> {
         meta.labels.extend(selected.map(|(name, value)| (name.clone(), text(value).to_owned())));
         meta.owner_references.retain(|_| self.deletes_claims("whenDeleted"));
         plan.writes.push(Write::Create(claim));
-        // A claim without an owner causes no new plan by itself.
+        // A claim without an owner triggers no new plan, so ask for one.
         plan.wake_at(self.moment.now);
     }
 
@@ -214,7 +215,8 @@ impl Set<'_> {
         surplus.is_empty() || !self.is_ordered()
     }
 
-    /// Deletes the highest pod with an old template, if all pods above it are well. Returns whether there is none.
+    /// Deletes the pod with the highest number that has an old template, if all pods above it are available. Returns
+    /// true if nothing is left to update or to wait for.
     fn update(&self, plan: &mut Plan) -> bool {
         if self.owner.spec()["updateStrategy"]["type"] == "OnDelete" {
             return true;

@@ -35,13 +35,14 @@ const CONTROLLED: [Kind; 10] = [
 /// An object that needs a plan, by its kind and key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Task {
-    /// A plan of the controller of its kind.
+    /// The controller for the object's kind makes the plan.
     Control(Kind, String),
-    /// A plan of the garbage collector.
+    /// The garbage collector makes the plan.
     Collect(Kind, String),
 }
 
-/// The selectors of all workloads and Services, so that a change of a pod parses none.
+/// Finds the tasks after a change. It keeps the parsed selectors of all workloads and Services, so that a change of a
+/// pod does not have to parse them.
 #[derive(Default)]
 pub struct Triggers {
     /// By namespace, and then by kind and key.
@@ -49,14 +50,17 @@ pub struct Triggers {
 }
 
 impl Triggers {
-    /// The tasks that follow from a change. A new object has no state `before`, and a removed one has none `after`.
+    /// Returns the tasks that follow from a change, and updates the kept selectors. `before` is `None` for a new
+    /// object, and `after` is `None` for a removed object.
     pub fn after(&mut self, view: &dyn View, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
         let Some((object, kind)) = after.or(before).and_then(|object| Some((object, object.kind_of()?))) else {
             return Vec::new();
         };
         let mut tasks = Vec::new();
         let has_new_spec = before.zip(after).is_none_or(|(old, new)| old.meta().generation != new.meta().generation);
-        // A creation raises the status of a quota before the object exists. A new count would undo that.
+        // A change of a quota's status triggers no plan. The API server raises `status.used` before it creates an
+        // object, and a recount would undo that. An autoscaler's status triggers no plan either, because an autoscaler
+        // runs periodically.
         if CONTROLLED.contains(&kind)
             && (has_new_spec || !matches!(kind, Kind::ResourceQuota | Kind::HorizontalPodAutoscaler))
         {
@@ -114,7 +118,8 @@ impl Triggers {
         }
     }
 
-    /// Adds the controller of an object, those that may adopt it, and the Services that select it.
+    /// Adds tasks for the object's controller, for the workloads that may adopt the object, and for the Services that
+    /// select it.
     fn controllers(&self, kind: Kind, object: &Object, view: &dyn View, tasks: &mut Vec<Task>) {
         let meta = object.meta();
         let task_of = |owner: &OwnerReference| {

@@ -20,7 +20,7 @@ impl Deref for Held {
     }
 }
 
-/// The objects of the cluster. Each call may see a later state than the one before, but never an earlier one.
+/// The objects of the cluster. Each call may see a later state than the previous call, but never an earlier state.
 ///
 /// Pods in lists may lack the statuses and the resources of their containers. [`View::get`] returns a complete pod.
 pub trait View {
@@ -33,7 +33,8 @@ pub trait View {
     /// The objects that name this uid in their `ownerReferences`.
     fn dependents(&self, uid: &str) -> Vec<Held>;
 
-    /// Whether the `ownerReferences` of the object with this uid count. Those that version 0.1.0 has stored do not.
+    /// Whether the `ownerReferences` of the object with this uid take effect. References that minipod 0.1.0 has stored
+    /// are ignored.
     fn obeys_owners(&self, uid: &str) -> bool;
 
     /// All objects of a kind in a namespace.
@@ -48,7 +49,7 @@ pub struct Moment<'a> {
     pub view: &'a dyn View,
     /// The wall clock.
     pub now: Time,
-    /// Why the last plan of the same task could not create an object.
+    /// Why the previous plan of the same task could not create an object, if that happened.
     pub refusal: Option<&'a str>,
 }
 

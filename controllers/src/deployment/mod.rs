@@ -1,4 +1,5 @@
-//! Moves the pods of a Deployment from its old ReplicaSets to the *new* one, which has its present template.
+//! Moves the pods of a Deployment from its old ReplicaSets to the *new* ReplicaSet, which has the Deployment's current
+//! template.
 //!
 //! The annotations and conditions are those that `kubectl rollout` reads.
 
@@ -21,15 +22,15 @@ use crate::{
 
 /// The label that tells the pods of different ReplicaSets apart.
 const HASH: &str = "pod-template-hash";
-/// The beginning of the annotations that this controller writes.
+/// The prefix of the annotations that this controller writes.
 const OURS: &str = "deployment.kubernetes.io/";
 const REVISION: &str = "deployment.kubernetes.io/revision";
 const HISTORY: &str = "deployment.kubernetes.io/revision-history";
-/// The Deployment's replicas when the ReplicaSet was scaled last.
+/// The annotation with the Deployment's replicas at the time when the ReplicaSet was last scaled.
 const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
-/// The same with the allowed surge.
+/// The annotation with the value of `DESIRED` plus the allowed surge.
 const MAX: &str = "deployment.kubernetes.io/max-replicas";
-/// Number of earlier revisions that a ReplicaSet names in [`HISTORY`].
+/// Maximum number of former revisions that a ReplicaSet lists in [`HISTORY`].
 const HISTORY_LENGTH: usize = 100;
 
 pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
@@ -43,7 +44,8 @@ pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
     let revision = new.map(|new| number(&sets[new], REVISION).max(next_revision));
     let limits = Limits::of(spec);
     let is_complete = status::write(deployment, (&sets, new.zip(revision)), &limits, moment, plan);
-    // The next step rests on the counts of the ReplicaSets, so these must have seen the last one.
+    // The next step depends on the counts in the ReplicaSets' statuses. So wait until each status reflects the latest
+    // spec of its ReplicaSet.
     let is_seen = |set: &Owner| int(&set.status()["observedGeneration"]) >= set.meta().generation;
     if deployment.is_deleted() || !sets.iter().filter(|set| !set.is_deleted()).all(is_seen) {
         return;
@@ -118,7 +120,7 @@ fn create(deployment: &Owner, (revision, replicas): (i64, i64), limits: &Limits,
         let hash = letters(&format!("{}{attempt}", spec["template"]), 10);
         (name_with(deployment.name(), &hash, 253), hash)
     };
-    // Somebody else's ReplicaSet may have the name.
+    // A ReplicaSet of another owner may already have the name.
     let is_free = |name: &str| moment.view.get(Kind::ReplicaSet, &deployment.key_of(name)).is_none();
     let Some((name, hash)) = (0..u32::MAX).map(named).find(|(name, _)| is_free(name)) else { return };
     let (mut template, mut selector) = (spec["template"].clone(), spec["selector"].clone());
@@ -136,7 +138,8 @@ fn create(deployment: &Owner, (revision, replicas): (i64, i64), limits: &Limits,
     plan.writes.push(Write::Create(document(Kind::ReplicaSet, meta, json!({"spec": spec}))));
 }
 
-/// Writes the size of a ReplicaSet. Only the new one has a `revision`.
+/// Plans to write the replicas, annotations and `minReadySeconds` of a ReplicaSet, if they have changed. `revision` is
+/// given only for the new ReplicaSet.
 fn update(deployment: &Owner, set: &Owner, (replicas, revision): (i64, Option<i64>), limits: &Limits, plan: &mut Plan) {
     let (mut meta, before) = (set.meta().clone(), size(set).replicas);
     if replicas != before || replicas > 0 {
@@ -156,7 +159,7 @@ fn update(deployment: &Owner, set: &Owner, (replicas, revision): (i64, Option<i6
     plan.writes.push(Write::Update(document(Kind::ReplicaSet, meta, json)));
 }
 
-/// Deletes the oldest ReplicaSets beyond the limit, if they are empty.
+/// Keeps the `limit` newest of the old ReplicaSets, and deletes the others if they have no replicas.
 fn delete_history(mut old: Vec<&Owner>, limit: i64, plan: &mut Plan) {
     old.retain(|set| !set.is_deleted());
     old.sort_by_key(|set| number(set, REVISION));

@@ -1,4 +1,4 @@
-//! Computes the sizes of a Deployment's ReplicaSets. Lists of them begin with the oldest.
+//! Computes the sizes of a Deployment's ReplicaSets. Each list of sizes begins with the oldest ReplicaSet.
 
 use std::cmp::Reverse;
 
@@ -9,9 +9,9 @@ use crate::owner::{int, share};
 /// The bounds within which a Deployment keeps its pods.
 pub(super) struct Limits {
     pub replicas: i64,
-    /// How many more pods may exist.
+    /// How many pods may exist in addition to `replicas`.
     pub surge: i64,
-    /// How many fewer pods may be available.
+    /// How many of the `replicas` may be unavailable.
     pub unavailable: i64,
 }
 
@@ -19,7 +19,7 @@ impl Limits {
     pub fn of(spec: &Json) -> Limits {
         let (replicas, rolling) = (int(&spec["replicas"]), &spec["strategy"]["rollingUpdate"]);
         let surge = share(&rolling["maxSurge"], replicas, true);
-        // If both are rounded to 0, an update could not begin.
+        // If `maxSurge` and `maxUnavailable` were both rounded to 0, a rolling update could not begin.
         let least = i64::from(surge == 0 && !rolling.is_null());
         Limits {
             replicas,
@@ -37,11 +37,11 @@ impl Limits {
     }
 }
 
-/// One ReplicaSet.
+/// The size of one ReplicaSet.
 pub(super) struct Size {
     pub replicas: i64,
     pub available: i64,
-    /// [`Limits::max`] at the time when it was scaled last; 0 if that is not known.
+    /// [`Limits::max`] at the time when the ReplicaSet was last scaled; 0 if that is not known.
     pub former_max: i64,
 }
 
@@ -54,11 +54,12 @@ pub(super) fn room(sizes: &[Size], present: i64, limits: &Limits) -> i64 {
     (limits.max() - total(sizes)).min(limits.replicas - present).max(0)
 }
 
-/// One step of an update: the new ReplicaSet grows if it may, and otherwise the old ones shrink as far as they may.
+/// One step of a rolling update: the new ReplicaSet grows if it may, and otherwise the old ReplicaSets shrink as far as
+/// they may. `new` is the index of the new ReplicaSet.
 pub(super) fn roll(sizes: &mut [Size], new: usize, limits: &Limits) {
     let present = sizes[new].replicas;
     sizes[new].replicas = present.min(limits.replicas) + room(sizes, present, limits);
-    // Pods of the new ReplicaSet that are not available may never be, so no old pod goes for them.
+    // Unavailable pods of the new ReplicaSet may never become available, so they do not allow the deletion of old pods.
     let mut spare = total(sizes) - limits.min_available() - (present - sizes[new].available);
     if sizes[new].replicas != present || spare <= 0 {
         return;
@@ -74,7 +75,8 @@ pub(super) fn roll(sizes: &mut [Size], new: usize, limits: &Limits) {
     }
 }
 
-/// Follows a change of the Deployment's replicas. In the middle of an update, the ReplicaSets keep their proportion.
+/// Adjusts the sizes after a change of the Deployment's replicas. In the middle of an update, the ReplicaSets keep
+/// their proportions.
 pub(super) fn rescale(sizes: &mut [Size], new: Option<usize>, limits: &Limits, recreates: bool) {
     let mut active: Vec<usize> = (0..sizes.len()).filter(|index| sizes[*index].replicas > 0).collect();
     if active.len() <= 1 {
@@ -90,7 +92,8 @@ pub(super) fn rescale(sizes: &mut [Size], new: Option<usize>, limits: &Limits, r
     }
     let (before, allowed) = (total(sizes), if limits.replicas == 0 { 0 } else { limits.max() });
     let mut left = allowed - before;
-    // The largest comes first. Among equals, the newest grows first and the oldest shrinks first.
+    // The largest ReplicaSet comes first. Among those of equal size, the newest grows first and the oldest shrinks
+    // first.
     if left > 0 {
         active.reverse();
     }

@@ -1,4 +1,4 @@
-//! Makes the status of a Deployment from those of its ReplicaSets.
+//! Computes the status of a Deployment from the statuses of its ReplicaSets.
 
 use minipod_kube_schema::text;
 use minipod_proto::Kind;
@@ -102,7 +102,7 @@ fn note_progress(
     } else if reason == TIMED_OUT {
         return;
     }
-    // The stored time is rounded down to whole seconds.
+    // The stored time is rounded down to whole seconds, so add one second.
     match time(&conditions.get(PROGRESSING)["lastUpdateTime"]).unwrap_or(moment.now).plus_seconds(deadline_s + 1) {
         due if moment.is_past(due) => {
             conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{set} has made no progress for {deadline_s} s"));

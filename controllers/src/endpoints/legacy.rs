@@ -1,4 +1,4 @@
-//! Converts between the endpoints of EndpointSlices and an Endpoints object, which is their older form.
+//! Converts between the endpoints of EndpointSlices and an Endpoints object, the older API for the same data.
 
 use std::net::Ipv4Addr;
 
@@ -14,7 +14,8 @@ use crate::{
 
 /// The label of an Endpoints object that this controller writes.
 const MANAGED_BY: (&str, &str) = ("endpoints.kubernetes.io/managed-by", "endpoint-controller");
-/// Maximum number of addresses with the same ports, as in Kubernetes. The slices have all of them.
+/// Maximum number of ready addresses, and of addresses that are not ready, for one list of ports, as in Kubernetes. The
+/// EndpointSlices still have all addresses.
 const MAX_ADDRESSES: usize = 1_000;
 
 pub(super) fn is_ours(endpoints: &Owner) -> bool {
@@ -52,7 +53,8 @@ pub(super) fn write(service: &Owner, stored: Option<&Owner>, groups: &Groups, pl
     });
 }
 
-/// The endpoints of an object that the user has written; `None` if its label asks for no slices.
+/// Reads the endpoints of an Endpoints object that the user has written. `None` if the object has the label
+/// `skip-mirror`, which asks for no EndpointSlices.
 pub(super) fn read(stored: &Owner) -> Option<Groups> {
     if stored.meta().labels.get("endpointslice.kubernetes.io/skip-mirror").is_some_and(|skips| skips == "true") {
         return None;

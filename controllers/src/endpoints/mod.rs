@@ -1,7 +1,8 @@
-//! Lists the addresses behind a Service in EndpointSlices, which the nodes follow.
+//! Lists the addresses behind a Service in EndpointSlices, from which the nodes get their routes. Also writes the
+//! addresses of the nodes into the status of a LoadBalancer.
 //!
-//! The addresses come from the pods that the Service selects. They also go into an Endpoints object, for older programs.
-//! A Service without a selector takes them from an Endpoints object that the user writes.
+//! The addresses come from the pods that the Service selects. They also go into an Endpoints object, for older
+//! programs. A Service without a selector takes its addresses from an Endpoints object that the user writes.
 
 mod legacy;
 mod slices;
@@ -21,7 +22,7 @@ use crate::{Moment, Plan, owner::Owner, pods};
 /// Maximum number of nodes in the status of a LoadBalancer.
 const LISTED_NODES: usize = 100;
 
-/// Endpoints in the form of an EndpointSlice, by their list of ports as JSON text.
+/// Endpoints in the JSON form of an EndpointSlice, grouped by their ports. The key is the list of ports as JSON text.
 type Groups = BTreeMap<String, Vec<Json>>;
 
 pub(crate) fn plan(key: &str, moment: &Moment) -> Plan {
@@ -88,12 +89,13 @@ fn endpoint(service: &Owner, pod: &Pod) -> Json {
     })
 }
 
-/// The address at which a node answers for LoadBalancers, while it is ready.
+/// The address at which a node answers for LoadBalancers; `None` if the node is not ready or has no address.
 pub(crate) fn public_address(node: &Node) -> Option<&str> {
     node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| node.is_ready())
 }
 
-/// Writes the addresses of the nodes into the status of a LoadBalancer. A Service with a class belongs to another program.
+/// Writes the addresses of the nodes into the status of a LoadBalancer. A Service with a `loadBalancerClass` belongs to
+/// another controller, and stays unchanged.
 fn list_nodes(service: &Owner, moment: &Moment, plan: &mut Plan) {
     if service.spec()["loadBalancerClass"].is_null() {
         let is_balancer = service.spec()["type"] == "LoadBalancer";

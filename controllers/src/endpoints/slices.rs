@@ -67,7 +67,8 @@ pub(super) fn write(service: &Owner, owner: &Owner, groups: Groups, moment: &Mom
         }
     }
     stored.extend(wanted.extract_if(.., |(.., endpoints)| endpoints.is_empty()).filter_map(|(slice, ..)| slice));
-    // An empty slice tells readers that the Service has no endpoints, and not that the controller is late.
+    // An empty slice shows clients that the Service has no endpoints. Without any slice, the controller might just be
+    // late.
     if owner.kind == Kind::Service && wanted.is_empty() {
         wanted.push((None, Json::Null, Vec::new()));
     }

@@ -1,12 +1,12 @@
-//! Counts each finished pod of a Job exactly once, also if the pod is deleted or the controller stops in between.
+//! Counts each finished pod of a Job exactly once, even if the pod is deleted or the controller stops in between.
 //!
-//! A new pod has the finalizer [`TRACKING`], so it cannot disappear. When it has finished, three plans follow:
+//! A new pod has the finalizer [`TRACKING`], so it cannot disappear. When the pod has finished, three plans follow:
 //!
-//! 1. The status lists its uid in `uncountedTerminatedPods`.
+//! 1. The Job's status lists the pod's uid in `uncountedTerminatedPods`.
 //! 2. The pod loses the finalizer.
 //! 3. The uid leaves the list, and `succeeded` or `failed` grows, in one write.
 //!
-//! A pod of an indexed Job that has succeeded needs no list, because `completedIndexes` has each index only once.
+//! In an indexed Job, a pod that has succeeded skips the list, because `completedIndexes` has each index only once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub(super) const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 /// The annotation that says how many earlier pods of the same index have failed.
 pub(super) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 
-/// The pods with one result.
+/// Counts the pods with one result: succeeded or failed. `listed` has the uids in `uncountedTerminatedPods`.
 #[derive(Default)]
 pub(super) struct Counter<'a> {
     counted: i64,
@@ -70,7 +70,7 @@ pub(super) struct Tally<'a> {
     pub index_failures: BTreeMap<i64, i64>,
     /// The message of a rule that fails the whole Job.
     pub fatal: Option<String>,
-    /// Whether a pod still has the finalizer.
+    /// Whether any pod still has the finalizer.
     is_tracking: bool,
 }
 
@@ -82,13 +82,13 @@ pub(super) fn annotation(pod: &Pod, name: &str) -> Option<i64> {
     pod.meta().annotations.get(name)?.parse::<u32>().ok().map(i64::from)
 }
 
-/// Whether a pod that is being deleted must stop before it counts as failed and gets a successor.
+/// Whether a pod that is being deleted must stop before it counts as failed and is replaced.
 pub(super) fn waits_for_stop(job: &Owner) -> bool {
     job.spec()["podReplacementPolicy"] == "Failed"
 }
 
 impl<'a> Tally<'a> {
-    /// Counts the pods, and plans to take the finalizer from those whose result is stored.
+    /// Counts the pods, and plans to remove the finalizer from each pod whose result is stored in the Job's status.
     pub fn of(job: &'a Owner, owned: &'a [Held], conditions: &Conditions, moment: &Moment, plan: &mut Plan) -> Self {
         let (spec, status) = (job.spec(), job.status());
         let tracked: BTreeSet<&str> = owned.iter().filter(|pod| is_tracked(pod)).map(|pod| &*pod.meta().uid).collect();
@@ -126,7 +126,8 @@ impl<'a> Tally<'a> {
                 true
             } else if is_failed || is_listed || has_failed {
                 let is_ignored = tally.note_failure(job, pod, index.filter(|_| !has_failed), moment);
-                // Only this pod knows the failures of its index, until its successor has them in an annotation.
+                // Keep the newest pod of an index. Only this pod has the failure count of its index, until its
+                // replacement carries the count in an annotation.
                 let is_needed = index.is_some_and(|index| {
                     let is_decided = stored_completed.contains(&index) || stored_failed.contains(&index);
                     let is_over = has_succeeded || has_failed || job.is_deleted() || is_decided;
@@ -144,7 +145,8 @@ impl<'a> Tally<'a> {
         tally
     }
 
-    /// Applies the Job's rules to a failed pod. Returns whether the failure does not count.
+    /// Applies the Job's `podFailurePolicy` and `backoffLimitPerIndex` to a failed pod. Returns true if the policy
+    /// ignores the failure.
     fn note_failure(&mut self, job: &Owner, pod: &Pod, index: Option<i64>, moment: &Moment) -> bool {
         let complete = moment.view.get(Kind::Pod, &pod.key());
         let complete = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 /// Maximum number of completions of an indexed Job, as in Kubernetes.
 const LIMIT: i64 = 100_000;
 
-/// Reads a set. It leaves out indexes from `end` on, and parts that it cannot read.
+/// Parses a set. Leaves out indexes that are `end` or higher, and parts that are invalid.
 pub(super) fn parse(text: &str, end: i64) -> BTreeSet<i64> {
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));

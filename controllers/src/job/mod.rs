@@ -20,11 +20,12 @@ use crate::{
     pods::{self, is_ready},
 };
 
-/// The conditions that say how a Job will end, each with the condition that follows when its pods are gone.
+/// Each pair has two condition types. The first announces the Job's result. The second follows when all pods of the Job
+/// have stopped.
 const SUCCESS: (&str, &str) = ("SuccessCriteriaMet", "Complete");
 const FAILURE: (&str, &str) = ("FailureTarget", "Failed");
 
-/// Whether a Job has succeeded, and when it has ended. `None` while it runs.
+/// Whether a Job has succeeded, and when it ended. `None` if it has not ended yet.
 pub(crate) fn end(status: &Json) -> Option<(bool, Time)> {
     let is_final = |one: &&Json| (one["type"] == SUCCESS.1 || one["type"] == FAILURE.1) && one["status"] == "True";
     let last = elements(&status["conditions"]).iter().find(is_final)?;
@@ -71,7 +72,8 @@ pub(crate) fn plan(job: &Owner, moment: &Moment, plan: &mut Plan) {
     job.set_status(status, plan);
 }
 
-/// Ends the pods of a Job whose result is stored. When all are counted and have stopped, the Job has ended.
+/// Deletes the active pods of a Job whose result is decided. When all pods are counted and have stopped, this sets the
+/// final condition.
 fn finish(owned: &[Held], tally: &Tally, conditions: &mut Conditions, plan: &mut Plan) {
     let (target, last) = if conditions.is_true(FAILURE.0) { FAILURE } else { SUCCESS };
     plan.delete_pods(tally.active.iter().map(|(pod, _)| *pod), "the job has its result");
@@ -85,7 +87,7 @@ fn finish(owned: &[Held], tally: &Tally, conditions: &mut Conditions, plan: &mut
     }
 }
 
-/// Deletes an ended Job after its `ttlSecondsAfterFinished`.
+/// Removes the finalizer from the pods of an ended Job, and deletes the Job after its `ttlSecondsAfterFinished`.
 fn clean_up(job: &Owner, ended: Time, moment: &Moment, plan: &mut Plan) {
     for pod in job.children(moment.view, Kind::Pod).iter().filter(|pod| count::is_tracked(pod)) {
         plan.change(pod, Change::RemoveFinalizer(TRACKING));

@@ -1,4 +1,4 @@
-//! Creates the pods for the work that a Job has left, and deletes those that it has too many.
+//! Creates the pods for a Job's remaining work, and deletes surplus pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::{
     pods::{self, BURST},
 };
 
-/// The pause after a failure, and the longest pause. It doubles with each further failure, as in Kubernetes.
+/// The pause after the first failure, and the longest pause. The pause doubles with each failure, as in Kubernetes.
 const PAUSE_S: (i64, i64) = (10, 600);
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
@@ -24,13 +24,13 @@ pub(super) fn adjust(job: &Owner, owned: &[Held], tally: &Tally, moment: &Moment
         (if spec["suspend"] == true { 0 } else { int(&spec["parallelism"]) }, count(&tally.active));
     let wanted = parallelism.min(match spec["completions"].as_i64() {
         Some(completions) => completions - tally.successes(),
-        // The pods share a queue. The first success says that it is empty.
+        // Without `completions`, the pods share a work queue. The first success means that the queue is empty.
         None if tally.successes() > 0 => active,
         None => parallelism,
     });
     let surplus = surplus(job, tally, wanted);
     if !surplus.is_empty() {
-        // Without the finalizer they do not count as failed.
+        // Remove the finalizer, so that the surplus pods do not count as failed.
         surplus.iter().for_each(|pod| plan.change(pod, Change::RemoveFinalizer(TRACKING)));
         return plan.delete_pods(surplus, "the job needs fewer pods");
     }
@@ -42,7 +42,8 @@ pub(super) fn adjust(job: &Owner, owned: &[Held], tally: &Tally, moment: &Moment
         return;
     }
     let is_free = |name: &String| moment.view.get(Kind::Pod, &job.key_of(name)).is_none();
-    // The names follow from the Job's state. So two controllers that briefly run together create the same pod.
+    // The names are derived from the Job's state. So if two controllers briefly run together, both try to create the
+    // same pod, and no duplicate arises.
     let names = |index: Option<i64>, first: i64| {
         let index = index.map(|index| format!("{index}-")).unwrap_or_default();
         let end = move |serial: i64| format!("{index}{}", letters(&format!("{serial} {index}{}", job.meta().uid), 5));
@@ -75,7 +76,7 @@ pub(super) fn adjust(job: &Owner, owned: &[Held], tally: &Tally, moment: &Moment
     plan.create_pods(new.into_iter().map(Object::from), "the job has work left");
 }
 
-/// The active pods that must go: those with a wrong or repeated index, and those beyond the `wanted` number.
+/// The active pods to delete: those with an invalid or duplicate index, and those beyond the `wanted` number.
 fn surplus<'a>(job: &Owner, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
     let (mut active, mut seen) = (tally.active.clone(), BTreeSet::new());
     pods::sort_for_deletion(&mut active);
@@ -87,18 +88,19 @@ fn surplus<'a>(job: &Owner, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
     wrong.into_iter().chain(right.into_iter().skip(at_most(wanted))).map(|(pod, _)| pod).take(BURST).collect()
 }
 
-/// When a pod's last container has ended.
+/// The time at which a pod's last container ended, or else the pod's creation time.
 fn ended(pod: &Pod, moment: &Moment) -> Time {
     let complete = moment.view.get(Kind::Pod, &pod.key());
     let status = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod).status();
     let containers = status.container_statuses.iter().chain(&status.init_container_statuses);
     let ends = containers.filter_map(|container| container.state.as_ref()?.terminated.as_ref()?.finished_at);
-    // The node's clock may be ahead, and must not delay the Job by more than a pause.
+    // The node's clock may be ahead. Ignore times that would delay the Job by more than the shortest pause.
     let ends = ends.filter(|end| moment.is_past(end.plus_seconds(-PAUSE_S.0)));
     ends.chain(pod.meta().creation_timestamp).max_by_key(Time::unix_ms).unwrap_or_default()
 }
 
-/// The number of failed pods that were created after the last one that has succeeded, and the end of the last of them.
+/// The number of failed pods that were created after the newest succeeded pod, and the end time of the newest failed
+/// pod. `None` if there are no such pods.
 fn failures_in_a_row(owned: &[Held], moment: &Moment) -> Option<(i64, Time)> {
     let with = |phase: Phase| pods::pods(owned).filter(move |(_, pod)| pod.phase() == phase);
     let since = with(Phase::Succeeded).map(|(pod, _)| created_ms(pod)).max();
@@ -107,7 +109,8 @@ fn failures_in_a_row(owned: &[Held], moment: &Moment) -> Option<(i64, Time)> {
     Some((count(&failed), ended(last, moment)))
 }
 
-/// Whether the pause after a number of failures still lasts. If so, the plan comes back at its end.
+/// Whether the pause after failures still lasts. If so, this asks for a new plan at the end of the pause. `failures`
+/// has their number, and the time of the last failure.
 fn pauses(failures: Option<(i64, Time)>, moment: &Moment, plan: &mut Plan) -> bool {
     let failures = failures.filter(|(count, _)| *count > 0);
     let due = failures.map(|(count, last)| last.plus_seconds((PAUSE_S.0 << (count - 1).min(10)).min(PAUSE_S.1)));

@@ -1,4 +1,4 @@
-//! Decides whether a Job has its result, and what its rules say about a failed pod.
+//! Decides whether a Job has succeeded or failed, and what its `podFailurePolicy` says about a failed pod.
 
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
@@ -22,7 +22,8 @@ pub(super) enum Action {
     FailJob,
 }
 
-/// The action of the first matching rule of a `podFailurePolicy`, with a sentence about it.
+/// The action of the first rule in a `podFailurePolicy` that matches the pod, with a message for the user. If no rule
+/// matches, the action is `Count`.
 pub(super) fn action(policy: &Json, pod: &Pod) -> (Action, String) {
     let status = pod.status();
     let has_code = |rule: &Json| {
@@ -51,8 +52,8 @@ pub(super) fn action(policy: &Json, pod: &Pod) -> (Action, String) {
     (action, format!("pod {} has failed, and matches podFailurePolicy.rules[{number}]", pod.name()))
 }
 
-/// The condition that announces the Job's result, with its reason and message. `None` if the Job goes on. `running`
-/// is the time since which the Job runs.
+/// The type, reason and message of the condition that announces the Job's result. `None` if the Job continues.
+/// `running` is the Job's start time, or `None` while the Job is suspended.
 pub(super) fn decide(
     job: &Owner,
     tally: &Tally,
@@ -94,7 +95,7 @@ pub(super) fn decide(
     }
 }
 
-/// The restarts of the active pods' containers; `None` if the Job does not restart containers.
+/// The total number of restarts of the active pods' containers; `None` unless the `restartPolicy` is `OnFailure`.
 fn restarts(job: &Owner, tally: &Tally, moment: &Moment) -> Option<i64> {
     let of_pod = |pod: &Pod| {
         let all = pod.status().container_statuses.iter().chain(&pod.status().init_container_statuses);
