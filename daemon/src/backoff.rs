@@ -34,7 +34,7 @@ impl Backoff {
         self.first.checked_mul(factor).unwrap_or(self.limit).min(self.limit)
     }
 
-    /// Resets the back-off after a success: the wait after the next failure is `first` again.
+    /// Resets the back-off after a success: the waits start at `first` again.
     pub const fn reset(&mut self) {
         self.failures = 0;
     }

@@ -1,9 +1,9 @@
 //! A wrapper for a server's HTTP/2 connections. It sends all answers that are ready with one write.
 //!
 //! Without the wrapper, each answer would cost a write. The first answer wakes the connection's task, which then writes
-//! it before the second answer is ready. On the loopback interface a write costs as much as all the rest of a small
-//! call. With the wrapper, a flush first lets all other ready tasks run once. Then it writes everything that they have
-//! added.
+//! that answer before the second one is ready. On the loopback interface a write costs as much as all the rest of a
+//! small call. With the wrapper, a flush first lets all other ready tasks run once. Then it writes everything that
+//! these tasks have added.
 
 use std::io;
 use std::io::IoSlice;
@@ -12,12 +12,12 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-/// Maximum size of the buffer, in bytes. A full buffer is written without waiting for a flush. It has room for a few
-/// dozen small answers, or for four frames of a large one.
+/// Maximum size of the buffer, in bytes. A full buffer is written without waiting for a flush. The buffer can hold a
+/// few dozen small answers, or four frames of a large answer.
 const FULL_BYTES: usize = 64 << 10;
 /// Size to which an empty buffer shrinks, in bytes. It saves memory, because most connections are idle.
 const KEEP_BYTES: usize = 16 << 10;
-/// After a write of less than this, such as a heartbeat, the buffer shrinks to this size.
+/// After a write of fewer bytes than this, such as a heartbeat, the buffer shrinks to this size.
 const IDLE_BYTES: usize = 64;
 
 /// A connection that collects writes until the next flush.
@@ -25,7 +25,7 @@ const IDLE_BYTES: usize = 64;
 pub struct Coalesced<T> {
     inner: T,
     buffer: Vec<u8>,
-    /// Bytes of the buffer that the connection has written.
+    /// How many bytes of `buffer` have already been written to the connection.
     written: usize,
     /// Whether other tasks have had their turn since the first write into an empty buffer.
     has_yielded: bool,

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 const MAX_HEAD: usize = 8 * 1024;
 /// Time limit for a request and its answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of connections that are served at the same time. Further ones wait in the kernel's queue.
+/// Maximum number of connections that are served at the same time. Additional connections wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 16;
 
 /// Checks whether the daemon can do its work. `Err` has the reason why it cannot.
@@ -68,8 +68,8 @@ pub async fn serve_checks(
             let (metrics, checks) = (Arc::clone(&metrics), checks.clone());
             match connection {
                 Ok((connection, _)) => drop(tokio::spawn(async move {
-                    // A client that breaks off or is too slow gets no answer. That is not an error of the daemon, so it
-                    // is not logged.
+                    // A client that disconnects or is too slow gets no answer. That is not an error of the daemon, so
+                    // it is not logged.
                     let _ =
                         tokio::time::timeout(REQUEST_TIMEOUT, serve_connection(connection, &metrics, &checks)).await;
                     drop(slot);

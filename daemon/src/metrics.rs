@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Upper bounds of a histogram's buckets, in seconds. The smallest fits a write to a fast disk, the largest a call that
-/// almost reaches its time limit.
+/// Upper bounds of a histogram's buckets, in seconds. The smallest suits a write to a fast disk, and the largest suits
+/// a call that almost reaches its time limit.
 const BOUNDS_S: [f64; 16] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
@@ -91,7 +91,7 @@ struct Family {
 /// A function that sets gauges to their present values.
 type Collector = Box<dyn Fn() + Send + Sync>;
 
-/// All metrics of a process. A second call with the same name and labels returns the same metric.
+/// All metrics of a process. Asking twice for the same name and labels returns the same metric.
 #[derive(Default)]
 pub struct Registry {
     families: Mutex<BTreeMap<&'static str, Family>>,
@@ -143,8 +143,8 @@ impl Registry {
         family.metrics.entry(label_text(labels)).or_insert_with(create).clone()
     }
 
-    /// Registers a function that [`Registry::render`] calls first each time. It sets gauges whose values are kept
-    /// elsewhere, and should be fast.
+    /// Registers a function that [`Registry::render`] calls before each rendering. The function sets gauges whose
+    /// values are kept elsewhere, and should be fast.
     pub fn before_render(&self, collect: impl Fn() + Send + Sync + 'static) {
         self.collectors.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(collect));
     }

@@ -6,9 +6,9 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 /// Raises the soft limit of open files to the hard limit. Returns both old limits, the soft one first; `None` if the
 /// kernel refuses.
 ///
-/// systemd starts services with a soft limit of 1024, because `select(2)` breaks with more. minipod does not call it,
-/// and a daemon with a connection for each of a thousand pods needs more files. Programs that the daemon starts for
-/// users should get the old limits back.
+/// systemd starts services with a soft limit of 1024, because `select(2)` breaks with more. minipod does not call
+/// `select`, and a daemon with a connection for each of a thousand pods needs more files. Programs that the daemon
+/// starts for users should get the old limits back.
 ///
 /// A refusal of the kernel is only logged, because the present limit may be enough.
 pub fn raise_open_files() -> Option<(u64, u64)> {

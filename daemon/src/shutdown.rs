@@ -7,7 +7,7 @@ use tokio::sync::watch;
 #[derive(Debug, Clone)]
 pub struct Shutdown(watch::Receiver<bool>);
 
-/// Starts the shutdown, by a call or when it is dropped.
+/// Starts the shutdown when `end` is called or when the trigger is dropped.
 #[derive(Debug)]
 pub struct Trigger(watch::Sender<bool>);
 

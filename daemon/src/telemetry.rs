@@ -29,7 +29,7 @@ use tracing_subscriber::{EnvFilter, Layer, Registry};
 pub(crate) const TARGET: &str = "minipod_daemon::trace";
 /// The collector's address if `OTEL_TRACES_EXPORTER` asks for OTLP and no variable names an address.
 const DEFAULT_ENDPOINT: &str = "http://localhost:4317";
-/// The service of the spans that the agent sends for the supervisors of its pods.
+/// The service name of the spans that the agent sends for the supervisors of its pods.
 const SUPERVISOR: &str = "minipod-podshim";
 
 /// Settings for traces, from the variables of the OpenTelemetry specification. An empty variable counts as unset.
@@ -41,9 +41,10 @@ struct Collector {
     /// `OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE`, or else `OTEL_EXPORTER_OTLP_CERTIFICATE`.
     authority: Option<PathBuf>,
     /// Files with the daemon's certificate and key for the collector: `OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE` and
-    /// `OTEL_EXPORTER_OTLP_CLIENT_KEY`, or their forms for traces.
+    /// `OTEL_EXPORTER_OTLP_CLIENT_KEY`, or their variants that begin with `OTEL_EXPORTER_OTLP_TRACES_`.
     login: Option<(PathBuf, PathBuf)>,
-    /// The value of `OTEL_EXPORTER_OTLP_PROTOCOL`, or of its form for traces, if it is not `grpc`.
+    /// The value of `OTEL_EXPORTER_OTLP_TRACES_PROTOCOL`, or else of `OTEL_EXPORTER_OTLP_PROTOCOL`, if it is not
+    /// `grpc`.
     other_protocol: Option<String>,
     /// Whether the environment names the service: `OTEL_SERVICE_NAME`, or `service.name` in `OTEL_RESOURCE_ATTRIBUTES`.
     names_service: bool,
@@ -78,10 +79,10 @@ impl Collector {
     }
 }
 
-/// Why logging could not be set up.
+/// Why logging or tracing could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// `RUST_LOG` cannot be read.
+    /// `RUST_LOG` cannot be parsed.
     #[error("RUST_LOG {value:?}: {source}; write it like info or warn,minipod_apiserver=debug")]
     Filter {
         /// The value of the variable.
@@ -110,7 +111,7 @@ pub enum TelemetryError {
     /// A certificate or key for the connection to the collector cannot be read.
     #[error("OTEL_EXPORTER_OTLP_{setting} {}; name a PEM file", file.display())]
     Certificate {
-        /// The end of the variable's name.
+        /// The end of the variable's name, such as `CLIENT_KEY`.
         setting: &'static str,
         /// The value of the variable.
         file: PathBuf,
@@ -131,7 +132,7 @@ struct Traces {
 }
 
 impl Traces {
-    /// `service` replaces the name of this process's service.
+    /// If `service` is given, the spans have this service name instead of the name of this process.
     fn new(collector: Collector, service: Option<&'static str>) -> Result<Traces, TelemetryError> {
         let provider = exporter(collector.clone(), service)?;
         Ok(Traces { tracer: provider.tracer("minipod"), provider, collector })
@@ -140,7 +141,7 @@ impl Traces {
 
 /// The traces of this process. Not set if the process sends none.
 static TRACES: OnceLock<Traces> = OnceLock::new();
-/// The traces of the pods' supervisors. A provider has only one service, so they need a second one.
+/// The traces of the pods' supervisors. A provider has only one service name, so these traces need a second provider.
 static SUPERVISOR_TRACES: OnceLock<Option<Traces>> = OnceLock::new();
 
 /// The tracer of this process, if it sends traces.
@@ -199,7 +200,7 @@ pub fn flush() {
 /// The layer that passes the spans of [`crate::trace`] to OpenTelemetry.
 fn span_layer(tracer: SdkTracer) -> Box<dyn Layer<Registry> + Send + Sync> {
     let layer = tracing_opentelemetry::layer().with_tracer(tracer);
-    // One function makes all spans, so their place in the code says nothing.
+    // One function makes all spans, so their source location would be useless.
     let layer = layer.with_location(false).with_target(false).with_threads(false).with_tracked_inactivity(false);
     layer.with_filter(Targets::new().with_target(TARGET, LevelFilter::INFO)).boxed()
 }
@@ -261,8 +262,8 @@ impl opentelemetry_sdk::trace::SpanExporter for LoggingExporter {
     }
 }
 
-/// TLS settings that accept certificates of the collector's authority. Without an authority, they accept those of the
-/// authorities that the system trusts.
+/// TLS settings that trust the certificate authority in `collector.authority`. Without one, they trust the system's
+/// authorities. They also have the daemon's client certificate, if there is one.
 fn tls_config(collector: &Collector) -> Result<ClientTlsConfig, TelemetryError> {
     let read = |setting, file: &Path| {
         std::fs::read(file).map_err(|source| TelemetryError::Certificate { setting, file: file.to_owned(), source })

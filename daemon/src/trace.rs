@@ -1,8 +1,8 @@
 //! The spans of a pod's trace. [`crate::telemetry`] sends them to the collector.
 //!
 //! Processes join their spans with a *traceparent*, the text of W3C Trace Context that names a trace and one of its
-//! spans. The API server keeps it with the pod. An empty traceparent means that the pod has no trace. Every function
-//! here then returns at once, without an allocation.
+//! spans. The API server keeps the traceparent with the pod. An empty traceparent means that the pod has no trace.
+//! `Span::child`, `PastSpan::send` and `passed_on` then return at once, without an allocation.
 
 use std::collections::HashMap;
 use std::time::SystemTime;
@@ -59,13 +59,13 @@ pub fn passed_on(caller: &str) -> String {
     if caller.is_empty() { String::new() } else { sampled(&context(caller)) }
 }
 
-/// A span that ends when it is dropped. Without tracing it is empty, and its methods do nothing. The box keeps the
-/// futures small that hold an empty span.
+/// A span that ends when it is dropped. Without tracing it is empty, and its methods do nothing. The inner span is
+/// boxed, so that futures which hold an empty `Span` stay small.
 #[derive(Debug, Default)]
 pub struct Span(Option<Box<tracing::Span>>);
 
 impl Span {
-    /// Begins the first span of a pod: in the trace of `caller`, or in a new trace if `caller` is no traceparent.
+    /// Begins the first span of a pod: in the trace of `caller`, or in a new trace if `caller` is not a traceparent.
     #[must_use]
     pub fn first(name: &'static str, caller: &str) -> Span {
         if !is_on() {
@@ -83,7 +83,7 @@ impl Span {
         if traceparent.is_empty() { Span(None) } else { Span::first(name, traceparent) }
     }
 
-    /// Whether this is more than an empty span.
+    /// Whether this span is recorded, that is, not empty.
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.0.is_some()
@@ -158,7 +158,7 @@ pub const CONTAINER: &str = "k8s.container.name";
 pub enum Service {
     /// This process.
     Own,
-    /// A pod's supervisor. It has no exporter, so that it stays small, and reports its times to the agent.
+    /// A pod's supervisor. To stay small, it has no exporter. It reports its times to the agent, which sends the spans.
     Supervisor,
 }
 
@@ -180,7 +180,7 @@ pub struct PastSpan<'a> {
 }
 
 impl PastSpan<'_> {
-    /// Sends the span as a child of `traceparent`. Returns the traceparent for its own children.
+    /// Sends the span as a child of `traceparent`. Returns the traceparent for the children of this span.
     pub fn send(&self, traceparent: &str) -> String {
         if traceparent.is_empty() {
             return String::new();

@@ -1,7 +1,7 @@
 //! The flow control window of an HTTP/2 connection.
 
-/// The window of a connection that carries users' streams, for all streams together. It is so large that in practice
-/// only the window of each stream limits the stream.
+/// The window of a connection that carries users' streams, for all streams together. It is so large that in practice a
+/// stream is limited only by its own window.
 ///
 /// When a client stops reading a stream, the stream's own window fills and the server stops sending on this stream.
 /// Other streams must continue. With a connection window of only a few stream windows, a few paused readers would stop
