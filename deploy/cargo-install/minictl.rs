@@ -1,4 +1,5 @@
-//! Stands in for the link `minictl` after `cargo install`, which makes no links. It starts `minipod` under that name.
+//! Replaces the symbolic link `minictl` after `cargo install`, which cannot create links. It runs `minipod` under the
+//! name `minictl`.
 #![forbid(unsafe_code)]
 
 use std::os::unix::process::CommandExt as _;
