@@ -1,5 +1,6 @@
-//! Fuzzes our own parsers for what Kubernetes' clients send. Each input is tried as a pod in protobuf, as frames of
-//! SPDY, and as a pod and a patch in two lines of JSON. That patch is tried as a strategic one, and as an apply.
+//! Fuzzes minipod's own parsers for the requests of Kubernetes clients. Each input is tried in three forms: as a pod in
+//! protobuf, as SPDY frames, and as two lines of JSON with a pod and a patch. The patch is tried as a strategic merge
+//! patch and as a server-side apply.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,5 +1,5 @@
-//! Fuzzes the unpacking of an image's layer, which is a tar archive. No entry's name or link may make the image store
-//! change anything outside its directory, and the store must keep nothing of a refused layer.
+//! Fuzzes the unpacking of an image's layer, which is a tar archive. An entry's name or link target must not be able to
+//! make the image store change anything outside its directory. The store must keep nothing of a refused layer.
 #![no_main]
 
 mod common;
@@ -89,9 +89,9 @@ struct Item {
     link: Name,
     mode: u16,
     content: Content,
-    /// The size in the header if `flaw` is one of [`WRONG_SIZE`].
+    /// The size to write into the header, if `flaw` is one of [`WRONG_SIZE`].
     size: u32,
-    /// An error in the header. Only 3 of the 256 values cause one, so that most items reach the unpacker.
+    /// Selects an error in the header. Only 3 of the 256 values cause an error, so that most items reach the unpacker.
     flaw: u8,
 }
 

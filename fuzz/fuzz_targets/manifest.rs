@@ -1,5 +1,5 @@
-//! Fuzzes the parser of `minictl apply -f`. No text may make it panic. Every object that it accepts must stay the same
-//! when it is encoded and decoded.
+//! Fuzzes the parser of `minictl apply -f`. No text may make the parser panic. Every object that the parser accepts
+//! must stay the same when it is encoded and decoded.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,5 +1,5 @@
-//! An image store in memory for the fuzz targets. Beside it lies the file `witness`. If that file changes, an image has
-//! written outside the store.
+//! An image store in memory for the fuzz targets. The file `witness` is next to the store's directory. If that file
+//! changes, an image has written outside the store.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -41,7 +41,7 @@ impl Node {
         self.store.load(&file, &options).unwrap_or_default()
     }
 
-    /// Removes an image, which nothing uses.
+    /// Removes an image. No pod uses it, so the removal must succeed.
     pub fn remove(&self, image: &ImageRecord) {
         self.store.remove(image.id.as_str(), &HashSet::new()).expect("an image that nobody uses");
     }
