@@ -1,5 +1,6 @@
-//! Test features of a real process, chosen by environment variables: a disk that loses unsynced writes, and deliberate
-//! bugs that the tests must find. They exist only with the feature `injected-bugs`, which no production build has.
+//! Fault injection for a real store process, switched on by environment variables: a disk that loses unsynced writes,
+//! and deliberate bugs that the tests must find. They exist only with the feature `injected-bugs`, which no production
+//! build has.
 
 use crate::disk::{Disk, DiskError, DiskFile, RealDisk, Result};
 use crate::replica::InjectedBug;
@@ -28,11 +29,11 @@ pub fn bug() -> Option<InjectedBug> {
     }
 }
 
-/// Writes to one file since its last sync, in their order.
+/// The writes to one file since its last sync, in order. Each has its offset and its bytes.
 type Pending = Arc<Mutex<Vec<(u64, Vec<u8>)>>>;
 
-/// A disk that passes bytes to the kernel only at a sync. It creates, renames and removes files at once, so it cannot
-/// lose those changes. `tests/simulation.rs` tests their loss.
+/// A disk that passes written bytes to the kernel only at a sync. It creates, renames and removes files at once, so it
+/// cannot lose changes to directories. `tests/simulation.rs` tests the loss of such changes.
 #[derive(Debug, Default)]
 struct Volatile(Mutex<BTreeMap<PathBuf, Pending>>);
 

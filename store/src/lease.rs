@@ -3,9 +3,9 @@
 //! has its own.
 //!
 //! Grants, renewals and revocations are entries of the log, so every member knows them. A member starts its own
-//! countdown when it applies them, but only the leader acts on an expired one: it proposes to remove the lease. The
-//! proposal names the *epoch* of the expired lease. A renewal that is applied first gives the lease a new epoch, and
-//! the proposal then does nothing.
+//! countdown when it applies a grant or a renewal. Only the leader acts when a countdown ends: it proposes to remove
+//! the lease. The proposal names the lease's *epoch*, a number that changes with every renewal. A renewal that is
+//! applied first gives the lease a new epoch, and the proposal then does nothing.
 //!
 //! A *checkpoint* is a log entry with the remaining time of a lease. A new leader counts down from that time.
 
@@ -36,8 +36,8 @@ pub struct Lease {
 #[derive(Debug, Clone, Default)]
 pub struct Leases {
     leases: BTreeMap<i64, Lease>,
-    /// The last epoch of any lease. Epochs are never reused, so the clocks recognise a lease that was granted again
-    /// under an old id.
+    /// The highest epoch that any lease has had. Epochs are never reused, so the clocks recognise a lease that was
+    /// granted again under an old id.
     last_epoch: u64,
 }
 
@@ -64,7 +64,7 @@ impl Leases {
         self.leases.is_empty()
     }
 
-    /// The last epoch of any lease. It is part of the state, because proposals name epochs.
+    /// The highest epoch that any lease has had. It is part of the replicated state, because proposals name epochs.
     pub fn last_epoch(&self) -> u64 {
         self.last_epoch
     }
@@ -77,7 +77,7 @@ impl Leases {
         self.leases.insert(id, lease);
     }
 
-    /// Adds a lease.
+    /// Adds a lease and gives it a new epoch.
     pub fn insert(&mut self, id: i64, lease: Lease) {
         self.last_epoch += 1;
         self.leases.insert(id, Lease { epoch: self.last_epoch, ..lease });
@@ -88,7 +88,8 @@ impl Leases {
         self.leases.remove(&id)
     }
 
-    /// Restarts the lease's time. Returns its time to live in seconds, or `None` if it does not exist.
+    /// Gives a lease its full time to live again, and a new epoch. Returns the time to live in seconds, or `None` if
+    /// the lease does not exist.
     pub fn renew(&mut self, id: i64) -> Option<i64> {
         let lease = self.leases.get_mut(&id)?;
         self.last_epoch += 1;
@@ -97,7 +98,8 @@ impl Leases {
         Some(lease.ttl)
     }
 
-    /// Notes the remaining time of a lease, so that it does not get its full time again after a restart.
+    /// Records the remaining seconds of a lease, so that the lease does not get its full time again after a restart or
+    /// a change of the leader.
     pub fn checkpoint(&mut self, id: i64, remaining: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             self.last_epoch += 1;
@@ -136,14 +138,14 @@ struct Countdown {
 /// The proposals that the leader should make.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// Expired leases, each with the epoch that has expired.
+    /// The ids of expired leases, each with the epoch that has expired.
     pub expired: Vec<(i64, u64)>,
-    /// Leases with their remaining time, in seconds.
+    /// The ids of leases that need a checkpoint, each with its remaining time in seconds.
     pub checkpoints: Vec<(i64, i64)>,
 }
 
-/// The time between two checkpoints of a lease. Shorter leases have no checkpoints. Without checkpoints, each change of
-/// the leader would give a long lease its full time again.
+/// The time between two checkpoints of a lease. A lease with a shorter time to live gets no checkpoints. Without
+/// checkpoints, each change of the leader would give a long lease its full time again.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
 
 /// Maximum number of leases in a proposal. It limits the size of the log entry, and the number of keys that one
@@ -170,8 +172,8 @@ impl Clock {
         }
     }
 
-    /// The proposals that are due, for the leader of `term`. A new leader restarts all countdowns, because clients
-    /// could not renew their leases during the election.
+    /// Updates the countdowns and returns the proposals that are due. The caller must be the leader in `term`. A new
+    /// leader restarts all countdowns, because clients could not renew their leases during the election.
     pub fn due(&mut self, leases: &Leases, term: u64, now: Instant) -> Due {
         if self.term != Some(term) {
             self.term = Some(term);
@@ -203,7 +205,8 @@ impl Clock {
         self.term = None;
     }
 
-    /// The remaining time of a lease in whole seconds; `None` if this member has no countdown for it.
+    /// The remaining time of a lease in whole seconds; `None` if this member has no countdown for the lease's current
+    /// epoch.
     pub fn remaining_s(&self, id: i64, lease: &Lease, now: Instant) -> Option<i64> {
         let countdown = self.countdowns.get(&id).filter(|countdown| countdown.epoch == lease.epoch)?;
         Some(countdown.end.saturating_duration_since(now).as_secs() as i64)

@@ -36,14 +36,14 @@
 //! ```
 //!
 //! Threads: `store-replica` owns raft, the log and the state machine, and gets all its work from the inbox.
-//! `store-snapshot` writes one snapshot at a time. `wal-spare` prepares the next segment of the log. `watch-hub`
+//! `store-snapshot` writes one snapshot at a time. `wal-spare` preallocates the next file of the log. `watch-hub`
 //! delivers events and compresses old versions. Everything else runs in tokio tasks: one for each link, stream and
 //! call.
 //!
 //! These rules always hold:
 //! - A write is acknowledged only after it is durable on a quorum and applied on the answering member.
-//! - A proposal takes effect once, however often it is proposed.
-//! - After a disk error under the log, the replica writes nothing more and ends.
+//! - A proposal takes effect at most once, however often it is proposed.
+//! - If a write to the log fails, the replica writes nothing more and ends.
 
 pub mod admin;
 mod bootstrap;
@@ -74,6 +74,6 @@ pub mod wal;
 pub mod watch;
 pub mod wire;
 
-// The paths that minictl and the API server use.
+// minictl and the API server import these modules under these names.
 pub use admin as tool;
 pub use admin::{certs, remote};

@@ -15,17 +15,17 @@ pub trait Machine: Send + 'static {
 
     /// Applies the committed entry at `index`, which is greater than [`applied`](Machine::applied).
     ///
-    /// An empty command changes only `applied`. It stands for the entries of raft itself: the first one of a new
-    /// leader, and membership changes. If this version cannot read a command, the result is [`Refused::Corrupt`], the
-    /// same on every member.
+    /// An empty command changes only `applied`. The replica passes one for each entry that has nothing for the state:
+    /// the first entry of a new leader, a membership change, or a duplicate proposal. If this version cannot read a
+    /// command, the result is [`Refused::Corrupt`], the same on every member.
     fn apply(&mut self, index: u64, command: &[u8]) -> Outcome;
 
     /// Called once after each series of `apply` calls, before their outcomes are handed out, so that watchers wake only
     /// once for a batch.
     fn batch_applied(&mut self) {}
 
-    /// The whole state at `applied`. The call itself is quick. The chunks are made while the replica's thread
-    /// continues.
+    /// Returns the whole state at `applied`, in chunks. The call itself is quick: the iterator encodes the chunks
+    /// later, while the replica's thread continues.
     fn snapshot(&self) -> Box<dyn Iterator<Item = Bytes> + Send>;
 
     /// Replaces the state with that of a snapshot. If a chunk is invalid, the state stays unchanged.
@@ -126,13 +126,13 @@ pub struct ReplicaStatus {
 pub struct Member {
     /// The member's id. It is never reused after a removal.
     pub id: u64,
-    /// Its own name; empty until it has started.
+    /// The member's name; empty until the member has started.
     pub name: String,
-    /// The addresses for the other members.
+    /// The addresses at which the other members reach this member.
     pub peer_urls: Vec<String>,
     /// The addresses for clients; empty until the member has started.
     pub client_urls: Vec<String>,
-    /// Whether it has no vote.
+    /// Whether the member has no vote.
     pub is_learner: bool,
 }
 
@@ -141,7 +141,7 @@ pub struct Member {
 pub enum MemberChange {
     /// Adds a member, which gets a new id.
     Add {
-        /// The addresses for the other members.
+        /// The addresses at which the other members reach this member.
         peer_urls: Vec<String>,
         /// Whether the member has no vote at first.
         is_learner: bool,
@@ -151,7 +151,7 @@ pub enum MemberChange {
         /// The member's id.
         id: u64,
     },
-    /// Changes the addresses for the other members.
+    /// Changes the addresses at which the other members reach a member.
     Update {
         /// The member's id.
         id: u64,
@@ -204,10 +204,10 @@ impl From<ProposeError> for Refused {
 /// Why a membership change or a transfer of the leadership failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
-    /// The present members do not allow it. The reason comes from etcd's error table.
+    /// The request is not allowed with the current membership. The reason comes from etcd's error table.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// It could not be proposed, or there was no answer.
+    /// The request could not be proposed, or there was no answer.
     #[error("change the membership")]
     Propose(#[from] ProposeError),
 }

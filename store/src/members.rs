@@ -13,23 +13,23 @@ fn authority(url: &str) -> Option<(&str, &str, u16)> {
     (!host.is_empty() && !host.contains('/')).then_some((scheme, host, port))
 }
 
-/// Checks an address of a member: `http://host:port` or `https://host:port`.
+/// Checks an address of a member: `http://host:port` or `https://host:port`. Returns it without a trailing slash.
 ///
 /// # Errors
-/// When it has another form.
+/// When the address has a different form.
 pub fn parse_url(url: &str) -> Result<String, String> {
     let (scheme, host, port) =
         authority(url).ok_or("it must be http://host:port, or https://host:port with certificates")?;
     Ok(format!("{scheme}://{host}:{port}"))
 }
 
-/// The host and the port of an address that [`parse_url`] has returned. An IPv6 address has no brackets here.
+/// The host and the port of an address that [`parse_url`] has returned. An IPv6 host is returned without its brackets.
 #[must_use]
 pub fn host_and_port(url: &str) -> Option<(&str, u16)> {
     authority(url).map(|(_, host, port)| (host.trim_matches(['[', ']']), port))
 }
 
-/// Reads a list of members. A name may appear several times, with another address each time.
+/// Reads a list of members. A name may appear several times, once for each address of the member.
 ///
 /// # Errors
 /// When an item is not `name=address`. The message contains the item.

@@ -1,5 +1,5 @@
-//! The store's part of `/metrics`. Gauges are read for each request of the metrics. Durations are measured where the
-//! work happens.
+//! The store's part of `/metrics`. The gauges are read on every request for `/metrics`. Durations are measured where
+//! the work happens.
 
 use crate::machine::Replicator;
 use crate::replica::run::Replica;
@@ -22,7 +22,7 @@ pub struct Timed {
 }
 
 impl Timed {
-    /// Adds the metrics to a registry.
+    /// Creates the metrics in `registry`.
     #[must_use]
     pub fn of(registry: &Registry) -> Self {
         Self {
@@ -50,7 +50,7 @@ type GaugeRow = (&'static str, &'static str, Read);
 /// Reads a gauge's value.
 type Read = fn(&Values) -> i64;
 
-/// The values of all gauges at one moment.
+/// The values of all gauges, read for one request.
 struct Values {
     status: crate::machine::ReplicaStatus,
     members: usize,

@@ -15,7 +15,7 @@ struct Layer {
     removed: BTreeSet<PathBuf>,
 }
 
-/// The disk. Clones share what was written.
+/// A disk with an in-memory layer over the real files. Clones share the layer.
 #[derive(Debug, Clone, Default)]
 pub struct Overlay(Arc<Mutex<Layer>>);
 

@@ -1,4 +1,5 @@
-//! The store as a separate process: an etcd v3 server, alone or as one of several replicas.
+//! The program `minipod-store`. It runs the store as a separate process: an etcd v3 server, alone or as one of several
+//! replicas. Its subcommands check and restore data directories and create certificates.
 
 use crate::admin;
 use crate::admin::certs;
@@ -344,8 +345,8 @@ async fn serve(args: &Serve) -> Result<(), String> {
     let config = Config { timed: Timed::of(&metrics), ..args.config()? };
     let client_tls = args.client_tls()?;
     let shutdown = Shutdown::on_signals().map_err(|error| format!("signal handlers: {error}"))?;
-    // The addresses are bound first, so that a wrong one fails at once. Clients get no answer before the state is
-    // ready.
+    // The addresses are bound first, so that an unusable address is reported at once. Clients get no answer before the
+    // state is ready.
     let clients = bind("--listen-client", args.listen_client).await?;
     let peers = match args.listen_peer {
         Some(address) => Some(bind("--listen-peer", address).await?),

@@ -1,9 +1,10 @@
-//! The replica's own data in log entries and snapshots, as protobuf messages: members, sessions of proposals, and the
-//! head of a snapshot.
+//! The replica's own data on disk, mostly as protobuf messages: members and their changes, ids and sessions of
+//! proposals, the head of a snapshot, and the numbers of data directories.
 //!
 //! A *proposal* is a command or membership change that a member wants in the raft log. A member repeats a proposal that
 //! may be lost, so the log can have it twice. The member's *session* records which of its proposals were applied, so
-//! that the second copy is skipped. A proposal is *settled* when its member has answered it or given it up.
+//! that the second copy is skipped. A proposal is *settled* when its member has answered the caller or has given up on
+//! the proposal.
 
 use crate::machine;
 use prost::Message as _;
@@ -50,7 +51,7 @@ pub struct ConfRecord {
     /// Members with a vote.
     #[prost(uint64, repeated, tag = "1")]
     pub voters: Vec<u64>,
-    /// Members without one.
+    /// Members without a vote.
     #[prost(uint64, repeated, tag = "2")]
     pub learners: Vec<u64>,
     /// The voters of the previous configuration, while raft is replacing it.
@@ -59,7 +60,7 @@ pub struct ConfRecord {
     /// Voters that become learners when the replacement is complete.
     #[prost(uint64, repeated, tag = "4")]
     pub learners_next: Vec<u64>,
-    /// Whether raft completes the replacement as soon as possible.
+    /// Whether raft leaves this transition (joint consensus) by itself, as soon as possible.
     #[prost(bool, tag = "5")]
     pub auto_leave: bool,
 }
@@ -84,7 +85,7 @@ pub struct SessionRecord {
     /// The member.
     #[prost(uint64, tag = "1")]
     pub member_id: u64,
-    /// How often the member has started. Each start numbers its proposals anew.
+    /// How often the member has started. After each start, the member numbers its proposals from 1 again.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
     /// All proposals before this number are settled.
@@ -101,7 +102,7 @@ pub struct SnapshotMeta {
     /// The cluster whose state it is.
     #[prost(uint64, tag = "1")]
     pub cluster_id: u64,
-    /// The last entry that it contains.
+    /// The index of the last log entry that the snapshot includes.
     #[prost(uint64, tag = "2")]
     pub index: u64,
     /// That entry's term.
@@ -158,13 +159,13 @@ pub struct ChangeRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum ChangeKind {
-    /// Not set; refused.
+    /// The kind is not set. Such a change is refused.
     Unset = 0,
     /// A new member.
     Add = 1,
     /// A member leaves.
     Remove = 2,
-    /// Other peer addresses.
+    /// A member gets new peer addresses.
     Update = 3,
     /// A learner gets its vote.
     Promote = 4,
@@ -227,8 +228,8 @@ impl ProposalId {
     }
 }
 
-/// Knows which proposals were applied, so that a proposal that is in the log twice takes effect only once. All members
-/// have the same sessions.
+/// Records which proposals were applied, so that a proposal that is in the log twice takes effect only once. All
+/// members have the same sessions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sessions {
     by_member: BTreeMap<u64, Session>,
@@ -244,8 +245,8 @@ struct Session {
 }
 
 impl Sessions {
-    /// Notes that a proposal is applied now. Returns false if it must not be applied: it was applied before, or its
-    /// member has given it up.
+    /// Notes that a proposal is applied now. Returns false if it must not be applied: it was applied before, its member
+    /// has given it up, or a proposal from a later start of its member was applied.
     pub fn admit(&mut self, id: &ProposalId) -> bool {
         let session = self.by_member.entry(id.member_id).or_default();
         if id.epoch < session.epoch {
@@ -264,8 +265,8 @@ impl Sessions {
         true
     }
 
-    /// Whether the proposal may have been applied. This is true for all numbers below the session's `floor`, of which
-    /// the session keeps no details.
+    /// Whether the proposal may have been applied. Within the session's epoch this is true for every number below
+    /// `floor`, because the session keeps no details about those proposals.
     #[must_use]
     pub fn was_admitted(&self, member_id: u64, epoch: u64, number: u64) -> bool {
         self.by_member.get(&member_id).is_some_and(|session| {

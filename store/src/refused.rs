@@ -25,8 +25,8 @@ macro_rules! table {
 table! {
     /// A request without a key.
     EmptyKey = InvalidArgument, "etcdserver: key is not provided";
-    /// A put needs the value or the lease of a key that does not exist (`ignore_value`, `ignore_lease`), or an
-    /// operation is empty.
+    /// A put needs the value or the lease of a key that does not exist (`ignore_value`, `ignore_lease`), or a
+    /// transaction has an empty operation.
     KeyNotFound = InvalidArgument, "etcdserver: key not found";
     /// `ignore_value` together with a value.
     ValueProvided = InvalidArgument, "etcdserver: value is provided";
@@ -88,7 +88,8 @@ table! {
     TimeoutLeaderFailed = Unavailable, "etcdserver: request timed out, possibly due to previous leader failure";
     /// There is no quorum.
     Unhealthy = Unavailable, "etcdserver: unhealthy cluster";
-    /// A client wants to log in, but there are no users. After this error, clients continue without a login.
+    /// A client wants to log in, but there are no users. etcd clients continue without a login when they get this
+    /// error.
     AuthNotEnabled = FailedPrecondition, "etcdserver: authentication is not enabled";
     /// The members' states differ, or a command in the log cannot be read.
     Corrupt = DataLoss, "etcdserver: corrupt cluster";

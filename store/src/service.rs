@@ -51,7 +51,7 @@ use tower::util::BoxCloneSyncService;
 /// directory.
 #[derive(Debug, Clone)]
 pub enum Cluster {
-    /// A cluster with only this member. Its peer addresses matter only when others join.
+    /// A cluster with only this member. Its peer addresses matter only when other members join.
     Alone {
         /// The addresses at which others can reach this member.
         peer_urls: Vec<String>,
@@ -140,11 +140,11 @@ pub enum StoreError {
     Join {
         /// The addresses.
         tried: String,
-        /// The error at the last address.
+        /// The error from the last address that was tried.
         last: String,
     },
-    /// The data directory is empty, but the member was part of the cluster before. The leader has an earlier release,
-    /// which cannot replace it.
+    /// The data directory is empty, but the member was part of the cluster before. The leader runs an older release,
+    /// which cannot replace the member.
     #[error(
         "member {member_id:x} has been part of this cluster, {url} says, and its data directory is empty now: a member without its data must \
          not vote again. Members of this release take it in again by themselves, and an earlier one runs there: remove the member (etcdctl member remove \
@@ -153,7 +153,7 @@ pub enum StoreError {
     SecondLife {
         /// The member.
         member_id: u64,
-        /// The address of the member that says so.
+        /// The address of the member that has reported this.
         url: String,
     },
     /// The data directory is empty, and another process runs with the member's data.
@@ -164,7 +164,7 @@ pub enum StoreError {
     RunsElsewhere {
         /// The member.
         member_id: u64,
-        /// The address of the member that says so.
+        /// The address of the member that has reported this.
         url: String,
     },
     /// Another process uses the directory.
@@ -206,7 +206,7 @@ pub struct Store {
     shared: Arc<Shared>,
     api: Arc<EtcdApi<Replica>>,
     peer_tls: Option<PeerTls>,
-    /// Whether this member's replica runs already, for the answers to the other members.
+    /// This member's phase (waiting or running). The peer server needs it to answer the other members.
     member_state: watch::Receiver<MemberState>,
     quota_bytes: u64,
     /// Ends the servers.
@@ -235,7 +235,7 @@ pub(crate) fn lock(dir: &Path) -> Result<File, StoreError> {
 pub(crate) fn keep_private(dir: &Path) -> Result<(), StoreError> {
     for inner in [wal_dir(dir), snapshot_dir(dir)] {
         RealDisk.create_dir(&inner)?;
-        // An earlier version may have left the directories open for others.
+        // An older release may have created the directories readable for other users.
         if let Err(error) = std::fs::set_permissions(&inner, Permissions::from_mode(0o700)) {
             tracing::warn!(dir = %inner.display(), %error, "others on this machine may be able to read the store, Secrets with it");
         }
@@ -252,8 +252,8 @@ impl Store {
     /// Opens the store. If its directory is empty, a new store starts there. Must be called within a tokio runtime.
     ///
     /// If the configuration lists several members and the directory is empty, the replica starts later, in the
-    /// background: first the others' answers have to show whether the cluster is new. Until then the store has no
-    /// leader.
+    /// background: first the answers of the other members have to show whether the cluster is new. Until then the store
+    /// has no leader.
     ///
     /// # Errors
     /// When the directory is damaged or belongs to another cluster, or when the cluster to join does not answer.
@@ -324,7 +324,7 @@ impl Store {
         etcd_client::Client::from_channel(channel, options).await
     }
 
-    /// Executes transactions of this process without an etcd client.
+    /// A handle with which code in this process executes transactions, without an etcd client.
     #[must_use]
     pub fn transactor(&self) -> Transactor {
         Transactor::new(Arc::clone(&self.api))
@@ -359,7 +359,8 @@ impl Store {
         metrics::show(self, registry, self.quota_bytes);
     }
 
-    /// Serves clients on a listener until the store ends. With `tls`, clients must have a certificate of its authority.
+    /// Starts a task that serves clients on a listener until the store ends. With `tls`, clients must present a
+    /// certificate of the authority that `tls` trusts.
     pub fn serve_clients(&mut self, listener: TcpListener, tls: Option<&PeerTls>) {
         let (shutdown, tls) = (self.shutdown.clone(), tls.cloned());
         let shutdown_signal = async move { shutdown.asked().await };
@@ -379,12 +380,13 @@ impl Store {
         });
     }
 
-    /// Serves the other members on a listener until the store ends.
+    /// Starts a task that serves the other members on a listener until the store ends.
     pub fn serve_peers(&mut self, listener: TcpListener) {
         self.serve_peers_beside(listener, Routes::default());
     }
 
-    /// Like [`Store::serve_peers`], with additional services, for which callers need the same certificates.
+    /// Like [`Store::serve_peers`], with the additional services `others`. Their callers need the same certificates as
+    /// members.
     pub fn serve_peers_beside(&mut self, listener: TcpListener, others: Routes) {
         self.tasks.spawn(self.peer_server().serve(listener, others));
     }
@@ -494,8 +496,8 @@ async fn start(
     Ok(member_state)
 }
 
-/// Waits until it is known which identity this member with its empty directory gets, and starts its replica. Returns
-/// false if the replica ends before that.
+/// For a member with an empty data directory: waits until its cluster id and member id are decided, and starts its
+/// replica. Returns false if the replica is stopped first or cannot start.
 async fn start_later(
     config: &Config,
     (bootstrap, record): (Bootstrap, DirectoryRecord),
@@ -503,7 +505,7 @@ async fn start_later(
     machine: StateMachine,
     (starter, member_state): (Starter, watch::Sender<MemberState>),
 ) -> bool {
-    // Cancel safe: the next start finds everything that this wait has written.
+    // Cancel safe: if the wait is cancelled, the next start continues from the files that it has written.
     let bootstrap = tokio::select! {
         bootstrap = bootstrap::wait_to_begin(config, &*disk, bootstrap, &record) => bootstrap,
         () = starter.stop_asked() => {

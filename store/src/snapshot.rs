@@ -22,8 +22,8 @@ use std::sync::Arc;
 /// The version of the format that this code writes and reads.
 pub const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"MPODSNAP";
-/// The state machine makes chunks of 1 MiB, or a longer one for a single large value. A chunk beyond this limit is
-/// damaged.
+/// The state machine makes chunks of 1 MiB, or a longer one for a single large value. A chunk that claims more bytes
+/// than this limit is damaged.
 const MAX_CHUNK: usize = 16 << 20;
 /// Maximum length of the encoded [`SnapshotMeta`], in bytes. A head that claims more is damaged.
 const MAX_META: usize = 64 << 20;
@@ -101,7 +101,7 @@ impl Snapshots {
     /// Writes a snapshot, durably. Returns the size of its file in bytes.
     ///
     /// # Errors
-    /// When the disk fails. There is no such snapshot then.
+    /// When the disk fails. No incomplete snapshot is left behind.
     pub fn write(&self, meta: &SnapshotMeta, chunks: &mut dyn Iterator<Item = Bytes>) -> Result<u64, SnapshotError> {
         let name = file_name(meta.index, meta.term);
         let temporary = self.dir.join(format!("{name}.tmp"));
@@ -110,7 +110,7 @@ impl Snapshots {
             Ok(bytes)
         });
         if written.is_err() {
-            // Frees the space. The error of the write is more important than one from here.
+            // Frees the space. An error of the removal is ignored, because the caller needs the error of the write.
             let _ = self.disk.remove(&temporary);
         }
         written
@@ -155,7 +155,8 @@ impl Snapshots {
     /// Opens a snapshot and checks its head. The chunks are checked when they are read.
     ///
     /// # Errors
-    /// When the disk fails, or when the head belongs to another snapshot or cluster.
+    /// When the disk fails, or when the head is damaged, has another format version, or belongs to another snapshot or
+    /// cluster.
     pub fn open(&self, index: u64, term: u64) -> Result<Reader, SnapshotError> {
         let reader = self.open_path(&self.dir.join(file_name(index, term)))?;
         if (reader.meta.index, reader.meta.term) != (index, term) {
@@ -213,7 +214,8 @@ impl Snapshots {
         Ok(self.disk.list(&self.dir)?.iter().filter_map(|name| parse_name(name)).collect())
     }
 
-    /// Removes old snapshots. Those in `keep` stay, and newer ones too, because they may just have arrived.
+    /// Removes old snapshots. The snapshots in `keep` stay. So do snapshots that are newer than all of `keep`, because
+    /// they may just have arrived from the leader.
     ///
     /// # Errors
     /// When the disk fails.
@@ -227,7 +229,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Removes the incomplete files that a crash has left. To be called only at a start, before anything is written.
+    /// Removes the incomplete files that a crash has left. Call this only at startup, before anything is written.
     ///
     /// # Errors
     /// When the disk fails.
@@ -294,7 +296,7 @@ impl Appender {
     }
 }
 
-/// A snapshot that is arriving.
+/// A snapshot that this member is receiving from the leader.
 #[derive(Debug)]
 pub struct Incoming {
     snapshots: Snapshots,

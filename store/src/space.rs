@@ -1,6 +1,7 @@
 //! Clears the "no space" alarm. A member raises it when the state reaches the quota, and the store then refuses to add
-//! data. The alarm is cleared when there is room again, or when its member was removed. [`to_clear`] decides, and
-//! [`keep_space`] does it. (In etcd an operator has to run `alarm disarm`, which works here too.)
+//! data. The alarm is cleared when the state is far enough below the quota again, or when the member that raised it was
+//! removed. [`to_clear`] chooses the alarms, and [`keep_space`] clears them. (In etcd an operator has to run
+//! `alarm disarm`, which works here too.)
 
 use crate::machine::{ProposeError, Replicator};
 use crate::state::{Kind, Shared, number_command};
@@ -25,7 +26,7 @@ pub struct SpaceState<'a> {
     pub is_leader: bool,
     /// The ids of all members.
     pub members: &'a [u64],
-    /// The raised alarms: member and kind.
+    /// The raised alarms, each as a member's id and a kind.
     pub alarms: &'a [(u64, i32)],
     /// The size of the state, in bytes.
     pub bytes: u64,
@@ -33,8 +34,8 @@ pub struct SpaceState<'a> {
     pub quota_bytes: u64,
 }
 
-/// The members whose quota alarm has to be cleared. Each member clears its own when there is room again. The leader
-/// also clears those of removed members.
+/// The members whose quota alarm has to be cleared. Each member clears its own alarm when enough of the quota is free
+/// again. The leader also clears the alarms of removed members.
 #[must_use]
 pub fn to_clear(state: &SpaceState<'_>) -> Vec<u64> {
     let has_room =
@@ -76,7 +77,7 @@ pub async fn keep_space<R: Replicator>(replicator: R, shared: Arc<Shared>, quota
                     "cleared the alarm of the quota: there is room again, or its member is gone"
                 ),
                 Err(ProposeError::Stopped) => return,
-                // The next check proposes it again.
+                // The next check tries again.
                 Err(error) => tracing::debug!(%error, "clear the alarm of the quota"),
             }
         }

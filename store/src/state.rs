@@ -14,8 +14,8 @@ use std::thread::Thread;
 /// Number of keys that a read visits before it releases the lock for writers. This takes well under a millisecond.
 const KEYS_PER_STEP: usize = 2_048;
 
-/// The kinds of commands in the log. A command is one byte for its kind, then its body. Requests stay as the client has
-/// encoded them.
+/// The kinds of commands in the log. A command is one byte for its kind, then its body. The body is either a request
+/// exactly as the client has encoded it, or a list of 64-bit numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -38,7 +38,7 @@ pub enum Kind {
     LeaseExpire = 8,
     /// Ids of leases, each with its remaining seconds.
     LeaseCheckpoint = 9,
-    /// 1 to raise or 0 to clear, the member, the kind of alarm.
+    /// Three numbers: 1 to raise the alarm or 0 to clear it, the member's id, and the kind of alarm.
     Alarm = 10,
 }
 
@@ -82,7 +82,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Locks the state for reading. Callers have to release it soon, because the next write waits for it.
+    /// Locks the state for reading. Callers have to release the lock soon, because the next write waits for it.
     pub fn read(&self) -> RwLockReadGuard<'_, Store> {
         self.store.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -91,7 +91,8 @@ impl Shared {
         self.store.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads a range. A long read lets writers in between its steps, but still sees only one revision.
+    /// Reads a range. A long read releases the lock between its steps so that writers can run, but still sees only one
+    /// revision.
     ///
     /// # Errors
     /// [`Refused::Compacted`] or [`Refused::FutureRevision`].
@@ -129,9 +130,9 @@ impl Shared {
         more
     }
 
-    /// Compresses at least `min_bytes` of versions that are no longer current, or none if there are fewer. Returns
-    /// whether it has compressed any. Only the thread that calls [`Self::sweep`] may do this, because no version may be
-    /// freed meanwhile.
+    /// Compresses at least `min_bytes` of versions that are no longer current, or nothing if there are fewer such
+    /// bytes. Returns whether it has compressed any. Only the thread that calls [`Self::sweep`] may do this, because no
+    /// version may be freed meanwhile.
     pub fn compress(&self, min_bytes: usize) -> bool {
         let restores = self.restores();
         let Some(chosen) = self.read().to_compress(min_bytes) else { return false };
@@ -144,7 +145,7 @@ impl Shared {
         true
     }
 
-    /// Updates the size for [`Self::bytes`]. To be called after every change of the state.
+    /// Updates the size for [`Self::bytes`]. Call this after every change of the state.
     pub(crate) fn note_bytes(&self, store: &Store) {
         self.bytes.store(store.bytes(), Ordering::Relaxed);
     }
@@ -220,7 +221,7 @@ impl Machine for StateMachine {
         let mut state = self.shared.write();
         let old = std::mem::replace(&mut *state, store);
         self.shared.note_bytes(&state);
-        // The counter rises while the lock is still held. Otherwise the watch hub could take the new state for a
+        // The counter rises while the lock is still held. Otherwise the watch hub could mistake the new state for a
         // continuation of the old state.
         self.shared.restores.fetch_add(1, Ordering::Release);
         drop(state);
@@ -243,7 +244,8 @@ fn apply(store: &mut Store, command: &[u8], out: &mut Vec<u8>) -> Result<(), Ref
     }
 }
 
-/// `kind` is the number of a [`Kind`]. The outer error means an unreadable command, the inner one a refused request.
+/// `kind` is the number of a [`Kind`]. The outer error means that the command is unreadable. The inner error means that
+/// the request is refused.
 fn apply_kind(store: &mut Store, kind: u8, body: &[u8], out: &mut Vec<u8>) -> Result<Result<(), Refused>, Malformed> {
     Ok(match kind {
         1 => {

@@ -1,8 +1,9 @@
-//! The protobuf encoding of etcd's frequent messages, written by hand. Messages are read in place.
+//! The protobuf encoding of etcd's frequent messages, written by hand. A decoded message borrows its keys and values
+//! from the input and does not copy them.
 //!
-//! A put passes through the API, the log and the state machine as the bytes that the client has sent. No code copies
-//! its fields into a message of its own. Rare messages use etcd-client's generated code instead. Field numbers are
-//! those of etcd's `rpc.proto` and `kv.proto`.
+//! A put passes through the API, the log and the state machine as the bytes that the client has sent. No code encodes
+//! the request again. Rare messages use etcd-client's generated code instead. Field numbers are those of etcd's
+//! `rpc.proto` and `kv.proto`.
 
 use std::fmt;
 
@@ -120,9 +121,9 @@ pub struct Range<'a> {
     pub limit: i64,
     /// The revision to read; 0 for the current one.
     pub revision: i64,
-    /// 0 none, 1 ascending, 2 descending.
+    /// The sort order: 0 none, 1 ascending, 2 descending.
     pub sort_order: i64,
-    /// 0 key, 1 version, 2 create, 3 mod, 4 value.
+    /// The field to sort by: 0 key, 1 version, 2 create revision, 3 mod revision, 4 value.
     pub sort_target: i64,
     /// Whether the member may answer from its own state, which can be older than the leader's.
     pub serializable: bool,
@@ -130,7 +131,8 @@ pub struct Range<'a> {
     pub keys_only: bool,
     /// Whether to return only the number of keys.
     pub count_only: bool,
-    /// Bounds for the keys' revisions: min mod, max mod, min create, max create. 0 means no bound.
+    /// Filters for the keys, in this order: lowest and highest `mod_revision`, lowest and highest `create_revision`. 0
+    /// means no bound.
     pub bounds: [i64; 4],
 }
 
@@ -177,9 +179,9 @@ pub enum Target<'a> {
 /// `Compare`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Compare<'a> {
-    /// 0 equal, 1 greater, 2 less, 3 not equal.
+    /// The operator: 0 equal, 1 greater, 2 less, 3 not equal.
     pub result: i64,
-    /// 0 version, 1 create, 2 mod, 3 value, 4 lease.
+    /// The field of the key to compare: 0 version, 1 create revision, 2 mod revision, 3 value, 4 lease.
     pub target: i64,
     /// As in [`Range`].
     pub key: &'a [u8],
@@ -228,7 +230,7 @@ impl<'a> Range<'a> {
     /// Reads the message.
     ///
     /// # Errors
-    /// When the bytes are no valid message.
+    /// When the bytes are not a valid message.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut fields = Fields::new("RangeRequest", bytes);
         let mut range = Self::default();
@@ -258,7 +260,7 @@ impl<'a> Put<'a> {
     /// Reads the message.
     ///
     /// # Errors
-    /// When the bytes are no valid message.
+    /// When the bytes are not a valid message.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut fields = Fields::new("PutRequest", bytes);
         let mut put = Self::default();
@@ -281,7 +283,7 @@ impl<'a> DeleteRange<'a> {
     /// Reads the message.
     ///
     /// # Errors
-    /// When the bytes are no valid message.
+    /// When the bytes are not a valid message.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut fields = Fields::new("DeleteRangeRequest", bytes);
         let mut delete = Self::default();
@@ -337,7 +339,7 @@ impl<'a> Txn<'a> {
     /// Reads the message.
     ///
     /// # Errors
-    /// When the bytes are no valid message, or transactions are nested deeper than [`MAX_TXN_DEPTH`].
+    /// When the bytes are not a valid message, or transactions are nested deeper than [`MAX_TXN_DEPTH`].
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         Self::decode_nested(bytes, 0)
     }
@@ -359,7 +361,7 @@ impl<'a> Txn<'a> {
         Ok(txn)
     }
 
-    /// Whether no branch can write.
+    /// Whether neither branch has a put or a delete, not even in a nested transaction.
     pub fn is_read_only(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| match op {
             Op::Range(_) | Op::None => true,
@@ -368,8 +370,8 @@ impl<'a> Txn<'a> {
         })
     }
 
-    /// Whether the member may answer from its own state, which can be stale. All operations must be reads that allow
-    /// this. A transaction that only compares needs the latest state.
+    /// Whether the member may answer from its own state, which can be stale. All operations must be reads with the flag
+    /// `serializable`. A transaction that only compares needs the latest state.
     pub fn is_serializable(&self) -> bool {
         let mut ops = self.success.iter().chain(&self.failure).peekable();
         ops.peek().is_some() && ops.all(|op| matches!(op, Op::Range(range) if range.serializable))
@@ -389,7 +391,7 @@ impl Compaction {
     /// Reads the message.
     ///
     /// # Errors
-    /// When the bytes are no valid message.
+    /// When the bytes are not a valid message.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut fields = Fields::new("CompactionRequest", bytes);
         let mut compaction = Self::default();
@@ -444,7 +446,7 @@ impl<'a> WatchRequest<'a> {
     /// Reads the message.
     ///
     /// # Errors
-    /// When the bytes are no valid message.
+    /// When the bytes are not a valid message.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut fields = Fields::new("WatchRequest", bytes);
         let mut request = WatchRequest::None;
@@ -535,7 +537,7 @@ impl<'a> KeyValue<'a> {
     /// Reads the message.
     ///
     /// # Errors
-    /// When the bytes are no valid message.
+    /// When the bytes are not a valid message.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut fields = Fields::new("KeyValue", bytes);
         let mut kv = Self::default();
@@ -564,10 +566,10 @@ impl<'a> KeyValue<'a> {
     }
 }
 
-/// Reads etcd's stored `Lease`: id, time to live and remaining time, both in seconds.
+/// Reads etcd's stored `Lease`. Returns its id, its time to live in seconds, and its remaining time in seconds.
 ///
 /// # Errors
-/// When the bytes are no valid message.
+/// When the bytes are not a valid message.
 pub fn lease(bytes: &[u8]) -> Result<(i64, i64, i64), Malformed> {
     let mut fields = Fields::new("Lease", bytes);
     let mut lease = (0, 0, 0);
@@ -623,7 +625,7 @@ pub fn put_message(out: &mut Vec<u8>, field: u64, message: &[u8]) {
     out.extend_from_slice(message);
 }
 
-/// Appends a message field whose bytes `fill` appends, even if it is empty.
+/// Appends a message field, even if it is empty. `fill` writes the message's bytes.
 pub fn put_nested(out: &mut Vec<u8>, field: u64, fill: impl FnOnce(&mut Vec<u8>)) {
     put_varint(out, field << 3 | 2);
     let start = out.len();

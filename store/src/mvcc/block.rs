@@ -12,7 +12,8 @@ use std::sync::Arc;
 /// The number of decompressed blocks that a [`Decompressor`] keeps.
 const RECENT_BLOCKS: usize = 16;
 
-/// Versions that are compressed together, because similar objects then take only the bytes in which they differ.
+/// Versions that are compressed together. Similar versions in one block need space only for the bytes in which they
+/// differ.
 #[derive(Debug)]
 pub struct Block {
     /// An LZ4 block. Decompressed, it has five fields for each version: `dead_from` minus the revision, the order
@@ -38,7 +39,8 @@ pub(super) struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// Reads the version at an offset of a decompressed block; `None` at the end.
+    /// Reads the version at an offset of a decompressed block; `None` at the end of the block, or if the bytes are
+    /// invalid.
     pub fn read(block: &'a [u8], offset: usize) -> Option<Self> {
         let mut fields = Fields::new("block", block.get(offset..).filter(|rest| !rest.is_empty())?);
         let (lifetime, sub, is_tombstone) = (fields.varint().ok()?, fields.varint().ok()?, fields.varint().ok()?);
@@ -56,7 +58,8 @@ impl<'a> Entry<'a> {
 }
 
 impl Block {
-    /// Compresses versions, each with the revision from which it is dead. Returns their offsets too.
+    /// Compresses versions, each with the revision from which it is dead. Returns the block, and the offset of each
+    /// version in the decompressed block.
     pub fn new(versions: &[(i64, Version)]) -> (Self, Vec<u32>) {
         let (mut bytes, mut offsets) = (Vec::new(), Vec::with_capacity(versions.len()));
         for (dead_from, version) in versions {
@@ -81,7 +84,8 @@ impl Block {
     }
 }
 
-/// Decompresses blocks. It keeps the last ones, because neighbours are often read one after the other.
+/// Decompresses blocks. It caches the most recent blocks, because versions of the same block are often read one after
+/// the other.
 #[derive(Debug, Default)]
 pub struct Decompressor {
     recent: VecDeque<(Arc<Block>, Vec<u8>)>,
@@ -119,8 +123,8 @@ pub enum Stored {
     Compressed {
         /// The position at which the version was written.
         at: Revision,
-        /// The lowest bit is set for a tombstone. The other bits are the offset in the decompressed block. They share
-        /// one number so that this variant is no larger than a [`Version`].
+        /// The lowest bit is set for a tombstone. The other bits are the offset in the decompressed block. The flag and
+        /// the offset share one number so that this variant is no larger than a [`Version`].
         offset_and_tombstone: u32,
         /// The block.
         block: Arc<Block>,

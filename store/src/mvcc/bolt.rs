@@ -7,9 +7,10 @@
 //! *branch* pages point to other pages. The bucket `key` has one entry for each version of each key. A *tombstone* is
 //! the version that records a key's removal.
 //!
-//! The database is written once and in order: two meta pages, an empty freelist, the leaves of the bucket `key`, the
-//! branches above them, the small buckets, and the root, which lists the buckets. The format is that of bbolt's
-//! `page.go`, `bucket.go` and `db.go`, and the buckets are those of etcd's `mvcc/kvstore.go` and `lease/lessor.go`.
+//! This code writes the file in one pass, in this order: two meta pages, an empty freelist, the leaves of the bucket
+//! `key`, the branches above them, the small buckets, and the root, which lists the buckets. The format is that of
+//! bbolt's `page.go`, `bucket.go` and `db.go`, and the buckets are those of etcd's `mvcc/kvstore.go` and
+//! `lease/lessor.go`.
 
 use super::{Log, Revision, Store, Version};
 use crate::lease::Lease;
@@ -29,7 +30,7 @@ const HEADER_BYTES: usize = 16;
 const ELEMENT_BYTES: usize = 16;
 /// Flag of a leaf's element that contains a bucket.
 const IS_BUCKET: u32 = 1;
-/// A tree with more levels is damaged: 2^64 pages need far fewer.
+/// The maximum depth of a tree. No real database is this deep, so a deeper tree is damaged.
 const MAX_DEPTH: usize = 32;
 /// The file is sent in pieces. Leaves are added to a piece until it has this many bytes.
 const PIECE_BYTES: usize = 256 << 10;
@@ -69,7 +70,8 @@ fn meta(id: u64, root: u64, pages: u64, txid: u64) -> Vec<u8> {
     for number in [MAGIC, VERSION, PAGE as u32, 0] {
         body.extend(number.to_le_bytes());
     }
-    // The root bucket and its sequence, the page of the freelist, the length of the file in pages, the transaction.
+    // The fields are: the page of the root bucket, that bucket's sequence number, the page of the freelist, the length
+    // of the file in pages, and the transaction id.
     for number in [root, 0, 2, pages, txid] {
         body.extend(number.to_le_bytes());
     }
@@ -186,7 +188,7 @@ impl Exporting {
         Export { log: self.log, leaves: leaves.into_iter(), head, tail, buffer, bytes }
     }
 
-    /// Everything after the leaves of the bucket `key`, and the page of the root.
+    /// Encodes all pages after the leaves of the bucket `key`. Returns their bytes and the number of the root page.
     fn tail(&self, leaves: &[Leaf], next_page: &mut u64) -> (Vec<u8>, u64) {
         let mut tail = Vec::new();
         let mut nodes: Vec<(Vec<u8>, u64)> =
@@ -255,7 +257,8 @@ fn plan_leaves(log: &Log, next_page: &mut u64) -> Vec<Leaf> {
     leaves
 }
 
-/// Writes one level of branches above `nodes`, and returns the branches as the nodes of that level.
+/// Writes one level of branch pages above `nodes`, and returns the new pages as nodes. A node is the first key of a
+/// page and the page's number.
 fn branches(nodes: &[(Vec<u8>, u64)], next_page: &mut u64, out: &mut Vec<u8>) -> Vec<(Vec<u8>, u64)> {
     // No key in a branch is longer than 18 bytes.
     let per_page = (PAGE - HEADER_BYTES) / (ELEMENT_BYTES + 18);
@@ -280,7 +283,7 @@ fn branches(nodes: &[(Vec<u8>, u64)], next_page: &mut u64, out: &mut Vec<u8>) ->
     level
 }
 
-/// Writes a small bucket and returns its root; `None` if the bucket is empty.
+/// Writes a small bucket and returns the number of its root page; `None` if the bucket is empty.
 fn bucket(entries: &[(u32, Vec<u8>, Vec<u8>)], next_page: &mut u64, out: &mut Vec<u8>) -> Option<u64> {
     // A page has space for 64 entries, because each is short: an id and at most three numbers.
     let mut nodes = Vec::new();
@@ -302,7 +305,7 @@ impl Export {
         self.bytes
     }
 
-    /// The next part of the file, of any length.
+    /// Encodes the next part of the file. A part can be longer than `MAX_PIECE_BYTES`; the iterator then splits it.
     fn encode_next_part(&mut self) -> Option<Bytes> {
         if let Some(head) = self.head.take() {
             return Some(head.into());
@@ -363,7 +366,7 @@ fn u64_at(bytes: &[u8], offset: usize) -> Result<u64, ImportError> {
     number(bytes, offset).map(u64::from_le_bytes)
 }
 
-/// The transaction, the root and the page size from an undamaged meta page.
+/// Checks a meta page. Returns its transaction id, the number of the root page, and the page size in bytes.
 fn read_meta(page: &[u8]) -> Result<(u64, u64, usize), ImportError> {
     let body =
         page.get(HEADER_BYTES..HEADER_BYTES + 64).ok_or(ImportError("it is too short for a meta page".into()))?;
@@ -397,7 +400,7 @@ impl<'a> File<'a> {
         id.saturating_mul(self.page as u64)
     }
 
-    /// Calls `visit` for every element below a page, in order.
+    /// Calls `visit` with the key and the value of every entry in the tree at page `id`, in order.
     fn walk(
         &self,
         id: u64,
@@ -465,15 +468,14 @@ impl<'a> File<'a> {
     }
 }
 
-/// Whether an etcd snapshot file ends with the SHA-256 of the rest. All pages are multiples of 512 bytes. `etcdctl
-/// snapshot save` appends the digest; a copy of a database has none.
+/// Whether an etcd snapshot file ends with the SHA-256 of the rest. The size of a page is a multiple of 512 bytes, so
+/// 32 extra bytes must be the digest. `etcdctl snapshot save` appends the digest; a copy of a database has none.
 #[must_use]
 pub const fn has_digest(file: &[u8]) -> bool {
     file.len() % 512 == 32
 }
 
-/// Reads an etcd snapshot file, with or without a digest at its end. The state that it returns has applied no log
-/// entries.
+/// Reads an etcd snapshot file, with or without a digest at its end. The applied raft index of the returned state is 0.
 ///
 /// # Errors
 /// The problem with the file.
@@ -517,7 +519,8 @@ pub fn import(file: &[u8]) -> Result<Store, ImportError> {
     }
     let Some(bucket) = find(b"key") else { return invalid("it has no bucket \"key\": it is not an etcd's") };
     file.bucket(bucket, &mut |key, value| import_version(&mut store, key, value))?;
-    // If all versions of the last revisions were compacted, only the compacted revision shows how far the etcd was.
+    // If all versions of the last revisions were compacted, only the compacted revision shows which revision the etcd
+    // had reached.
     store.revision = store.revision.max(store.compacted);
     Ok(store)
 }

@@ -34,8 +34,8 @@ impl Store {
 
     /// Frees up to `max_versions` versions that compaction has made unreadable. Returns whether there are more.
     ///
-    /// Watchers cannot get the event of a freed version. So the thread of the watches calls this, after it has
-    /// delivered those events.
+    /// Watchers cannot get the event of a freed version. So the thread that delivers watch events calls this function,
+    /// and only after it has delivered the events of the dead versions.
     pub fn sweep(&mut self, max_versions: usize) -> bool {
         let (mut dead, mut blocks) = (Vec::new(), Decompressor::default());
         for queue in [&mut self.replaced, &mut self.short_lived] {
@@ -60,8 +60,8 @@ impl Store {
         self.replaced.has_dead(self.compacted) || self.short_lived.has_dead(self.compacted)
     }
 
-    /// A hash over everything that can be read up to `revision` (0 is the current one), and the revision of the hash.
-    /// Members with the same compacted revision have the same hash.
+    /// Hashes everything that can be read up to `revision` (0 means the current revision). Returns the hash and the
+    /// revision that it covers. For a given revision, members have the same hash if they have compacted equally far.
     ///
     /// # Errors
     /// [`Refused::Compacted`] or [`Refused::FutureRevision`].
@@ -69,7 +69,7 @@ impl Store {
         self.hashing(revision).map(Hashing::finish)
     }
 
-    /// Prepares [`Store::hash`], so that the caller need not lock the store while it reads a gigabyte.
+    /// Prepares [`Store::hash`]. The caller can then unlock the store and compute the hash, which may read a gigabyte.
     ///
     /// # Errors
     /// Like [`Store::hash`].
@@ -104,7 +104,7 @@ pub struct Hashing {
 }
 
 impl Hashing {
-    /// The hash, and the revision that it belongs to.
+    /// Computes the hash. Returns it with the revision that it covers.
     pub fn finish(mut self) -> (u32, i64) {
         for block in &self.blocks_with_dead {
             let mut blocks = Decompressor::default();

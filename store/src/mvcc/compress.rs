@@ -38,7 +38,7 @@ impl ToCompress {
 
 impl Store {
     /// Chooses versions to compress: the oldest ones that are no longer current, together at least `min_bytes` long.
-    /// `None` if there are fewer.
+    /// `None` if no queue has that many uncompressed bytes.
     pub fn to_compress(&self, min_bytes: usize) -> Option<ToCompress> {
         [&self.replaced, &self.short_lived].into_iter().enumerate().find_map(|(queue, superseded)| {
             let plain = |garbage: Garbage| match self.log.get(garbage.at) {

@@ -42,7 +42,8 @@ pub enum Keys<'a> {
     One(&'a [u8]),
     /// Every key from this one on.
     From(&'a [u8]),
-    /// Every key from the first one to before the second one. Empty if the second one is not greater.
+    /// Every key from a start (inclusive) to an end (exclusive). The range is empty if the end is not greater than the
+    /// start.
     Between(&'a [u8], &'a [u8]),
 }
 
@@ -63,7 +64,7 @@ impl Index {
         self.keys.get(key)
     }
 
-    /// Adds a version, which must be the newest of its key. Returns the version before it.
+    /// Adds a version, which must be the newest of its key. Returns the key's previous version, if there is one.
     pub fn append(&mut self, key: &[u8], version: Version) -> Option<Version> {
         if let Some(history) = self.keys.get_mut(key) {
             let previous = std::mem::replace(&mut history.latest, version);
@@ -74,7 +75,8 @@ impl Index {
         None
     }
 
-    /// Removes one version. The last version of a key must be removed after all others, and the key goes with it.
+    /// Removes one version. The newest version of a key must be removed last. Removing it also removes the key from the
+    /// index.
     pub fn forget(&mut self, key: &[u8], position: Revision) {
         let Some(history) = self.keys.get_mut(key) else { return };
         if history.latest.at == position {

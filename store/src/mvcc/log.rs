@@ -22,7 +22,7 @@ pub struct Log {
 pub struct Versions<'a> {
     segment: std::slice::Iter<'a, Stored>,
     later: std::slice::Iter<'a, Arc<Vec<Stored>>>,
-    /// The decompressed blocks.
+    /// The cache of the blocks that this iterator has decompressed.
     pub blocks: Decompressor,
 }
 
@@ -78,7 +78,7 @@ impl Log {
         segment.binary_search_by_key(&at, Stored::at).ok().and_then(|index| segment.get(index))
     }
 
-    /// Replaces a version with its compressed form, or the other way round.
+    /// Replaces the version at the position of `stored`, usually with its compressed form.
     pub fn replace(&mut self, stored: Stored) {
         let index = self.segment_of(stored.at());
         let Some(segment) = self.segments.get_mut(index) else { return };
@@ -93,7 +93,7 @@ impl Log {
         self.segments.partition_point(|segment| segment.last().is_some_and(|last| last.at() < at))
     }
 
-    /// Two sizes in bytes: the content of the uncompressed versions, and the segments.
+    /// Returns two sizes in bytes: the content of the uncompressed versions, and the segments without that content.
     pub fn memory(&self) -> (usize, usize) {
         let plain = |stored: &Stored| if let Stored::Plain(version) = stored { version.encoded().len() } else { 0 };
         let segment_bytes = |segment: &Arc<Vec<Stored>>| {

@@ -4,12 +4,12 @@
 //! gets the next *revision*. A *compaction* drops the history before a revision.
 //!
 //! [`Store`] has two views of all versions: the revision log (`log`) in the order of revisions, and an index by key
-//! (`index`). Both share the encoded bytes. Watches and snapshots read the log, ranges read the index. `txn` has the
-//! writing functions and `range` the reading ones. Compaction has two steps: it refuses older revisions at once, and
-//! [`Store::sweep`] frees their memory bit by bit. Clients cannot see how far the sweep has come.
+//! (`index`). The two views share the encoded bytes. Watches and snapshots read the log, ranges read the index. `txn`
+//! has the writing functions and `range` the reading ones. Compaction has two steps: it refuses older revisions at
+//! once, and [`Store::sweep`] frees their memory bit by bit. Clients cannot see how far the sweep has come.
 //!
-//! A version that is no longer current first waits in a queue (`superseded`) until a compaction makes it unreadable.
-//! Meanwhile `compress` puts it into a `block` with others.
+//! A version that is no longer current waits in a queue (`superseded`) until a compaction makes it unreadable.
+//! Meanwhile the module `compress` packs it with other such versions into a compressed `block`.
 
 mod block;
 pub mod bolt;
@@ -49,13 +49,13 @@ const VERSION_OVERHEAD_BYTES: u64 = 96;
 pub struct Store {
     index: Index,
     log: Log,
-    /// Versions that a later one has replaced, each with the revision of the replacement.
+    /// Versions that were replaced or removed in a later revision, each with that revision.
     replaced: Superseded,
-    /// Versions that a compaction at the revision after their own makes unreadable: tombstones, and versions that were
-    /// replaced or removed in their own transaction.
+    /// Versions that are needed only for their own revision, so that any later compaction makes them unreadable:
+    /// tombstones, and versions that were replaced or removed in their own transaction.
     short_lived: Superseded,
     pub(crate) leases: Leases,
-    /// Raised alarms: member and kind (1 is no space, 2 is corrupt).
+    /// The raised alarms, each as a member's id and a kind (1 is "no space", 2 is "corrupt").
     alarms: BTreeSet<(u64, i32)>,
     revision: i64,
     compacted: i64,
@@ -112,7 +112,8 @@ impl Store {
         self.applied = index;
     }
 
-    /// The size of the state for the quota, in bytes: that of all kept versions, as if none was compressed.
+    /// The size of the state for the quota, in bytes: the uncompressed size of all kept versions, plus an estimated
+    /// overhead for each.
     pub fn bytes(&self) -> u64 {
         self.bytes + self.log.len() as u64 * VERSION_OVERHEAD_BYTES
     }
@@ -127,7 +128,7 @@ impl Store {
         self.keys
     }
 
-    /// The versions from revision `main` on, in order. They are complete from the compacted revision on.
+    /// The versions from revision `main` on, in order. Versions before the compacted revision may be missing.
     pub fn history(&self, main: i64) -> Versions<'_> {
         self.log.from(main)
     }
@@ -150,7 +151,7 @@ impl Store {
         &self.leases
     }
 
-    /// The raised alarms: member and kind.
+    /// The raised alarms, each as a member's id and a kind (1 is "no space", 2 is "corrupt").
     pub fn alarms(&self) -> impl Iterator<Item = (u64, i32)> {
         self.alarms.iter().copied()
     }
@@ -160,12 +161,12 @@ impl Store {
         if raised { self.alarms.insert((member, kind)) } else { self.alarms.remove(&(member, kind)) }
     }
 
-    /// Whether a member has reached its quota. Nothing may be added then.
+    /// Whether any member has raised the "no space" alarm. The store then refuses puts and new leases.
     pub fn is_capped(&self) -> bool {
         self.alarms.iter().any(|(_, kind)| *kind == 1)
     }
 
-    /// Writes a key at `at`. If there is a lease, it must exist.
+    /// Writes a key at `at`. `lease` must be 0 or the id of an existing lease.
     fn put(&mut self, at: Revision, key: &[u8], value: &[u8], lease: i64) {
         let (create_revision, version) = match self.current(key) {
             Some(previous) => {
@@ -186,7 +187,7 @@ impl Store {
         self.append(version, &kv);
     }
 
-    /// Adds a version to the log, the index and the leases. It must be newer than all others.
+    /// Adds a version to the log, the index and the leases. The version must be newer than all others.
     fn append(&mut self, version: Version, kv: &KeyValue<'_>) {
         let at = version.at;
         let garbage = |dead_from, version: &Version| {
@@ -214,8 +215,8 @@ impl Store {
             }
             None => 0,
         };
-        // The tombstone comes after the version that it replaces, because the sweep frees in this order. If it freed
-        // the tombstone first, the key would exist again.
+        // The tombstone must be queued after the version that it replaces, because the sweep frees versions in the
+        // order of the queue. If the sweep freed the tombstone first, the key would exist again.
         if is_tombstone {
             self.short_lived.push(tombstone_garbage);
         }

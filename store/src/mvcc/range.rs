@@ -24,7 +24,7 @@ pub struct Scan {
 /// The result of a range read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeResult {
-    /// The store's revision when the read began. The read may be of an older one.
+    /// The store's revision when the read began. The request may have asked for an older revision.
     pub revision: i64,
     /// The keys in the requested order.
     pub versions: Vec<Version>,
@@ -68,8 +68,8 @@ impl Store {
     /// Reads up to `max_keys` more keys. Returns whether the scan is complete.
     ///
     /// # Errors
-    /// [`Refused::Compacted`] or [`Refused::FutureRevision`]. The former can also come between two steps, if the
-    /// revision is compacted in the meantime.
+    /// [`Refused::Compacted`] or [`Refused::FutureRevision`]. A later step can also fail with `Compacted`, if the
+    /// revision was compacted after the first step.
     pub fn scan(&self, request: &Range<'_>, scan: &mut Scan, max_keys: usize) -> Result<bool, Refused> {
         self.step(request, self.revision, scan, max_keys)
     }
@@ -107,8 +107,8 @@ impl Store {
     }
 }
 
-/// How many keys the read must collect before the limit applies. Sorting and bounds need all of them. Otherwise one
-/// more than the limit is enough to know that there are more.
+/// How many keys the read must collect before the limit applies. A read with a sort order or bounds needs all keys.
+/// Otherwise the limit plus one is enough: the extra key shows that the limit has cut off the result.
 fn keys_to_collect(request: &Range<'_>) -> usize {
     if request.count_only {
         return 0;
@@ -128,7 +128,7 @@ fn within_bounds(version: &Version, bounds: &[i64; 4]) -> bool {
 }
 
 impl Scan {
-    /// Adds the version of a key that was valid at the revision.
+    /// Counts a key, and collects its version until `max_found` versions are collected. Skips tombstones.
     fn add(&mut self, is_tombstone: bool, max_found: usize, version: impl FnOnce() -> Stored) {
         if is_tombstone {
             return;
@@ -146,7 +146,7 @@ impl Scan {
         let mut versions: Vec<Version> =
             self.found.into_iter().map(|stored| stored.into_version(&mut blocks)).collect();
         versions.retain(|version| within_bounds(version, &request.bounds));
-        // A sort target without an order means ascending. The keys themselves are in ascending order already.
+        // A sort target without an order means ascending (1). The keys themselves are in ascending order already.
         let order = if request.sort_order == 0 && request.sort_target != 0 { 1 } else { request.sort_order };
         let revision = |version: &Version| version.at.main;
         let compare = |a: &Version, b: &Version| match request.sort_target {

@@ -1,7 +1,7 @@
 //! Converts the whole state to chunks and back.
 //!
 //! A snapshot has the leases, the alarms, and all versions of all keys in the order of their revisions. A restore
-//! builds the index by key from the versions. The chunks:
+//! builds the index by key from the versions. These are the kinds of chunks, in their order:
 //!
 //! ```text
 //! first   magic "minipod-store-1\n", then applied, revision, compacted, last lease epoch (8 bytes each, big endian)
@@ -15,7 +15,7 @@ use super::{Log, Revision, Store, Version};
 use crate::lease::Lease;
 use bytes::Bytes;
 
-/// The maximum length of a chunk. Only a single large version may exceed it.
+/// The maximum length of a chunk in bytes. A chunk with a single large version may be longer.
 pub const MAX_CHUNK_BYTES: usize = 1 << 20;
 
 const MAGIC: &[u8] = b"minipod-store-1\n";

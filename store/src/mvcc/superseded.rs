@@ -1,8 +1,8 @@
 //! The versions of keys that are no longer current, in the order in which compactions free them.
 //!
 //! A version is *dead* when a compaction has made it unreadable. Example: a key is written at revisions 5 and 9. The
-//! first version has `dead_from` 9, because reads of the revisions 5 to 8 still need it. `compacted` is always the
-//! revision of the last compaction.
+//! first version has `dead_from` 9, because reads of the revisions 5 to 8 still need it. The parameter `compacted` is
+//! always the revision of the last compaction.
 
 use super::block::{Block, Decompressor, Entry};
 use super::version::Revision;
@@ -20,7 +20,7 @@ pub struct Garbage {
 }
 
 /// A queue of versions, sorted by `dead_from`. Its older part is compressed (`blocks`), its newer part is not
-/// (`plain`). The `dead_from` of a compressed version is stored only in its block.
+/// (`plain`). A compressed version has no `Garbage` entry: its `dead_from` is stored in its block.
 #[derive(Debug, Default)]
 pub struct Superseded {
     blocks: VecDeque<Arc<Block>>,
@@ -44,7 +44,7 @@ impl Superseded {
         next.is_some_and(|dead_from| dead_from <= compacted)
     }
 
-    /// Removes and returns the next version if it is dead.
+    /// Removes the next version if it is dead, and returns its position.
     pub fn pop_dead(&mut self, compacted: i64, blocks: &mut Decompressor) -> Option<Revision> {
         if !self.has_dead(compacted) {
             return None;
@@ -79,7 +79,8 @@ impl Superseded {
         self.blocks.iter().take_while(move |block| block.first_dead_from <= compacted)
     }
 
-    /// The next versions to compress: at least `min_bytes` of them, or none.
+    /// The oldest uncompressed versions that together have at least `min_bytes`. Empty if the queue has fewer
+    /// uncompressed bytes.
     pub fn to_compress(&self, min_bytes: usize) -> impl Iterator<Item = Garbage> {
         let enough = self.plain_bytes >= min_bytes;
         let mut bytes = 0;

@@ -1,8 +1,9 @@
 //! Changes keys: put, delete and transactions. Everything is checked before anything is written, so no transaction has
 //! to be undone.
 //!
-//! A transaction has comparisons and two branches, `success` and `failure`. Its *path* says for the transaction and
-//! each nested one whether `success` is executed. Responses use the field numbers of etcd's rpc.proto.
+//! A transaction has comparisons and two branches, `success` and `failure`. Its *path* is a list of bools, one for the
+//! transaction and one for each nested transaction that runs. `true` selects `success`. Responses use the field numbers
+//! of etcd's rpc.proto.
 
 use super::index::Keys;
 use super::{Revision, Store};
@@ -42,7 +43,7 @@ impl Store {
     /// Removes keys. Appends the fields of a `DeleteRangeResponse` without the header.
     ///
     /// # Errors
-    /// No request causes an error.
+    /// Never: no delete request is refused here.
     pub fn apply_delete(&mut self, delete: &DeleteRange<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let mut execution = Execution::write(self);
         execution.delete(delete, out)?;
@@ -72,7 +73,7 @@ impl Store {
         execution.txn(txn, &mut path.iter().copied(), out)
     }
 
-    /// Removes those of the sorted keys that exist, all in one revision.
+    /// Removes `keys`, which must be sorted, all in one revision. Skips keys that do not exist.
     pub(crate) fn remove_all(&mut self, keys: impl Iterator<Item = Box<[u8]>>) {
         let main = self.revision + 1;
         let mut sub = 0;
@@ -88,7 +89,7 @@ impl Store {
     }
 
     /// Decides all comparisons, nested ones too, on the state before the transaction. Then checks the operations that
-    /// will be executed. Returns one decision for each transaction, in the order of their execution.
+    /// will be executed. Returns the path: one decision for each transaction, in the order of execution.
     fn check_txn(&self, txn: &Txn<'_>) -> Result<Vec<bool>, Refused> {
         let mut path = Vec::new();
         self.decide(txn, &mut path);
@@ -172,7 +173,8 @@ impl Store {
 
 /// Evaluates a comparison for one key. [`Compare`] explains the numbers of `target` and `result`.
 fn holds_for(compare: &Compare<'_>, kv: &wire::KeyValue<'_>) -> bool {
-    // Each target has its own field for the operand. An operand in a different field counts as 0.
+    // Each target has its own protobuf field for the operand (4, 5, 6 or 8). An operand in a different field counts as
+    // 0.
     let number = |field: u64, actual: i64| match compare.against {
         Target::Number(given, value) if given == field => actual.cmp(&value),
         _ => actual.cmp(&0),

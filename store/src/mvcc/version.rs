@@ -36,7 +36,8 @@ pub struct Version {
 }
 
 impl Version {
-    /// Encodes a version. `scratch` is any buffer; with the same one for all calls, only the result needs new memory.
+    /// Encodes a version. `scratch` is a temporary buffer. If the caller reuses it, only the result needs an
+    /// allocation.
     pub fn new(at: Revision, is_tombstone: bool, kv: &KeyValue<'_>, scratch: &mut Vec<u8>) -> Self {
         scratch.clear();
         kv.encode(scratch);
@@ -71,7 +72,8 @@ impl Version {
         &[]
     }
 
-    /// Whether this version creates the key. An older version, even of the same revision, is then not a previous value.
+    /// Whether the key was created in the revision of this version. The event of such a version has no previous value,
+    /// even if an older version of the key exists.
     pub fn is_creation(&self) -> bool {
         !self.is_tombstone && self.kv().create_revision == self.at.main
     }

@@ -25,8 +25,8 @@ const FRAME_BYTES: usize = 1 << 20;
 const PIECE_BYTES: usize = 512 << 10;
 /// Timeout for sending a snapshot. Raft tries again with a newer one.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
-/// Pause before raft learns that a snapshot did not arrive. Raft tries again at once, so a member with a full disk
-/// would otherwise get the whole snapshot again and again.
+/// Pause before raft learns that a snapshot did not arrive. Raft tries again at once, so without the pause a member
+/// with a full disk would get the whole snapshot again and again.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(2);
 
 /// After a link has lasted this long, the back-off for reconnecting starts anew. A successful connect is not enough:
@@ -98,17 +98,17 @@ impl Sender {
         });
     }
 
-    /// Streams messages until the stream breaks, and returns the reason.
+    /// Streams messages until the queue is closed (`Ok`) or the stream breaks (`Err` with the reason).
     async fn talk(&self, channel: Channel, messages: &mut mpsc::Receiver<Message>) -> Result<(), String> {
-        // Two frames: one is being sent, and one is ready. The other messages stay in the queue, where they can still
-        // be combined.
+        // The channel holds two frames, so that the next frame is ready while one is being sent. The other messages
+        // stay in the queue, where they can still be combined.
         let (frames, stream) = mpsc::channel(2);
         let mut request = Request::new(ReceiverStream::new(stream));
         add_identities(request.metadata_mut(), self.identity, self.to);
         let mut peer = client(channel.clone());
         let mut call = Box::pin(async move { peer.talk(request).await });
         loop {
-            // `recv` is cancel safe, and the call continues in the next turn.
+            // `recv` is cancel safe, and `call` is only borrowed, so it continues in the next iteration.
             let first = tokio::select! {
                 ended = &mut call => return Err(ended.map_or_else(|status| reason_of(&status), |_| "the other side ended it".to_owned())),
                 message = messages.recv() => message,
@@ -197,8 +197,8 @@ async fn send_snapshot(
     let mut request = Request::new(ReceiverStream::new(stream));
     add_identities(request.metadata_mut(), identity, to);
     let answer = client(channel).snapshot(request).await;
-    // If this member cannot read the file, the receiver gets a damaged one and refuses it. The local error says more,
-    // so it comes first.
+    // If this member cannot read the file, the receiver gets an incomplete file and refuses it. The read error explains
+    // more than the refusal, so it is checked first.
     let bytes = reading.await.map_err(|error| error.to_string())??;
     answer.map_err(|status| status.message().to_owned())?;
     Ok(bytes)

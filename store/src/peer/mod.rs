@@ -2,7 +2,8 @@
 //! its own.
 //!
 //! [`Links`] sends, and never blocks: each member has a bounded queue and a task that sends from it. [`server`]
-//! receives.
+//! receives. This module also has the calls with which a new member asks about a cluster, joins it, or has a lost
+//! member removed.
 
 mod link;
 pub mod server;
@@ -47,7 +48,7 @@ const MAX_FRAME_BYTES: usize = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval and timeout of pings. They detect a member that does not answer any more although its kernel still does.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// Timeout for a call that is no stream.
+/// Timeout for a call with a single request and response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The connections to all other members.
@@ -73,7 +74,7 @@ impl Drop for Link {
 }
 
 impl Links {
-    /// Connects this member to `members`, until the replica has a newer list. `runtime` runs the tasks.
+    /// Connects this member to `members`. The replica replaces this list later. `runtime` runs the tasks.
     #[must_use]
     pub fn new(
         identity: Identity,
@@ -235,8 +236,8 @@ pub enum IntroduceError {
     },
 }
 
-/// Asks the member at `url` for the members of its cluster. With `as_known_here` it answers from its own state.
-/// Otherwise it first makes sure that it has the latest state.
+/// Asks the member at `url` for the members of its cluster. With `as_known_here` that member answers from its own
+/// state, which may be stale. Otherwise it first waits until it has applied everything that is committed.
 ///
 /// # Errors
 /// When the member cannot be reached or refuses.
@@ -270,7 +271,7 @@ pub async fn ask_to_join(
 ) -> Result<u64, IntroduceError> {
     let refused = |status: Status| IntroduceError::Call { url: url.to_owned(), status: Box::new(status) };
     let channel = connect(url, tls).await.map_err(|source| IntroduceError::Connect { url: url.to_owned(), source })?;
-    // The id is random and nobody else knows it yet, so two new members cannot choose the same one.
+    // The id is a random 64-bit number, so in practice two new members never choose the same id.
     let id = crate::service::random().max(1);
     let member = MemberRecord { id, peer_urls: own_urls.to_vec(), is_learner: true, ..MemberRecord::default() };
     let change = ChangeRecord { kind: crate::records::ChangeKind::Add.into(), member: Some(member) };
@@ -289,7 +290,7 @@ pub enum Replaced {
     Done,
     /// The lost member was active recently, so its process may still run and have its data.
     Runs,
-    /// The request went to a member of an earlier release, which does not know such requests.
+    /// The request went to a member that runs an older release, which does not know such requests.
     Unsupported,
     /// The lost member was not removed, for this reason.
     No(String),
@@ -316,7 +317,8 @@ pub async fn ask_to_replace(introduction: &Introduction, tls: Option<&PeerTls>, 
                 return Replaced::Done;
             }
             Ok(refused) if refused == Refused::MemberExists.to_string() => return Replaced::Runs,
-            // A follower always refuses. That must not hide an earlier `Unsupported`, which may be the leader's answer.
+            // A follower always refuses. Its refusal must not overwrite the `Unsupported` of a member that was asked
+            // before, which may be the leader's answer.
             Ok(_) if last == Replaced::Unsupported => {}
             Ok(refused) => last = Replaced::No(format!("{url}: {refused}")),
             Err(status) if status.code() == Code::Unimplemented => last = Replaced::Unsupported,

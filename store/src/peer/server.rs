@@ -21,7 +21,8 @@ use tokio::sync::{mpsc, watch};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Whether this member's replica runs already, with the data for answers to the other members.
+/// This member's phase: it waits, or its replica runs. Each variant has the data with which it answers the other
+/// members.
 #[derive(Debug, Clone)]
 pub enum MemberState {
     /// The data directory is empty, and the member waits to learn from the others whether the cluster is new.
@@ -31,7 +32,7 @@ pub enum MemberState {
         /// The random number that identifies its data directory.
         directory: u64,
     },
-    /// Its replica runs.
+    /// The member's replica runs.
     Runs {
         /// Its snapshots.
         snapshots: Snapshots,
@@ -47,7 +48,7 @@ pub enum MemberState {
 pub struct PeerService {
     replica: Replica,
     member_state: watch::Receiver<MemberState>,
-    /// Numbers the arriving snapshots, so that two of them never use the same file.
+    /// Numbers the arriving snapshots, so that two transfers never write to the same temporary file.
     arrivals: AtomicU64,
 }
 
@@ -95,7 +96,7 @@ impl PeerService {
                 identity.member_id
             )));
         }
-        // The messages of a removed member have no effect. A member that was away when it was removed learns of the
+        // The messages of a removed member have no effect. A member that was offline when it was removed learns of the
         // removal only from this error.
         if self.replica.was_removed(from) {
             return Err(Status::failed_precondition(format!(

@@ -1,5 +1,5 @@
-//! TLS between members. Both sides show a certificate of the same authority. The certificate of the serving member must
-//! contain the host that the other member has connected to.
+//! TLS between members. Both sides present a certificate from the same certificate authority. The certificate of the
+//! serving member must contain the host that the other member has connected to.
 //!
 //! Each new connection uses the present content of the files, so a renewal needs no restart.
 
@@ -19,7 +19,8 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 /// Time limit for the TLS handshake of a client.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of handshakes at the same time. It is high, so that clients which stay silent do not delay members.
+/// Maximum number of handshakes at the same time. The limit is high, so that clients which connect and then send
+/// nothing do not delay the handshakes of members.
 const MAX_HANDSHAKES: usize = 10_000;
 
 /// The PEM files of a member.
@@ -107,7 +108,7 @@ pub enum TlsError {
         url: String,
         /// The scheme that the address must have.
         right: &'static str,
-        /// Says in the message whether certificates are given.
+        /// `given` or `not given`, for the message.
         given: &'static str,
     },
 }
@@ -119,7 +120,7 @@ pub struct PeerTls(Arc<Source>);
 #[derive(Debug)]
 enum Source {
     Files(Reloaded<Configs>),
-    /// Certificates that [`PeerTls::set`] gives later.
+    /// Certificates that a later call of [`PeerTls::set`] provides.
     Memory(OnceLock<Configs>),
 }
 
@@ -148,7 +149,7 @@ impl PeerTls {
     /// Reads the files.
     ///
     /// # Errors
-    /// When a file cannot be read or has other content.
+    /// When a file cannot be read, or does not contain the expected certificate or key.
     pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
         let paths = vec![files.cert.clone(), files.key.clone(), files.trusted_ca.clone()];
         match Reloaded::new(paths, |texts| Configs::new(&texts[0], &texts[1], &texts[2])) {
@@ -164,10 +165,11 @@ impl PeerTls {
         Self(Arc::new(Source::Memory(OnceLock::new())))
     }
 
-    /// Gives certificates to a configuration of [`Self::unset`] and to its clones. Only the first call has an effect.
+    /// Sets the certificates of a configuration that [`Self::unset`] has created, and of its clones. Only the first
+    /// call has an effect.
     ///
     /// # Errors
-    /// When the texts are no PEM certificates and key.
+    /// When a certificate or the key is not valid PEM.
     pub fn set(&self, own: &KeyAndCertificate, trusted_ca: &str) -> Result<(), tls::TlsError> {
         if let Source::Memory(slot) = &*self.0 {
             let _ = slot.set(Configs::new(&own.certificate, &own.key, trusted_ca)?);
@@ -182,7 +184,7 @@ impl PeerTls {
         }
     }
 
-    /// Adds TLS to an endpoint. Its connections show this member's certificate, and require from the other side a
+    /// Adds TLS to an endpoint. Its connections present this member's certificate, and require from the other side a
     /// certificate of the same authority.
     ///
     /// # Errors
@@ -192,7 +194,8 @@ impl PeerTls {
         endpoint.tls_config(self.current().map(|configs| configs.client).unwrap_or_default())
     }
 
-    /// The incoming connections whose clients have shown a certificate of the authority. It closes all others.
+    /// Performs the TLS handshakes of incoming connections. Yields the connections whose clients have presented a
+    /// certificate of the authority, and closes all others.
     pub(crate) fn accept(self, incoming: TcpIncoming) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> {
         let handshakes = incoming.map(move |accepted| {
             let configs = self.current().ok_or_else(|| io::Error::other("this member has no certificate yet"));

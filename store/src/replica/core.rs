@@ -16,7 +16,7 @@ use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
 use std::collections::BTreeMap;
 
-/// A round of reads without an answer is repeated after this many ticks.
+/// Linearizable reads ask the leader for its commit index. Without an answer, they ask again after this many ticks.
 const READ_RETRY_TICKS: u32 = 3;
 /// After this many ticks a member repeats a proposal that it forwarded to the leader, or a membership change that raft
 /// may have dropped.
@@ -32,7 +32,7 @@ pub enum Reply {
     Change(Result<(Vec<Member>, Option<u64>), MemberError>),
     /// Everything that was committed when the read arrived is applied, up to this index.
     Read(u64),
-    /// There is no answer.
+    /// The request has no result, for this reason.
     Lost(ProposeError),
 }
 
@@ -70,9 +70,9 @@ pub struct Core<M, W> {
     pub(super) snapshot_bytes: u64,
     /// Bytes of the entries since the newest snapshot.
     pub(super) log_bytes: u64,
-    /// The term and the leader that last got proposals.
+    /// The term and the leader's id at the last call of `submit_to_raft`.
     pub(super) leader_seen: (u64, u64),
-    /// Ticks since the start.
+    /// Ticks since this replica was opened.
     pub(super) ticks: u64,
     /// The tick of the last message from each other member.
     pub(super) heard_at: BTreeMap<u64, u64>,
@@ -109,12 +109,12 @@ impl<M: Machine, W> Core<M, W> {
         &self.members
     }
 
-    /// Whether the members may have changed since the last call.
+    /// Returns whether the members may have changed since the last call, and resets that flag.
     pub fn members_changed(&mut self) -> bool {
         std::mem::take(&mut self.members_changed)
     }
 
-    /// The indexes of the snapshots from which a start is possible, oldest first.
+    /// The indexes of the snapshots from which the replica can recover at startup, oldest first.
     #[must_use]
     pub fn snapshot_starts(&self) -> Vec<u64> {
         self.wal.snapshots().iter().map(|marker| marker.index).collect()
@@ -160,8 +160,8 @@ impl<M: Machine, W> Core<M, W> {
     /// read need not ask other members.
     #[must_use]
     pub fn is_only_voter_and_current(&self) -> bool {
-        // After a start the only voter leads at once, but it still has to apply the entries that were acknowledged
-        // before. It has done so when it applies the first entry of its new term.
+        // After a restart the only voter leads at once, but it still has to apply the entries that it acknowledged
+        // before the restart. It has done so when it applies the first entry of its new term.
         let has_caught_up = self.node.raft.apply_to_current_term();
         self.is_leader() && has_caught_up && self.conf.voters == [self.id()] && self.conf.voters_outgoing.is_empty()
     }
@@ -189,8 +189,8 @@ impl<M: Machine, W> Core<M, W> {
         for (_, pending) in self.proposals.iter_mut() {
             pending.age_ticks += 1;
             pending.submitted_ticks += 1;
-            // A command that this member appended as the leader is in its log, so it is not proposed again. Raft may
-            // have dropped a membership change even then.
+            // A command that this member appended as the leader is in its log, so it is not proposed again. A
+            // membership change is always proposed again, because raft may drop one even on the leader.
             let certain = matches!(pending.proposal, Proposal::Command(_))
                 && pending.submitted_to.is_some_and(|(_, leader)| leader == me);
             if pending.submitted_ticks >= PROPOSAL_RETRY_TICKS && !certain {
@@ -239,8 +239,8 @@ impl<M: Machine, W> Core<M, W> {
     }
 
     /// Removes a member whose data was lost, so that another data directory can take its place under a new id. Only the
-    /// leader does this, and only if the member has been silent for two election timeouts. A member that is not silent
-    /// runs and has its data.
+    /// leader does this, and only if the member has been silent for two election timeouts. A member that still sends
+    /// messages is running, so it has not lost its data.
     pub fn replace(&mut self, id: u64, waiter: W, out: &mut impl Outbox<W>) {
         let heard_at = self.heard_at.get(&id).copied().unwrap_or(0).max(self.followed_at);
         let is_silent = self.ticks - heard_at >= 2 * self.settings.election_ticks as u64;
@@ -277,7 +277,7 @@ impl<M: Machine, W> Core<M, W> {
         self.node.transfer_leader(id);
     }
 
-    /// The voter, other than this member, that has most of the log and was active recently.
+    /// Among the other voters that were active recently, the one that has replicated the most entries.
     #[must_use]
     pub fn best_successor(&self) -> Option<u64> {
         let followers = self
@@ -289,7 +289,8 @@ impl<M: Machine, W> Core<M, W> {
         followers.max_by_key(|(id, progress)| (progress.matched, **id)).map(|(id, _)| *id)
     }
 
-    /// Whether a learner has at least nine tenths of the log. Only the leader knows this.
+    /// Whether a learner is active, is receiving entries, and has at least nine tenths of the applied ones. Only the
+    /// leader knows this.
     #[must_use]
     pub fn learner_is_ready(&self, id: u64) -> bool {
         let ready = |progress: &raft::Progress| {

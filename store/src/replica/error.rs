@@ -9,7 +9,7 @@ use std::path::PathBuf;
 /// An error that ends the replica. None of them is retried.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
-    /// The log failed.
+    /// The write-ahead log cannot be read or written.
     #[error(transparent)]
     Wal(#[from] WalError),
     /// A snapshot that is needed cannot be read.
@@ -35,7 +35,7 @@ pub enum ReplicaError {
         dir: PathBuf,
         /// The index after which the log begins.
         start: u64,
-        /// The problem with the newest one.
+        /// The problem with the newest snapshot.
         newest: String,
     },
     /// The data directory belongs to another member or cluster.
@@ -55,9 +55,9 @@ pub enum ReplicaError {
     Commit {
         /// The log's directory.
         dir: PathBuf,
-        /// Its last entry.
+        /// The index of the log's last entry.
         last: u64,
-        /// The commit index in its state.
+        /// The commit index that the log has recorded.
         commit: u64,
     },
     /// Raft refuses its settings or a step.

@@ -1,5 +1,5 @@
-//! The queue of the replica's thread. The thread takes everything that waits at once and writes it with one sync (group
-//! commit).
+//! The queue of the replica's thread. The thread takes all waiting inputs together and writes their entries with one
+//! sync (group commit).
 
 use super::{Reply, SnapshotDone};
 use crate::machine::ProposeError;
@@ -42,7 +42,7 @@ pub enum Input {
     Stop,
 }
 
-/// Maximum number of requests that wait for the thread. Further requests are refused. etcd's limit is 5,000.
+/// Maximum number of requests that wait for the thread. Additional requests are refused. etcd's limit is 5,000.
 const MAX_WAITING: usize = 8_192;
 /// Maximum size of the commands that wait, in bytes.
 const MAX_WAITING_BYTES: usize = 64 << 20;
@@ -73,7 +73,8 @@ impl Inbox {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds an input that was admitted. Only the first one wakes the thread, which then takes all of them.
+    /// Adds an input without checking the limits. Only an input that finds the queue empty wakes the thread, which then
+    /// takes all inputs.
     fn push(&self, mut waiting: MutexGuard<'_, Waiting>, input: Input) {
         let was_empty = waiting.inputs.is_empty();
         waiting.inputs.push(input);
@@ -86,7 +87,7 @@ impl Inbox {
     /// Adds a request with a waiter: a proposal, a membership change or a read.
     ///
     /// # Errors
-    /// When too much waits already, or the replica has ended.
+    /// When the queue is full, or the replica has ended.
     pub fn ask(&self, input: Input) -> Result<(), ProposeError> {
         let bytes = if let Input::Propose(command, _) = &input { command.len() } else { 0 };
         let mut waiting = self.lock();
@@ -114,7 +115,7 @@ impl Inbox {
         self.push(waiting, Input::Message(message));
     }
 
-    /// Adds a rare input that must not be lost.
+    /// Adds an input that must not be lost, so the queue's limits do not apply. Does nothing if the queue is closed.
     pub fn tell(&self, input: Input) {
         let waiting = self.lock();
         if !waiting.closed {
@@ -122,7 +123,8 @@ impl Inbox {
         }
     }
 
-    /// Moves everything that waits into `inputs`. If there is nothing, it waits until `until`.
+    /// Moves all waiting inputs into `inputs`, which must be empty. If there are none, it blocks until one arrives or
+    /// the time `until` has come.
     pub fn take(&self, inputs: &mut Vec<Input>, until: Instant) {
         let mut waiting = self.lock();
         while waiting.inputs.is_empty() {

@@ -1,5 +1,5 @@
-//! The part of the log that raft reads: the recent entries, in memory. Older entries are in snapshots, and on disk for
-//! the next start.
+//! The part of the log that raft reads: the recent entries, in memory. A follower that needs older entries gets a
+//! snapshot. The write-ahead log on disk is read only at startup.
 
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -12,12 +12,12 @@ pub struct Log {
     hard: HardState,
     conf: ConfState,
     entries: VecDeque<Entry>,
-    /// Index and term of the entry before the first one here.
+    /// Index and term of the entry that precedes `entries`.
     start: (u64, u64),
     bytes: u64,
     /// The newest snapshot on disk, for followers.
     snapshot: Option<Snapshot>,
-    /// Whether raft asked for a snapshot that does not exist.
+    /// Whether raft has asked for a snapshot for a follower, and there was no suitable one.
     snapshot_wanted: Cell<bool>,
 }
 
@@ -51,7 +51,7 @@ impl Log {
         self.entries.iter().map(content).sum()
     }
 
-    /// The term of an entry that is here, or of the one before the first.
+    /// The term of the entry at `index`. It is known for the entries in memory and for the entry just before them.
     #[must_use]
     pub fn term_of(&self, index: u64) -> Option<u64> {
         if index == self.start.0 {
@@ -61,7 +61,7 @@ impl Log {
         self.entries.get(offset).map(|entry| entry.term)
     }
 
-    /// Appends entries. They replace the existing entries from the first one's index on.
+    /// Appends entries. Existing entries at or after the index of the first new entry are removed.
     pub fn append(&mut self, entries: Vec<Entry>) {
         let Some(first) = entries.first() else { return };
         // Raft never replaces committed entries, and all entries up to `start` are committed.
@@ -88,7 +88,8 @@ impl Log {
         self.snapshot = Some(snapshot);
     }
 
-    /// Removes the oldest entries until at most `keep_bytes` are left, but none after `limit`.
+    /// Removes the oldest entries until at most `keep_bytes` are left, but removes no entry with an index above
+    /// `limit`.
     pub fn trim(&mut self, limit: u64, keep_bytes: u64) {
         while self.bytes > keep_bytes && self.start.0 < limit {
             let Some(entry) = self.entries.pop_front() else { return };
@@ -103,7 +104,7 @@ impl Log {
         self.snapshot_wanted.set(false);
     }
 
-    /// Whether raft asked for a snapshot that does not exist.
+    /// Whether raft has asked for a snapshot for a follower, and there was no suitable one.
     #[must_use]
     pub fn snapshot_wanted(&self) -> bool {
         self.snapshot_wanted.get()
@@ -159,7 +160,7 @@ impl Storage for Log {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // The snapshot must reach the first entry here, or the receiver would have a gap. It must also list the
+        // The entries in memory must continue the snapshot, or the receiver would have a gap. It must also list the
         // receiver as a member, or the receiver ignores it.
         let fits = |snapshot: &&Snapshot| {
             let metadata = snapshot.get_metadata();

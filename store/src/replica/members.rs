@@ -26,7 +26,7 @@ impl Membership {
         Self { members, removed: removed.into_iter().collect() }
     }
 
-    /// All members by id.
+    /// All members, sorted by id.
     #[must_use]
     pub fn list(&self) -> Vec<Member> {
         self.members.values().cloned().collect()
@@ -50,7 +50,7 @@ impl Membership {
         (self.list().into_iter().map(MemberRecord::from).collect(), self.removed.iter().copied().collect())
     }
 
-    /// Checks whether the present members allow the change.
+    /// Checks that the change is valid for the current membership.
     ///
     /// # Errors
     /// The reason for the refusal, from etcd's error table.
@@ -101,8 +101,8 @@ impl Membership {
         let voters = || self.members.values().filter(|member| !member.is_learner && Some(member.id) != removed);
         let started = voters().filter(|member| !member.name.is_empty()).count();
         let quorum = (voters().count() + added) / 2 + 1;
-        // A single member may add a second voter, as in etcd, although the cluster then has no quorum until the new
-        // member has started. Adding the member as a learner first avoids this.
+        // A cluster with one voter may add a second voter, as in etcd, although the cluster then has no quorum until
+        // the new member has started. Adding the member as a learner first avoids this.
         let grows_from_one = added == 1 && started == 1 && voters().count() == 1;
         if grows_from_one || started >= quorum { Ok(()) } else { Err(Refused::MemberNotEnoughStarted) }
     }

@@ -2,8 +2,8 @@
 //!
 //! - `core` is a replica without threads, clock or network. `open` starts it, `propose` passes work to raft, `ready`
 //!   does one round of raft's work, and `snapshots` decides when a snapshot is due.
-//! - `log`, `members` and `pending` hold its state.
-//! - [`run`] is the thread that drives it from its [`inbox`], with the handle that implements
+//! - `log`, `members` and `pending` hold the replica's state.
+//! - [`run`] is the thread that drives the replica from its [`inbox`], with the handle that implements
 //!   [`Replicator`](crate::machine::Replicator).
 
 mod core;

@@ -71,13 +71,13 @@ impl<M: Machine, W> Core<M, W> {
         if state.hard.commit > log.last() {
             return Err(ReplicaError::Commit { dir: wal_dir, last: log.last(), commit: state.hard.commit });
         }
-        // The epoch counts this member's starts, and tells its new proposals from those before the restart. So it must
-        // be durable before any proposal uses it.
+        // The epoch counts this member's starts, and distinguishes its new proposals from those before the restart. So
+        // the epoch must be durable before any proposal uses it.
         wal.append(&state, &[], &[])?;
         snapshots.remove_old(wal.snapshots())?;
         let mut core = Self::with(settings, machine, (wal, snapshots), (state, meta, log))?;
-        // Entries from earlier runs count too. Otherwise the log of a member that never runs for long would grow
-        // without limit.
+        // Entries from before this start also count towards the next snapshot. Otherwise the log of a member that never
+        // runs for long would grow without limit.
         (core.snapshot_bytes, core.log_bytes) = (snapshot_bytes, log_bytes);
         Ok(core)
     }
@@ -162,8 +162,8 @@ pub fn begin<M: Machine>(
         (state.hard.term, state.hard.commit) = (1, meta.index);
         markers.push(Marker { index: meta.index, term: 1, installed: true });
     }
-    // The log is closed at once. A thread that prepares the next segment would continue, and disturb the thread of the
-    // log that is opened next.
+    // This log is closed again at once, so it must not preallocate its next segment. The thread for that would outlive
+    // the log, and write the same file as the thread of the reopened log.
     let options = wal::Options { prepare_ahead: false, ..settings.wal.clone() };
     let mut wal = Wal::create(Arc::clone(disk), &wal_dir(data_dir), settings.identity, options)?;
     wal.append(&state, &markers, &[])?;
@@ -180,8 +180,8 @@ fn restore<M: Machine>(
 ) -> Result<SnapshotMeta, ReplicaError> {
     let mut newest = String::new();
     for marker in found.markers.iter().rev().filter(|marker| marker.index >= found.start) {
-        // The whole file is checked before the machine changes: if the file is damaged, the next snapshot needs a fresh
-        // machine.
+        // The whole file is checked before the machine changes: if the file is damaged, the loop tries an older
+        // snapshot, which needs an unchanged machine.
         let whole = snapshots.verify(marker.index, marker.term).and_then(|_| snapshots.open(marker.index, marker.term));
         let mut reader = match whole {
             Ok(reader) => reader,

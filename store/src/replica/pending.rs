@@ -25,7 +25,8 @@ pub struct Pending<W> {
     pub waiter: W,
     /// The content.
     pub proposal: Proposal,
-    /// The term and the leader when raft last accepted the proposal; `None` if raft has to get it (again).
+    /// The term and the leader's id when raft last accepted the proposal; `None` if it still has to be submitted, for
+    /// the first time or again.
     pub submitted_to: Option<(u64, u64)>,
     /// Ticks since raft last accepted the proposal.
     pub submitted_ticks: u32,
@@ -92,13 +93,13 @@ impl<W> Proposals<W> {
 pub struct Reads<W> {
     /// The number of the last round.
     round: u64,
-    /// Ticks since the last round began; `None` once it is answered or given up.
+    /// Ticks since the last round began; `None` once the round is answered or given up.
     round_ticks: Option<u32>,
     /// Reads that arrived after the last round began, each with its age in ticks.
     waiting: Vec<(W, u32)>,
-    /// Unconfirmed reads, by the first round that began after their arrival.
+    /// Unconfirmed reads with their ages, grouped by the first round that began after their arrival.
     asked: VecDeque<(u64, Vec<(W, u32)>)>,
-    /// Confirmed reads by the index that must be applied before they are answered.
+    /// Confirmed reads with their ages, grouped by the index that must be applied before they are answered.
     confirmed: VecDeque<(u64, Vec<(W, u32)>)>,
 }
 
@@ -133,8 +134,8 @@ impl<W> Reads<W> {
         self.round_ticks = None;
     }
 
-    /// Advances the clock by one tick. Repeats a round that has had no answer for `retry_ticks`. Removes and returns
-    /// the reads that have waited `limit_ticks`.
+    /// Advances the clock by one tick. Gives up a round that has had no answer for `retry_ticks`, so that the next
+    /// round can begin. Removes and returns the reads that have waited `limit_ticks`.
     pub fn tick(&mut self, retry_ticks: u32, limit_ticks: u32) -> Vec<W> {
         self.round_ticks = self.round_ticks.map(|ticks| ticks + 1).filter(|ticks| *ticks < retry_ticks);
         let groups = self.asked.iter_mut().chain(&mut self.confirmed).map(|(_, reads)| reads);
@@ -147,7 +148,7 @@ impl<W> Reads<W> {
         late
     }
 
-    /// Takes the answer of a round: everything that was committed when the round began is at or before `index`.
+    /// Records the answer to a round: everything that was committed when the round began is at or before `index`.
     ///
     /// The late answer of a round that was given up counts too, for the reads that arrived before that round. Otherwise
     /// no read would ever succeed over a link whose round trip is longer than the time between two rounds.
@@ -160,7 +161,7 @@ impl<W> Reads<W> {
         }
     }
 
-    /// Removes and returns the reads whose index is applied.
+    /// Removes the confirmed reads whose index is at most `applied`. Returns their waiters, each paired with `applied`.
     pub fn applied(&mut self, applied: u64) -> Vec<(W, u64)> {
         let mut ready = Vec::new();
         while self.confirmed.front().is_some_and(|(index, _)| *index <= applied) {

@@ -9,11 +9,13 @@ use crate::machine::Machine;
 use crate::records::{Payload, ProposalId};
 use raft::eraftpb::{Entry, Message, MessageType};
 
-/// Maximum size of the proposals that raft gets in one message, in bytes. The last one may exceed it.
+/// Maximum total size of the commands that raft gets in one message, in bytes. The last command in a message may go
+/// beyond this limit.
 const BATCH_BYTES: usize = 4 << 20;
 
 impl<M: Machine, W> Core<M, W> {
-    /// Passes waiting work to raft: the proposals that the present leader has not got yet, and a round of reads.
+    /// Passes waiting work to raft: the proposals that were not yet submitted to the current leader, and a round of
+    /// reads.
     pub(super) fn submit_to_raft(&mut self) {
         let leader = self.node.raft.leader_id;
         let term_and_leader = (self.node.raft.term, leader);
@@ -35,7 +37,8 @@ impl<M: Machine, W> Core<M, W> {
         }
     }
 
-    /// Submits the proposals that this leader has not got in this term. The commands go in one message.
+    /// Submits the proposals that were not yet submitted to this leader in this term. The commands share one message,
+    /// and those that do not fit wait for the next call.
     fn submit_proposals(&mut self, term_and_leader: (u64, u64)) {
         let (member_id, epoch, floor) = (self.id(), self.state.epoch, self.proposals.floor());
         let mut batch = Vec::new();

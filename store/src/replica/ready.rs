@@ -19,13 +19,14 @@ use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType};
 use raft::{ProgressState, ReadState, Ready};
 use raft_prost::Message as _;
 
-/// Maximum size of the applied entries that the member of a cluster of one keeps in memory, in bytes. No other member
-/// needs them, and one that joins begins with a snapshot.
+/// Maximum size of the applied entries that stay in memory if the cluster has only one member, in bytes. No other
+/// member needs the entries, and a member that joins begins with a snapshot.
 const KEEP_ALONE_BYTES: u64 = 64 << 10;
-/// Bytes of applied entries that a member of a larger cluster keeps at least: about a second of a busy cluster. A
-/// follower with a slow disk then needs no snapshot.
+/// In a cluster with several members, at least this many bytes of applied entries stay in memory, unless
+/// `Settings::keep_bytes` is lower. A busy cluster writes that much in about a second. A follower with a slow disk then
+/// needs no snapshot.
 const KEEP_TOGETHER_BYTES: u64 = 16 << 20;
-/// While a follower receives a snapshot, the leader keeps up to this many bytes of the entries after it.
+/// While a follower receives a snapshot, the leader keeps up to this many bytes of the entries after the snapshot.
 const KEEP_FOR_SNAPSHOT_BYTES: u64 = 512 << 20;
 
 /// After this many ticks without a write, the member writes its commit index to the log.
@@ -51,9 +52,9 @@ impl<M: Machine, W> Core<M, W> {
     }
 
     /// Writes the applied index to the log, as the commit index. Normally the commit index is written with the next
-    /// entries, but an idle cluster has none. Without this record, a member that survives all others could not show or
-    /// save the last writes after a restart. A member that is the only voter needs no record, because it commits its
-    /// whole log at a start.
+    /// entries, but an idle cluster has none. Without this record, a member that restarts after all others are lost
+    /// would not know that the last writes are committed, and could neither show nor back up those writes. A member
+    /// that is the only voter needs no record, because it commits its whole log at startup.
     ///
     /// # Errors
     /// When the disk fails.
@@ -82,8 +83,8 @@ impl<M: Machine, W> Core<M, W> {
         if let Some(meta) = installed {
             self.install(&meta, out)?;
         }
-        // This call tells raft which entries are durable, and must come before any entry is applied. Raft needs the
-        // leader's own progress for it, which a leader loses when it applies its own removal.
+        // This call tells raft which entries are durable, and must come before any entry is applied. The call needs
+        // raft's progress record for the leader, and raft deletes that record when the leader applies its own removal.
         let mut light = self.node.advance_append(ready);
         if let Some(commit) = light.commit_index() {
             self.state.hard.commit = commit;
@@ -116,8 +117,8 @@ impl<M: Machine, W> Core<M, W> {
         Ok(self.wal.append(&state, &[], &[])?)
     }
 
-    /// Writes one record with everything that must survive a crash, then adds it to the log that raft reads. Returns
-    /// the head of a snapshot that has arrived from the leader.
+    /// Writes one record with everything that must survive a crash, then makes the same changes to the in-memory log
+    /// that raft reads. Returns the head of a snapshot that has arrived from the leader.
     fn persist(&mut self, ready: &mut Ready) -> Result<Option<SnapshotMeta>, ReplicaError> {
         if let Some(hard) = ready.hs() {
             self.state.hard.clone_from(hard);
@@ -127,13 +128,15 @@ impl<M: Machine, W> Core<M, W> {
         let mut installed = None;
         if !snapshot.is_empty() {
             let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
-            // Raft treats the entries of a snapshot as committed, but reports that only in a later state.
+            // Raft treats the entries of a snapshot as committed, but reports the new commit index only in a later hard
+            // state.
             self.state.hard.commit = self.state.hard.commit.max(index);
             installed = Some(self.snapshots.verify(index, term)?);
             markers.push(Marker { index, term, installed: true });
         }
         let entries = ready.take_entries();
-        // A new commit index alone needs no sync: it comes with the next record, and raft finds it again after a crash.
+        // A new commit index alone needs no sync: it is written with the next record, and raft can work it out again
+        // after a crash.
         if ready.must_sync() {
             self.written_at = self.ticks;
             self.write(&markers, &entries)?;
@@ -179,8 +182,8 @@ impl<M: Machine, W> Core<M, W> {
         self.snapshots.remove_old(self.wal.snapshots())?;
         self.node.mut_store().offer(raft_snapshot(meta));
         tracing::info!(index = meta.index, term = meta.term, "took over a snapshot from the leader");
-        // The snapshot may include proposals for which callers on this member still wait. It does not have their
-        // results, so these callers get an error.
+        // The snapshot may include proposals for which callers on this member still wait. The snapshot does not contain
+        // their results, so these callers get an error.
         let (me, epoch) = (self.id(), self.state.epoch);
         let sessions = &self.sessions;
         for lost in self.proposals.settle_where(|number, _| sessions.was_admitted(me, epoch, number)) {
@@ -288,7 +291,7 @@ impl<M: Machine, W> Core<M, W> {
         }
     }
 
-    /// Removes applied entries from memory that no follower is likely to need.
+    /// Frees the applied entries that no follower is likely to need.
     fn trim(&mut self) {
         let snapshot_in_transfer = self
             .node
@@ -306,8 +309,8 @@ impl<M: Machine, W> Core<M, W> {
         let applied = self.applied;
         let log = self.node.mut_store();
         match snapshot_in_transfer {
-            // The follower continues with the entries after its snapshot. If they exceed the limit, it needs another
-            // snapshot.
+            // The follower continues with the entries after its snapshot. If these entries exceed the limit, they are
+            // freed too, and the follower needs a newer snapshot.
             Some(snapshot) => {
                 log.trim(snapshot.min(applied), keep);
                 log.trim(applied, KEEP_FOR_SNAPSHOT_BYTES.max(keep));
@@ -316,7 +319,7 @@ impl<M: Machine, W> Core<M, W> {
         }
     }
 
-    /// Answers everything that waits with an error, because the replica ends.
+    /// Sends an error to every waiting caller, because the replica ends.
     pub fn abandon(&mut self, out: &mut impl Outbox<W>) {
         for pending in self.proposals.settle_where(|_, _| true) {
             let change = matches!(pending.proposal, Proposal::Change(_));

@@ -25,7 +25,7 @@ use tokio::sync::{Notify, oneshot, watch};
 pub trait Transport: Send + Sync + 'static {
     /// Sends messages. Each may be lost. The transport reports to the inbox whether a snapshot has arrived.
     fn send(&self, messages: Vec<Message>);
-    /// Takes the new list of members.
+    /// Tells the transport the new list of members.
     fn members(&self, members: Vec<Member>);
     /// Asks the leader to make a membership change.
     fn change_at_leader(&self, leader: &Member, change: ChangeRecord) -> ChangeAtLeader;
@@ -34,7 +34,7 @@ pub trait Transport: Send + Sync + 'static {
 /// The answer of [`Transport::change_at_leader`].
 pub type ChangeAtLeader = Pin<Box<dyn Future<Output = Result<(), MemberError>> + Send>>;
 
-/// The replica's status, for readers that do not ask its thread.
+/// The replica's status. Its thread publishes the status here, so that other threads can read it without a request.
 #[derive(Debug, Default)]
 struct Published {
     leader_id: AtomicU64,
@@ -46,7 +46,7 @@ struct Published {
     disk_bytes: AtomicU64,
     is_learner: AtomicBool,
     is_only_voter_and_current: AtomicBool,
-    /// A learner that has the log and can be promoted; 0 for none.
+    /// The id of a learner that has caught up and can be promoted; 0 for none.
     ready_learner: AtomicU64,
     members: RwLock<Membership>,
 }
@@ -198,7 +198,7 @@ impl Replica {
         self.inner.published.members.read().unwrap_or_else(PoisonError::into_inner).was_removed(id)
     }
 
-    /// Ends the replica. A leader transfers its leadership first.
+    /// Asks the replica to end, and returns without waiting. A leader transfers its leadership first.
     pub fn stop(&self) {
         self.inner.stop_asked.notify_one();
         self.inner.inbox.tell(Input::Stop);
@@ -213,8 +213,8 @@ impl Replica {
         }
     }
 
-    /// Returns `true` when there is a leader and this member has applied everything that was committed at that time.
-    /// Returns `false` when the replica has ended.
+    /// Waits until there is a leader and this member has applied everything that was committed by then, and returns
+    /// `true`. Returns `false` if the replica ends first.
     pub async fn ready(&self) -> bool {
         loop {
             match self.read_index().await {
@@ -238,8 +238,8 @@ impl Replica {
         answer.await.map_err(|_| ProposeError::Stopped)
     }
 
-    /// Announces this member's name and client addresses to the cluster, and repeats it until the list of members has
-    /// them.
+    /// Announces this member's name and client addresses to the cluster, and repeats the announcement until the list of
+    /// members shows them or the replica has stopped.
     pub async fn publish(&self, name: &str, client_urls: Vec<String>) {
         let id = self.identity().member_id;
         loop {
@@ -266,7 +266,7 @@ impl Replica {
     /// Makes a membership change: on this member if it leads, otherwise through the leader.
     ///
     /// # Errors
-    /// When it is refused or cannot be proposed.
+    /// When the change is refused, cannot be proposed, or gets no answer in time.
     pub async fn change(&self, change: ChangeRecord) -> Result<Vec<Member>, MemberError> {
         let status = self.status();
         if status.leader_id == 0 {
@@ -281,7 +281,7 @@ impl Replica {
             return Err(ProposeError::NoLeader.into());
         };
         transport.change_at_leader(&leader, change).await?;
-        // After this read, the members that this member knows include the change.
+        // After this linearizable read, this member has applied the change too.
         self.read_index().await?;
         Ok(self.members())
     }
@@ -289,7 +289,7 @@ impl Replica {
     /// Makes a membership change on this member, which has to be the leader.
     ///
     /// # Errors
-    /// When it is refused or cannot be proposed.
+    /// When the change is refused, cannot be proposed, or gets no answer in time.
     pub async fn change_here(&self, change: ChangeRecord) -> Result<Vec<Member>, MemberError> {
         let promoted = (change.kind == i32::from(ChangeKind::Promote)).then_some(change.member.as_ref()).flatten();
         if let Some(promoted) = promoted {
@@ -305,13 +305,13 @@ impl Replica {
     /// Removes a member whose data was lost; see [`Core::replace`].
     ///
     /// # Errors
-    /// When it is refused or cannot be proposed.
+    /// When the change is refused, cannot be proposed, or gets no answer in time.
     pub async fn replace_here(&self, id: u64) -> Result<Vec<Member>, MemberError> {
         members_after(self.ask(|waiter| Input::Replace(id, waiter)).await?)
     }
 
-    /// An id for a new member. It was never used before, and two members that add one at the same time get different
-    /// ids.
+    /// An id for a new member: a hash of its addresses, the cluster's id, and this member's id, commit index and term.
+    /// So ids do not repeat, even if two members each add a new member at the same time.
     fn new_id(&self, peer_urls: &[String]) -> u64 {
         let mut hasher = Sha256::new();
         for url in peer_urls {
@@ -450,7 +450,7 @@ struct Runner<M: Machine> {
     published: Arc<Published>,
     transport: Arc<dyn Transport>,
     members_sent: Vec<Member>,
-    /// The deadline for a leader that has to end and transfers its leadership.
+    /// Set when the replica is asked to stop: a leader may try to transfer its leadership until this time.
     stopping: Option<Instant>,
 }
 
@@ -462,7 +462,7 @@ impl Outbox<Waiter> for Out<'_> {
     }
 
     fn answer(&mut self, waiter: Waiter, reply: Reply) {
-        // The caller may have gone in the meantime. That is no error.
+        // The caller may have stopped waiting. That is not an error.
         let _ = waiter.send(reply);
     }
 }
@@ -503,7 +503,7 @@ impl<M: Machine> Runner<M> {
             if self.core.is_removed() {
                 let since = *removed_at.get_or_insert(now);
                 // The removed member stays for five election timeouts. In this time the others hear of the removal, and
-                // a restarted one that does not know of it yet can still get this member's vote.
+                // a restarted member that does not know of the removal yet can still get this member's vote.
                 if now > since + self.pace.tick * u32::try_from(5 * self.pace.election_ticks).unwrap_or(50) {
                     return Ok(Ended::Removed);
                 }

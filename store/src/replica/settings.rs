@@ -1,4 +1,4 @@
-//! The settings of a replica, and those that raft gets.
+//! The settings of a replica, and the raft configuration that is derived from them.
 
 use crate::machine::Member;
 use crate::metrics::Timed;
@@ -10,11 +10,11 @@ use raft::{Config, ReadOnlyOption};
 pub struct Settings {
     /// The cluster and the member.
     pub identity: Identity,
-    /// Ticks without a message from the leader after which a member starts an election. With `random_elections` it can
-    /// be up to twice as many.
+    /// Ticks without a message from the leader after which a member starts an election. With `random_elections` the
+    /// member waits a random time, up to twice as long.
     pub election_ticks: usize,
-    /// Whether the election timeout is random. The simulation in the tests turns this off: its members' clocks differ
-    /// already.
+    /// Whether the election timeout is random. The simulation in the tests turns this off: its members' clocks already
+    /// tick at different times.
     pub random_elections: bool,
     /// A snapshot is due after this many entries.
     pub snapshot_entries: u64,
@@ -41,7 +41,7 @@ pub enum InjectedBug {
     NoConfState,
     /// Entries are acknowledged before they are durable.
     AckBeforeSync,
-    /// The leader answers a read without asking the others whether it still leads.
+    /// A member answers a linearizable read from its own state, without asking a quorum whether that state is current.
     StaleRead,
     /// A member that has lost its data starts again under its old id. The simulation in the tests causes this bug by
     /// skipping [`crate::first_start`].
@@ -75,7 +75,7 @@ impl Settings {
 pub enum Boot {
     /// As a member of a new cluster. The list has all members and is the same on each of them.
     Members(Vec<Member>),
-    /// As a member that another one has added. The leader sends it the state.
+    /// As a member that was added to an existing cluster. The leader sends it the state.
     Join,
 }
 
@@ -98,7 +98,7 @@ pub(super) fn raft_config(settings: &Settings, applied: u64) -> Config {
         pre_vote: true,
         // With `true`, raft-rs 0.7.0 has a bug that the simulation in the tests finds: it may add entries to an empty
         // message for a later index. The follower then acknowledges entries that it does not have. The replica combines
-        // proposals into one message itself, so it does not need the option.
+        // proposals into one message itself, so it does not need `batch_append`.
         batch_append: false,
         read_only_option: ReadOnlyOption::Safe,
         ..Config::default()

@@ -1,4 +1,5 @@
-//! Decides when a snapshot of the state is due, and prepares it. Another thread writes it.
+//! Decides when a snapshot of the state is due, and prepares it. Another thread writes the snapshot, and this module
+//! handles the result.
 
 use super::core::Core;
 use super::error::ReplicaError;
@@ -12,8 +13,9 @@ use raft::eraftpb::{ConfState, Snapshot, SnapshotMetadata};
 /// A snapshot is due after `snapshot_entries` new log entries, or after this many bytes of them. In both cases the new
 /// entries must also reach half the size of the last snapshot, so that a large state is not written again and again.
 const SNAPSHOT_LOG_BYTES: u64 = 128 << 20;
-/// Pause after a failed snapshot before a requested one (for a follower, or by `renew_files`) is tried. On a full disk
-/// each attempt takes the remaining space, so attempts must not follow each other directly.
+/// After a failed snapshot, the replica waits this many ticks before it writes a snapshot that a follower or
+/// `renew_files` needs. On a full disk each attempt uses up the remaining space, so attempts must not follow each other
+/// directly.
 const SNAPSHOT_PAUSE_TICKS: u32 = 50;
 
 /// A snapshot to write outside of the replica's thread.
@@ -59,8 +61,8 @@ impl<M: Machine, W> Core<M, W> {
         self.wal.snapshots().first().map_or(0, |marker| marker.index)
     }
 
-    /// The next snapshot to write, if one is due. The caller has to report the result with [`Self::snapshot_done`] or
-    /// [`Self::snapshot_failed`] before it gets another one.
+    /// Starts a snapshot if one is due, and returns the job that writes it. The caller has to report the result with
+    /// [`Self::snapshot_done`] or [`Self::snapshot_failed`]. Until then this function returns no other job.
     pub fn snapshot_job(&mut self) -> Option<SnapshotJob> {
         let renews =
             self.oldest_snapshot() < self.renew_to && self.applied >= self.renew_to.max(self.snapshot_index + 1);
@@ -68,9 +70,9 @@ impl<M: Machine, W> Core<M, W> {
         let many = self.applied >= self.snapshot_index + self.settings.snapshot_entries
             || self.log_bytes >= SNAPSHOT_LOG_BYTES;
         let due = many && self.log_bytes >= self.snapshot_bytes / 2 && self.applied > self.snapshot_index;
-        // If the newest snapshot was damaged at the start, the replica started from an older one. It writes no snapshot
-        // between the two: the log would then keep only the entries after the damaged one, and a start from the new
-        // snapshot would lack entries.
+        // If the newest snapshot was damaged at startup, the replica has recovered from an older snapshot. It must not
+        // write a snapshot with an index between the two. The log would then keep only the entries after the damaged
+        // snapshot, and a recovery from the new snapshot would lack entries.
         let newest = self.wal.snapshots().last().map_or(0, |marker| marker.index);
         if self.snapshot_running || self.applied < newest || !(wanted || due) {
             return None;
@@ -108,7 +110,7 @@ impl<M: Machine, W> Core<M, W> {
     /// Handles the result of a snapshot job.
     ///
     /// # Errors
-    /// When the log cannot be written. A failed snapshot is no error of the replica, which will try again.
+    /// When the log cannot be written. A failed snapshot job is not an error here: the replica tries again later.
     pub fn snapshot_done(&mut self, done: Result<SnapshotDone, SnapshotError>) -> Result<(), ReplicaError> {
         let SnapshotDone { meta, bytes } = match done {
             Ok(done) => done,
@@ -121,7 +123,8 @@ impl<M: Machine, W> Core<M, W> {
         self.snapshot_running = false;
         self.snapshot_bytes = bytes;
         if meta.index <= self.snapshot_index && self.snapshot_index > 1 {
-            // The leader has sent a newer snapshot in the meantime, or this is the same one.
+            // The leader has sent a newer snapshot in the meantime, or this snapshot has the same index as the newest
+            // one.
             if meta.index < self.snapshot_index {
                 return Ok(());
             }

@@ -16,11 +16,12 @@ pub struct Dumped {
     pub record: Record,
 }
 
-/// Passes every record of the log in `dir` to `show`, and returns the cluster and the member of the log. Changes
-/// nothing.
+/// Passes every record of the log in `dir` to `show`, and returns the log's cluster id and member id (`None` if there
+/// is no log). Changes nothing.
 ///
 /// # Errors
-/// When the disk fails or the log is damaged. `show` has then got the records of the segments before the damaged one.
+/// When the disk fails or the log is damaged. `show` has then received the records of the segments before the damaged
+/// one.
 pub fn dump(disk: &dyn Disk, dir: &Path, show: &mut dyn FnMut(Dumped)) -> Result<Option<Identity>, WalError> {
     for sequence in recover::segments(disk, dir)? {
         let segment = segment_name(sequence);

@@ -11,7 +11,8 @@
 //! ```
 //!
 //! All numbers are little endian. A record's CRC covers the segment's nonce, the record's offset, its length and its
-//! payload. So a record is valid only at its own position, and bytes of a value can never pass for a record.
+//! payload. So a record is valid only at its own position, and recovery cannot mistake the bytes of a stored value for
+//! a record.
 
 use raft::eraftpb::{Entry, HardState};
 
@@ -51,7 +52,7 @@ pub struct Header {
 /// Why a header is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HeaderProblem {
-    /// The header is damaged, or the file is no segment.
+    /// The header is damaged, or the file is not a segment.
     Damaged,
     /// The header is intact, but this program does not know the format version.
     Version(u32),
@@ -69,7 +70,7 @@ pub struct State {
 /// Notes in the log that a snapshot is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Marker {
-    /// The last entry that the snapshot contains.
+    /// The index of the last entry that the snapshot includes.
     pub index: u64,
     /// That entry's term.
     pub term: u64,
@@ -84,7 +85,7 @@ pub struct Record {
     pub state: State,
     /// The snapshots that are newly durable.
     pub markers: Vec<Marker>,
-    /// The entries that it appends.
+    /// The entries that the record appends to the log.
     pub entries: Vec<Entry>,
 }
 
@@ -138,13 +139,13 @@ pub fn record_len(markers: usize, entries: &[Entry]) -> u64 {
     aligned((RECORD_HEADER + 40 + markers * 17 + entries) as u64)
 }
 
-/// The next multiple of [`ALIGNMENT`].
+/// Rounds `len` up to a multiple of [`ALIGNMENT`].
 #[must_use]
 pub const fn aligned(len: u64) -> u64 {
     len.next_multiple_of(ALIGNMENT)
 }
 
-/// Encodes a record for `offset` of the segment with this nonce. Replaces the content of `out`.
+/// Encodes a record that will be written at `offset` in the segment that has `nonce`. Replaces the content of `out`.
 pub fn encode_record(out: &mut Vec<u8>, nonce: u64, offset: u64, state: &State, content: (&[Marker], &[Entry])) {
     let (markers, entries) = content;
     out.clear();

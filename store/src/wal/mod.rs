@@ -2,8 +2,9 @@
 //! record has the entries of one write and raft's state, and needs one sync. It can also have *markers*, each of which
 //! says that a snapshot exists at some index. An *installed* snapshot is one that came from the leader.
 //!
-//! Every record is durable before the next one is written. So a crash can tear only the last record, and the next start
-//! removes it. An invalid record with a valid one after it is damage, and the start fails.
+//! Every record is durable before the next one is written. So a crash can tear only the last record, and recovery at
+//! startup removes that record. An invalid record that is followed by a valid record means that the file is damaged,
+//! and recovery fails.
 
 mod dump;
 pub mod format;
@@ -56,12 +57,12 @@ pub enum WalError {
     Missing {
         /// The file that should be there.
         file: PathBuf,
-        /// The name of the one before.
+        /// The name of the segment before the gap.
         before: String,
-        /// The name of the one after.
+        /// The name of the segment after the gap.
         after: String,
     },
-    /// The log failed before and accepts no more writes.
+    /// An earlier write has failed, so the log accepts no more writes.
     #[error("the log in {} failed before and is not written any more", dir.display())]
     Failed {
         /// The log's directory.
@@ -76,17 +77,18 @@ pub struct Options {
     pub segment_len: u64,
     /// A random number from which the segments' nonces are derived.
     pub nonce_seed: u64,
-    /// Whether a thread prepares the next segment ahead of time.
+    /// Whether a thread preallocates the next segment ahead of time.
     pub prepare_ahead: bool,
     /// Measures every sync. With `None` the log reads no clock.
     pub sync_seconds: Option<Arc<Histogram>>,
 }
 
-/// 32 MiB: a few seconds of writes at full speed, so that the next segment is ready in time. A start still has little
-/// to read.
+/// The default length of a segment, 32 MiB. Filling it takes a few seconds at full speed, which leaves time to
+/// preallocate the next segment. It is also small enough that recovery at startup has little to read.
 pub const SEGMENT_LEN: u64 = 32 << 20;
 
-/// The first segment is small. Otherwise a new store would first write zeros for seconds on a slow disk.
+/// The first segment is small. Segments are preallocated with zeros, and on a slow disk a full-size segment would delay
+/// the start of a new store by seconds.
 const FIRST_SEGMENT_LEN: u64 = 2 << 20;
 
 impl Default for Options {
@@ -95,7 +97,7 @@ impl Default for Options {
     }
 }
 
-/// A full segment, which is not written any more.
+/// A closed segment, which is not written any more.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sealed {
     pub(crate) sequence: u64,
@@ -111,7 +113,7 @@ pub struct Wal {
     identity: Identity,
     options: Options,
     state: State,
-    /// The snapshots from which a start is possible, oldest first.
+    /// The snapshots from which the replica can recover at startup, oldest first.
     markers: Vec<Marker>,
     sealed: VecDeque<Sealed>,
     file: Box<dyn DiskFile>,
@@ -120,14 +122,16 @@ pub struct Wal {
     offset: u64,
     last_index: u64,
     buffer: Vec<u8>,
-    /// Receives the result of the thread that prepares the next segment; `None` without such a thread.
+    /// Receives the result of the thread that preallocates the next segment (the *spare*); `None` without such a
+    /// thread.
     spare: Option<mpsc::Receiver<Result<(), DiskError>>>,
     failed: bool,
     #[cfg(feature = "injected-bugs")]
     skips_sync: bool,
 }
 
-/// The log keeps two snapshots. If the newer one is damaged, the older one and the log after it still have everything.
+/// The log keeps two snapshots. If the newer snapshot is damaged, the replica can recover from the older snapshot and
+/// the entries after it.
 const SNAPSHOTS: usize = 2;
 const SPARE: &str = "spare.tmp";
 
@@ -183,8 +187,8 @@ impl Wal {
         self.identity
     }
 
-    /// Size of the segments on disk, in bytes. Every full segment counts with the normal length, even if it is longer
-    /// or shorter.
+    /// Size of the segments on disk, in bytes. This is an estimate: every closed segment counts as `segment_len`, even
+    /// if it is longer or shorter.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         self.sealed.len() as u64 * self.options.segment_len + self.len
@@ -199,13 +203,13 @@ impl Wal {
     /// Appends one record and makes it durable. After this call the record survives any crash.
     ///
     /// # Errors
-    /// When the disk fails. The log then accepts no more writes, because nobody knows which data of a failed sync the
-    /// kernel still has.
+    /// When the disk fails. The log then accepts no more writes, because after a failed sync the kernel may have
+    /// dropped any of the unwritten data.
     pub fn append(&mut self, state: &State, markers: &[Marker], entries: &[Entry]) -> Result<(), WalError> {
         self.unless_failed(|wal| wal.try_append(state, markers, entries))
     }
 
-    /// Writes, unless an earlier write has failed.
+    /// Calls `write`, unless an earlier write has failed. If `write` fails, the log refuses all later writes.
     fn unless_failed(&mut self, write: impl FnOnce(&mut Self) -> Result<(), WalError>) -> Result<(), WalError> {
         if self.failed {
             return Err(WalError::Failed { dir: self.dir.clone() });
@@ -215,8 +219,8 @@ impl Wal {
         done
     }
 
-    /// Like [`Self::append`], but without a sync, so that a crash can lose the record. The simulation has to find this
-    /// bug.
+    /// Like [`Self::append`], but without a sync, so that a crash can lose the record. This is a deliberate bug, which
+    /// the simulation in the tests must find.
     ///
     /// # Errors
     /// As [`Self::append`].
@@ -276,15 +280,16 @@ impl Wal {
         Ok(())
     }
 
-    /// Continues in a new segment. It begins with the state and the markers, so that the older segments can be removed.
+    /// Switches to a new segment with space for a record of `needed` bytes. The segment begins with a copy of the state
+    /// and the markers, so that the older segments can be removed.
     fn rotate(&mut self, needed: u64) -> Result<(), WalError> {
         let sequence = self.header.sequence + 1;
         let header =
             Header { identity: self.identity, sequence, nonce: self.options.nonce_seed.wrapping_add(sequence) };
         let markers = std::mem::take(&mut self.markers);
         let len = self.options.segment_len.max(FIRST_RECORD + needed + format::record_len(markers.len(), &[]));
-        // `take_spare` waits for the thread that prepares a segment, even if the log does not use the result: the next
-        // thread writes to the same file.
+        // `take_spare` is called even if the spare segment is too short: it waits for the preallocating thread, which
+        // must end before the next such thread writes to the same file.
         let ready = self.take_spare() && len == self.options.segment_len;
         let file = if ready {
             let path = self.dir.join(segment_name(sequence));
@@ -307,7 +312,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Continues in a new segment although the present one is not full, so that the present one can be removed sooner.
+    /// Closes the current segment before it is full, so that it can be removed sooner, and switches to a new segment.
     /// Returns the highest entry index in the closed segments. The log removes these segments once its oldest snapshot
     /// includes that index.
     ///
@@ -318,7 +323,7 @@ impl Wal {
         Ok(self.sealed.iter().map(|segment| segment.last_index).max().unwrap_or(0))
     }
 
-    /// Notes a snapshot that this member has written, and removes the segments that no start needs any more.
+    /// Notes a snapshot that this member has written, and removes the segments that recovery no longer needs.
     ///
     /// # Errors
     /// As [`Self::append`].
@@ -328,14 +333,14 @@ impl Wal {
         self.remove_old_segments()
     }
 
-    /// The snapshots from which a start is possible, oldest first.
+    /// The snapshots from which the replica can recover at startup, oldest first.
     #[must_use]
     pub fn snapshots(&self) -> &[Marker] {
         &self.markers
     }
 
     /// Removes the segments before the oldest kept snapshot, oldest first. Each removal is durable before the next one,
-    /// so a gap in the log is always damage.
+    /// so a crash cannot leave a gap between segments.
     ///
     /// # Errors
     /// When the disk fails.
@@ -352,8 +357,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Whether the prepared segment is ready. If its preparation failed, the log creates the segment itself, and
-    /// reports an error only if that fails too.
+    /// Waits for the thread that preallocates the next segment, and returns whether it has succeeded. If it has not, or
+    /// if there is no such thread, the log creates the segment itself, and reports an error only if that fails too.
     fn take_spare(&mut self) -> bool {
         self.spare.take().is_some_and(|spare| matches!(spare.recv(), Ok(Ok(()))))
     }
@@ -363,12 +368,12 @@ impl Wal {
             return;
         }
         let (disk, path, len) = (Arc::clone(&self.disk), self.dir.join(SPARE), self.options.segment_len);
-        // Room for the thread's only result.
+        // The thread sends only one result, so a capacity of 1 never blocks it.
         let (sender, receiver) = mpsc::sync_channel(1);
         let made = std::thread::Builder::new().name("wal-spare".to_owned()).spawn(move || {
             let made = disk.create(&path, len).map(drop);
             if made.is_err() {
-                // On a full disk, others need the space of the incomplete file.
+                // Removes the incomplete file, because the disk may be full and other writes need the space.
                 let _ = disk.remove(&path);
             }
             let _ = sender.send(made);

@@ -1,8 +1,8 @@
-//! Reads the write-ahead log at a start. The log consists of numbered files, the *segments*, which are filled with
-//! zeros before use. Each write adds one *record* with a checksum.
+//! Reads the write-ahead log at startup. The log consists of numbered files, the *segments*, which are preallocated
+//! with zeros. Each write adds one *record* with a checksum.
 //!
 //! A crash can leave the last record half written, or *torn*. Recovery removes that record. An invalid record anywhere
-//! else is damage, and an error.
+//! else means that the log is damaged, and recovery fails.
 
 use super::format::{self, FIRST_RECORD, Header, HeaderProblem, Record, VERSION};
 use super::{Identity, Marker, Options, SNAPSHOTS, Sealed, State, Wal, WalError, segment_name, segment_sequence};
@@ -107,12 +107,12 @@ struct ScannedSegment {
     records: Vec<Record>,
     /// The offset after the last valid record.
     end: u64,
-    /// Whether other bytes than zeros follow the last valid record.
+    /// Whether non-zero bytes follow the last valid record.
     torn: bool,
     len: u64,
 }
 
-/// The numbers of the segments in a directory, in order. A missing one is an error.
+/// The numbers of the segments in a directory, in order. A gap in the numbers is an error.
 pub(super) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, WalError> {
     let found: Vec<u64> = disk.list(dir)?.iter().filter_map(|name| segment_sequence(name)).collect();
     for pair in found.windows(2) {
@@ -129,7 +129,8 @@ pub(super) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, WalError
     Ok(found)
 }
 
-/// Whether a directory has a log. A crash while the first segment was created leaves a file, but no log.
+/// Whether a directory has a log. Creates the directory if it does not exist. A single first segment without records,
+/// which a crash can leave, does not count as a log.
 fn begun(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
     disk.create_dir(dir)?;
     let mut sequences: Vec<u64> = disk.list(dir)?.iter().filter_map(|name| segment_sequence(name)).collect();
@@ -145,8 +146,8 @@ fn begun(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
     }
 }
 
-/// Reads a segment; `None` if a crash interrupted its creation. Only in the `last` segment can a crash explain a torn
-/// end.
+/// Reads a segment; `None` if a crash interrupted its creation. `last` says whether this is the log's last segment. In
+/// any other segment, a torn record is an error.
 fn scan(path: &Path, bytes: &[u8], last: bool) -> Result<Option<ScannedSegment>, WalError> {
     let damaged = |offset, what: String| WalError::Damaged { file: path.to_owned(), offset, what };
     let header = match Header::decode(bytes) {
@@ -203,8 +204,8 @@ impl Wal {
     /// Opens the log in `dir`, removes a torn record at its end, and continues after the last valid record.
     ///
     /// # Errors
-    /// When the disk fails, or when the log is damaged, has a gap or has another format version. No record of such a
-    /// log is changed.
+    /// When the disk fails, or when the log is damaged, has a gap or has another format version. A log with one of
+    /// these three problems keeps all its records.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovered), WalError> {
         let mut sequences = segments(&*disk, dir)?;
         let mut replay = Replay::default();
@@ -300,10 +301,11 @@ fn erase(file: &dyn DiskFile, from: u64, len: u64) -> Result<(), DiskError> {
     file.sync()
 }
 
-/// The cluster and the member of the log in `dir`, from the header of its first segment; `None` if there is no log.
+/// The cluster and the member of the log in `dir`, from the header of its first segment; `None` if there is no segment
+/// or that header is damaged.
 ///
 /// # Errors
-/// As [`Wal::open`].
+/// When the disk fails, or when the log has a gap or another format version.
 pub fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<Identity>, WalError> {
     let Some(first) = segments(disk, dir)?.first().copied() else { return Ok(None) };
     let path = dir.join(segment_name(first));

@@ -2,8 +2,8 @@
 //!
 //! The hub has a *position*: the revision up to which it has delivered events. A *synced* watcher has seen everything
 //! up to the position. A *lagging* watcher has not, because it started at an older revision or its client reads too
-//! slowly. Both get their events from the revision log, in [`Batch`]es that never split a revision. Events that do not
-//! fit into an outbox wait only in the log.
+//! slowly. Both kinds of watchers get their events from the revision log, in [`Batch`]es that never split a revision.
+//! The hub does not buffer events that do not fit into an outbox. It reads them from the log again later.
 //!
 //! The *revision log* is the store's history of all changes. A *stream* is one gRPC call of a client, with any number
 //! of watchers. Its *outbox* is the bounded queue of its responses, the *frames*. A *replay* delivers old events to
@@ -16,8 +16,8 @@ use bytes::Bytes;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// Limits of a batch. It ends after the revision that reaches one of them. This limits the size of a frame, and how
-/// long the store is locked.
+/// The limits of a batch, in versions and in bytes. A batch ends after the revision that reaches either limit. This
+/// limits the size of a frame, and how long the store is locked.
 const BATCH_VERSIONS: usize = 1_000;
 const BATCH_BYTES: usize = 1 << 20;
 /// A batch also ends after it has decompressed this many bytes. This takes about a millisecond, in which the store is
@@ -99,8 +99,8 @@ struct Watcher {
     keys: KeyRange,
     /// The revision at which it started.
     start: i64,
-    /// The next revision that the watcher needs. The hub does not update it while the watcher is synced. It then only
-    /// holds back the events before it.
+    /// The next revision that the watcher needs. While the watcher is synced, the hub does not advance this field, and
+    /// only uses it to skip events of earlier revisions.
     next: i64,
     is_lagging: bool,
     progress_notify: bool,
@@ -108,16 +108,16 @@ struct Watcher {
     no_delete: bool,
     prev_kv: bool,
     fragment: bool,
-    /// Whether it got events since the last round of progress responses.
+    /// Whether the watcher has received events since the last round of progress responses.
     was_active: bool,
-    /// Events for its next frame. Empty between batches.
+    /// The encoded events for the watcher's next frame, each with its revision. Empty between batches.
     pending_events: Vec<(i64, Bytes)>,
 }
 
 #[derive(Debug)]
 struct Stream {
     outbox: Arc<Outbox>,
-    /// The keys of its watchers in `Hub::watchers`, by the ids that the client knows.
+    /// Maps each watch id that the client knows to the watcher's handle, which is its key in `Hub::watchers`.
     watches: HashMap<i64, u64>,
     next_id: i64,
     wants_progress: bool,
@@ -137,7 +137,7 @@ pub enum InjectedWatchBug {
     RepeatsAfterRestore,
 }
 
-/// All watchers, and how far each of them is.
+/// All watchers, and the revision that each of them has reached.
 #[derive(Debug)]
 pub struct Hub {
     streams: HashMap<u64, Stream>,
@@ -284,7 +284,8 @@ impl Hub {
         self.remove_watcher(handle);
     }
 
-    /// Notes that the client has asked for progress. It gets the response when all its watches are synced.
+    /// Notes that the client has asked for progress. The client gets the response when all watches of the stream are
+    /// synced.
     pub fn request_progress(&mut self, stream: u64) {
         if let Some(stream) = self.streams.get_mut(&stream) {
             stream.wants_progress = true;
@@ -345,8 +346,8 @@ impl Hub {
         }
     }
 
-    /// The next batch for the lagging watchers whose outboxes have room. It begins at the oldest revision that one of
-    /// them needs.
+    /// The next batch for the lagging watchers whose outboxes are not full. The batch begins at the oldest revision
+    /// that one of these watchers needs, or at the compacted revision if that is later.
     pub fn next_replay(&mut self, store: &Store) -> Option<Batch> {
         let next = self.lagging.iter().filter_map(|handle| self.watchers.get(handle));
         let ready = next.filter(|w| self.streams.get(&w.stream).is_some_and(|stream| stream.outbox.has_room()));
@@ -396,7 +397,7 @@ impl Hub {
                 }
             }
         }
-        // Drops the events of watchers whose stream had no room. They get them later from the log.
+        // Drops the collected events that were not sent. Their watchers get them from the log in a later replay.
         for handle in &self.lagging {
             if let Some(watcher) = self.watchers.get_mut(handle) {
                 watcher.pending_events.clear();
@@ -431,7 +432,7 @@ impl Hub {
         with_events
     }
 
-    /// Queues the collected events of a watcher. Returns false and queues nothing if its stream has no room.
+    /// Queues the collected events of a watcher. Returns false and queues nothing if the stream's outbox is full.
     fn send(&mut self, handle: u64, through: i64) -> bool {
         let Some(watcher) = self.watchers.get_mut(&handle) else { return true };
         let pending_events = std::mem::take(&mut watcher.pending_events);
@@ -463,7 +464,7 @@ impl Hub {
         true
     }
 
-    /// Sends the progress responses that clients have asked for, if all watches of the stream are synced. To be called
+    /// Sends the progress responses that clients have asked for, if all watches of the stream are synced. Call this
     /// after all new events were delivered.
     pub fn answer_progress(&mut self) {
         for stream in self.streams.values_mut().filter(|stream| stream.wants_progress) {
@@ -478,7 +479,8 @@ impl Hub {
         }
     }
 
-    /// Sends a progress response to every synced watcher that wants them and got no events since the last round.
+    /// Sends a progress response to every synced watcher that has set `progress_notify` and has received no events
+    /// since the last call.
     pub fn notify_progress(&mut self) {
         for watcher in self.watchers.values_mut().filter(|watcher| watcher.progress_notify) {
             let is_quiet = !std::mem::take(&mut watcher.was_active);

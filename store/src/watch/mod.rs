@@ -27,8 +27,9 @@ const SWEEP_VERSIONS: usize = 256;
 /// Versions that are no longer current are compressed in blocks of this many bytes. Larger blocks would save little
 /// memory and make reads slower: to read one version, the store decompresses its whole block (some microseconds).
 const BLOCK_BYTES: usize = 16 << 10;
-/// After this many freed bytes the allocator returns memory to the kernel. Smaller amounts are not worth it: the return
-/// blocks other threads for some milliseconds, and the store soon needs the memory again.
+/// After sweeps have freed this many bytes, the store asks the allocator to return unused memory to the kernel. Smaller
+/// amounts are not worth it: returning memory blocks other threads for some milliseconds, and the store soon needs the
+/// memory again.
 const GIVE_BACK_BYTES: u64 = 128 << 20;
 
 /// Bytes that sweeps have freed and that the allocator still keeps.
@@ -72,7 +73,7 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// Starts the hub's thread. Each [`Shared`] can have only one.
+    /// Starts the hub's thread. Each [`Shared`] can have only one hub.
     ///
     /// # Errors
     /// When the thread cannot be started.
@@ -126,7 +127,7 @@ impl WatchStream {
     /// Creates a watch.
     pub fn create(&self, create: &WatchCreate<'_>) {
         let mut hub = self.watches.hub();
-        // The hub is locked while the revision is read, so that no event comes between this revision and the watch.
+        // The hub is locked while the revision is read, so that it cannot deliver later events before the watch exists.
         let revision = self.watches.shared.read().revision();
         hub.create(self.handle, create, revision);
         drop(hub);
@@ -146,7 +147,8 @@ impl WatchStream {
         self.watches.shared.wake();
     }
 
-    /// Returns when the client has few enough unread responses. Its next requests have to wait until then.
+    /// Waits until the client's unread responses are below their limit. The server must not read the client's next
+    /// request before then.
     pub async fn readable(&self) {
         self.outbox.readable().await;
     }

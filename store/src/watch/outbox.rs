@@ -15,7 +15,7 @@ const MAX_FRAMES: usize = 1_024;
 /// At this many unread responses, the server reads no more requests from the client.
 const MAX_FRAMES_BEFORE_READER_WAITS: usize = 4 * MAX_FRAMES;
 
-/// One `WatchResponse`, without the ids of its header.
+/// One `WatchResponse`, without the cluster id, member id and term of its header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
     /// The watch's id; −1 for the whole stream.
@@ -76,7 +76,7 @@ pub struct Outbox {
 struct Queue {
     frames: VecDeque<Frame>,
     bytes: usize,
-    /// Whether the hub waits for room.
+    /// Whether the hub has found the queue full and must be woken when it has space again.
     stalled: bool,
     closed: bool,
 }
@@ -98,7 +98,8 @@ impl Outbox {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether events may be added. If not, [`poll_pop`](Outbox::poll_pop) reports when there is room again.
+    /// Returns whether events may be added. If not, it marks the queue as stalled, and [`poll_pop`](Outbox::poll_pop)
+    /// later reports when the queue has space again.
     pub fn has_room(&self) -> bool {
         let mut queue = self.lock();
         queue.stalled = queue.bytes >= self.max_bytes || queue.frames.len() >= self.max_frames;
@@ -115,8 +116,8 @@ impl Outbox {
         self.consumer.wake();
     }
 
-    /// Takes the next frame; `None` after the end. The flag says that the hub has waited for room and should wake up
-    /// now.
+    /// Takes the next frame; `None` if the outbox is closed and empty. If the returned flag is true, the caller must
+    /// wake the hub, which waits for space in this outbox.
     pub fn poll_pop(&self, cx: &mut Context<'_>) -> Poll<Option<(Frame, bool)>> {
         self.consumer.register(cx.waker());
         let mut queue = self.lock();
@@ -135,7 +136,8 @@ impl Outbox {
         Poll::Ready(Some((frame, wake_hub)))
     }
 
-    /// Returns when the client has few enough unread responses. Its next requests have to wait until then.
+    /// Waits until the client has fewer than `MAX_FRAMES_BEFORE_READER_WAITS` unread responses. The server must not
+    /// read the client's next request before then.
     pub async fn readable(&self) {
         loop {
             let notified = self.room.notified();
