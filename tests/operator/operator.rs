@@ -1,4 +1,5 @@
-//! Runs a small operator, made with kube-rs, against a real cluster. For each `Greeting` it keeps a ConfigMap.
+//! Runs a small operator, made with kube-rs, against a real cluster. For each `Greeting`, the operator maintains a
+//! ConfigMap with the same text.
 
 use std::{sync::Arc, time::Duration};
 

@@ -16,10 +16,10 @@ use minipod_proto::v1::{ExecStart, Time};
 use crate::cluster::{Cluster, pod};
 use crate::wait;
 
-/// Number of programs that run first and are not measured.
+/// Number of executions at the beginning that are not measured.
 const WARM_UP: usize = 20;
-/// Number of programs that are measured at the node: enough that five are slower than the 99th percentile. The
-/// measurement through the API server runs `ROUNDS / 5` programs.
+/// Number of executions that are measured at the node: enough that five are slower than the 99th percentile. The
+/// measurement through the API server has `ROUNDS / 5` executions.
 const ROUNDS: usize = 500;
 /// Number of lines in the text that the container writes. Each line has 100 bytes, including its newline.
 const LINES: u64 = 300_000;
@@ -145,8 +145,8 @@ async fn exec_end_to_end(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
-/// Measures how many megabytes a second a container can log, from its start to its end. Also checks that the log lacks
-/// no line.
+/// Measures how many megabytes a second a container can log, from its start to its end. Also checks that no line is
+/// missing in the log files that rotation has kept.
 async fn log(cluster: &Cluster) -> Result<f64, String> {
     cluster.create(pod(&WRITER.replace("LINES", &LINES.to_string()).replace("TIMES", &TIMES.to_string()))).await;
     wait::until("the writer's end", || async {

@@ -10,8 +10,8 @@ use minipod_proto::v1::{ExecStart, LogsRequest, Object, Pod};
 
 use crate::wait;
 
-/// The directory of the programs: `MINIPOD_BIN_DIR`, or else the directory of cargo's binaries, in which the test
-/// itself lies.
+/// The directory of the programs: `MINIPOD_BIN_DIR`, or else the directory of cargo's binaries, which is derived from
+/// the path of the running test.
 ///
 /// # Panics
 /// When the test's own executable cannot be found.
@@ -121,7 +121,7 @@ impl Cluster {
     /// Runs the real minictl against the cluster.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// When minictl cannot be started.
     pub fn minictl(&self, arguments: &[&str]) -> Output {
         let mut command = minictl_command(self.local.server());
         if self.local.options().has_servers_apart {
@@ -185,7 +185,8 @@ impl Cluster {
         self.leaves_nothing(&pod).await;
     }
 
-    /// Deletes a pod with its grace period, waits until the object is gone, and returns the pod's last state.
+    /// Deletes a pod with its grace period, waits until the object is gone, and returns the pod as it was before the
+    /// deletion.
     ///
     /// # Panics
     /// When the object remains.
@@ -274,7 +275,7 @@ pub async fn logs(client: &Client, pod: &str, container: &str) -> Result<String,
 /// Runs the real minictl against an API server.
 ///
 /// # Panics
-/// When it cannot be started.
+/// When minictl cannot be started.
 pub fn minictl(server: &str, arguments: &[&str]) -> Output {
     output_of(minictl_command(server).args(arguments))
 }

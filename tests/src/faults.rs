@@ -36,7 +36,8 @@ impl Cluster {
         .await;
     }
 
-    /// The name of the API server whose member leads the embedded store.
+    /// Waits until the embedded store has a leader. Returns the name of the API server that contains the leading
+    /// member.
     ///
     /// # Panics
     /// When the store gets no leader in time.
@@ -53,7 +54,8 @@ impl Cluster {
     /// Waits until a new pod has replaced `old` and runs.
     ///
     /// # Panics
-    /// When the new pod exists while the old one has a process, or does not run on another node in time.
+    /// When the old pod still has a process although the new pod exists, or when the new pod does not run on another
+    /// node in time.
     pub async fn until_moved(&self, old: &Pod) -> Pod {
         wait::until(&format!("pod {} to be replaced", old.name()), || async {
             let pod = self.pod(old.name()).await?;

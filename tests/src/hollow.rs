@@ -1,5 +1,5 @@
 //! Simulated ("hollow") nodes for tests of the control plane. A hollow node registers and keeps a session like an
-//! agent, but runs no containers, so thousands of them fit on one machine. When the API server ends a pod, a hollow
+//! agent, but runs no containers, so thousands of them fit on one machine. When a pod is marked for deletion, a hollow
 //! node reports at once that the pod has finished.
 //!
 //! A *session* is the stream on which a node receives its pods from the API server and sends heartbeats and reports.
@@ -59,7 +59,7 @@ pub struct Shape<'a> {
     pub name: &'a str,
     /// The resources that pods may use, as names and quantities.
     pub allocatable: &'a [(&'a str, &'a str)],
-    /// Additional labels. Every node has the label of its host name.
+    /// Additional labels. Every node also gets the label `kubernetes.io/hostname`.
     pub labels: &'a [(&'a str, &'a str)],
 }
 
@@ -73,7 +73,7 @@ impl HollowNode {
     /// Registers the node and opens its session.
     ///
     /// # Errors
-    /// When the API server refuses it.
+    /// When the API server refuses the node or its session.
     pub async fn join(channel: Channel, name: &str, allocatable: &[(&str, &str)]) -> Result<HollowNode, tonic::Status> {
         HollowNode::join_as(channel, Shape { name, allocatable, labels: &[] }, Arc::new(|_| {})).await
     }
@@ -81,7 +81,7 @@ impl HollowNode {
     /// As [`HollowNode::join`], with labels. The node calls `seen` for each pod that it gets.
     ///
     /// # Errors
-    /// When the API server refuses it.
+    /// When the API server refuses the node or its session.
     pub async fn join_as(channel: Channel, shape: Shape<'_>, seen: Seen) -> Result<HollowNode, tonic::Status> {
         let mut client = NodesClient::new(channel.clone());
         let registered = client
@@ -90,7 +90,7 @@ impl HollowNode {
             .into_inner();
         let (sender, receiver) = mpsc::channel(QUEUE);
         let hello = AgentHello { node: shape.name.to_owned(), boot_id: "hollow".to_owned(), ..AgentHello::default() };
-        // The channel is new, so it has room.
+        // The channel is new and empty, so this send does not wait.
         let _ = sender.send(AgentMessage { message: Some(Message::Hello(hello)) }).await;
         let outgoing = ReceiverStream::new(receiver).map(|message: AgentMessage| Bytes::from(message.encode_to_vec()));
         let mut incoming =
@@ -109,7 +109,7 @@ impl HollowNode {
                             if sender.send(report).await.is_err() { return }
                         }
                     }
-                    // Cancel safe: a tick that is not taken comes again.
+                    // Cancel safe: if the other branch wins, no tick is lost.
                     _ = ticks.tick() => {
                         sequence += 1;
                         let heartbeat = AgentMessage { message: Some(Message::Heartbeat(Heartbeat { sequence })) };

@@ -54,11 +54,12 @@ fn processes(keep: impl Fn(&Process) -> bool) -> Vec<Process> {
     found
 }
 
-/// Reads the files of a process. Returns `None` for a zombie, and if the process has ended.
+/// Reads the files of a process. Returns `None` if the process has ended, is a zombie, or has a file that cannot be
+/// read.
 fn process(pid: u32) -> Option<Process> {
     let dir = PathBuf::from(format!("/proc/{pid}"));
     let stat = fs::read_to_string(dir.join("stat")).ok()?;
-    // The program's name is in parentheses and may itself contain one, so the other fields start after the last `)`.
+    // The program's name is in parentheses and may itself contain a `)`, so the other fields start after the last `)`.
     let fields: Vec<&str> = stat.get(stat.rfind(')')? + 1..)?.split_whitespace().collect();
     if *fields.first()? == "Z" {
         return None;
@@ -137,7 +138,8 @@ pub fn remains(uid: &str, roots: &[&Path]) -> Vec<String> {
     remains_of(&|text| text.contains(uid), roots)
 }
 
-/// As [`remains`], for many pods at once. `names_pod` says whether a path or a command line has the uid of one of them.
+/// As [`remains`], for many pods at once. `names_pod` says whether a path or a command line contains the uid of one of
+/// these pods.
 pub fn remains_of(names_pod: &dyn Fn(&str) -> bool, roots: &[&Path]) -> Vec<String> {
     let alive = processes(|process| names_pod(&process.cgroup) || names_pod(&process.command));
     let mut left: Vec<String> =
@@ -150,7 +152,7 @@ pub fn remains_of(names_pod: &dyn Fn(&str) -> bool, roots: &[&Path]) -> Vec<Stri
     left
 }
 
-/// The directories of all cgroups, in every hierarchy.
+/// The directories of all cgroups in every hierarchy, each as a line `cgroup PATH`.
 pub fn cgroup_directories() -> Vec<String> {
     let (mut found, mut dirs) = (Vec::new(), vec![PathBuf::from("/sys/fs/cgroup")]);
     while let Some(dir) = dirs.pop() {
@@ -163,7 +165,7 @@ pub fn cgroup_directories() -> Vec<String> {
     found
 }
 
-/// Adds the paths below `dir` whose file name `is_wanted`, down to `depth` more levels.
+/// Adds the paths below `dir` for whose file name `is_wanted` returns true. Searches `depth` levels of subdirectories.
 fn find_named(dir: &Path, is_wanted: &dyn Fn(&str) -> bool, depth: usize, found: &mut Vec<String>) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();

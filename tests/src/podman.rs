@@ -1,5 +1,5 @@
-//! Runs Debian's podman, with which the benchmarks compare minipod. It has its own storage, so it does not touch other
-//! containers on this machine.
+//! Runs Debian's podman, with which the benchmarks compare minipod. podman gets separate storage, so it does not touch
+//! other containers on this machine.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::images;
 
-/// podman's settings. It uses runc, because crun 1.8 refuses hosts that have both cgroup versions. The limits are low,
+/// podman's settings. It uses runc, because crun 1.8 refuses hosts that have both cgroup versions. The ulimits are low,
 /// because root without CAP_SYS_RESOURCE cannot raise them. podman writes events to a file, because the machine may
 /// have no journal.
 const SETTINGS: &str = r#"[containers]

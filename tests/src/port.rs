@@ -3,12 +3,13 @@
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The first port and the number of ports. They are below the range from which the kernel picks ports by itself
+/// The first port and the number of ports. These ports are below the range from which the kernel picks ports by itself
 /// (`net.ipv4.ip_local_port_range`), so that no other program gets the port by chance before the test's server listens
 /// on it.
 const PORTS: (u16, u32) = (20_000, 12_000);
 
-/// A loopback port on which nothing listens. A process gets each port only once.
+/// A loopback port on which nothing listens. Successive calls return different ports, until the whole range has been
+/// used.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     loop {

@@ -13,7 +13,7 @@ use crate::{target::Target, wait::until};
 /// The media type of JSON.
 pub const JSON: &str = "application/json";
 
-/// One connection of HTTP/2. Clones share it.
+/// One HTTP/2 connection. Clones share it.
 #[derive(Clone)]
 pub struct Rest(Channel);
 
@@ -26,7 +26,8 @@ impl Rest {
         target.channel(|endpoint| endpoint.tcp_nodelay(true)).map(Rest)
     }
 
-    /// Sends a request, and returns the beginning of the answer. For `GET`, `media_type` is that of the wanted answer.
+    /// Sends a request, and returns the response before its body has been read. `media_type` becomes the header
+    /// `Accept` for `GET`, and `Content-Type` for other methods.
     ///
     /// # Errors
     /// When the connection fails.
@@ -45,7 +46,7 @@ impl Rest {
         channel.call(request).await.map_err(|error| format!("{method} {path}: {error:?}"))
     }
 
-    /// As [`Rest::open`], and returns the HTTP code and the whole body.
+    /// As [`Rest::open`], but returns the HTTP status code and the whole body.
     ///
     /// # Errors
     /// When the connection fails.

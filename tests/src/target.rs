@@ -1,4 +1,4 @@
-//! The address of an API server together with a login, for tests that make connections of their own.
+//! The address of an API server together with a login, for tests that open their own connections.
 
 use std::path::Path;
 
@@ -35,7 +35,7 @@ impl Target {
         &self.url
     }
 
-    /// The login; `None` at the plain port.
+    /// The login; `None` for a plain port.
     pub fn credentials(&self) -> Option<Credentials> {
         self.credentials.clone()
     }

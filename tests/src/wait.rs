@@ -50,7 +50,7 @@ pub async fn until_true(what: &str, mut condition: impl FnMut() -> bool) {
     until(what, || std::future::ready(if condition() { Ok(()) } else { Err("not yet") })).await;
 }
 
-/// Repeats `check` for the time `span`. Use it for something that must not happen.
+/// Repeats `check` for the time `span`. Use it to check that something does not happen.
 ///
 /// # Panics
 /// When `check` fails, with its error.

@@ -20,7 +20,8 @@ pub struct Board {
     more: Notify,
 }
 
-/// The record of one pod. Times are in nanoseconds since the board's start. 0 means that it has not happened yet.
+/// The record of one pod. Times are in nanoseconds since the board's start. 0 means that the event has not happened
+/// yet.
 #[derive(Debug, Default)]
 struct Slot {
     created: AtomicU64,

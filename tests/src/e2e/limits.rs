@@ -26,7 +26,7 @@ pub const NAME: &str = "limits";
 const NOBODY: &str = "nobody";
 /// Number of bindings in one call. The real scheduler uses the same number.
 const BATCH: usize = 256;
-/// Maximum number of concurrent calls.
+/// Maximum number of concurrent `BindBatch` calls.
 const IN_FLIGHT: usize = 8;
 /// Number of concurrent watches.
 const WATCHES: usize = 10;
@@ -78,8 +78,8 @@ pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result
     ])
 }
 
-/// Opens several watches of all pods, each starting before the first create. Returns the number of events that they
-/// received in total.
+/// Opens several watches of all pods, each starting at `revision`, which is before the first pod was created. Returns
+/// the number of events that they received in total.
 async fn watch_all(client: &Client, revision: i64, pods: usize) -> Result<usize, String> {
     let mut watches = JoinSet::new();
     for _ in 0..WATCHES {

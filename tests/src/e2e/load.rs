@@ -1,5 +1,5 @@
-//! Generates the load of the benchmark `schedule-e2e`: simulated nodes and pods, through as many connections as several
-//! users would have.
+//! Generates the load of the benchmark `schedule-e2e`: simulated nodes and pods, over several connections, as if they
+//! came from several users.
 //!
 //! Each node receives its pods through a *session*, a stream from the API server. A [`Board`] names a set of pods, and
 //! records when each of them was created and when it reached its node.
@@ -33,7 +33,7 @@ const CONNECTIONS: usize = 4;
 const STREAMS: usize = 64;
 /// Number of values of the pods' label `color`, see [`Shape`].
 const COLOURS: usize = 4;
-/// Time after which [`churn`] deletes its node and pod in each round.
+/// How long the node and the pod exist in each round of [`churn`].
 const CHURN: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// The resources of a node, as in scheduler_perf, kube-scheduler's own benchmark.
@@ -118,7 +118,8 @@ pub async fn create(
     Ok(())
 }
 
-/// Gives `object` the name of the board's pod `index` and moves it out, which avoids a copy. The caller puts it back.
+/// Gives `object` the name of the board's pod `index` and moves it out, which avoids a copy. The caller must put the
+/// object back.
 fn take_with_name(object: &mut Object, board: &Board, index: usize) -> Object {
     if let Some(meta) = object.meta_mut() {
         meta.name = board.name(index);

@@ -1,5 +1,5 @@
 //! Runs one workload of the benchmark `schedule-e2e` on a new cluster with simulated nodes. It first creates the
-//! workload's initial pods. Then it measures how fast further pods reach their nodes.
+//! workload's initial pods. Then it measures how fast additional pods reach their nodes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The name of the scheduler that binds the benchmark's pods.
 pub const SCHEDULER: &str = "default-scheduler";
 
-/// The priorities of the preemption workload.
+/// The manifest of the PriorityClasses that the preemption workload uses.
 const PRIORITIES: &str = "apiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: low}\nvalue: 1\n---\n\
                           apiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: high}\nvalue: 1000\n";
 

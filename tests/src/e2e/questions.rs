@@ -1,6 +1,6 @@
-//! Measures requests under load. Several clients call `Explain` without a pause, for a pod that fits on none of
-//! thousands of nodes, while the scheduler binds other pods. Then pods are evicted under a disruption budget that
-//! covers thousands of pods.
+//! Measures requests under load. While the scheduler binds pods, several clients call `Explain` without a pause. They
+//! ask about a pod that fits on none of thousands of nodes. Then pods are evicted under a disruption budget that covers
+//! thousands of pods.
 //!
 //! `Explain` asks the scheduler why a pod is not bound. The answer has an entry for every node.
 
@@ -23,7 +23,7 @@ use crate::plane::{Plane, Port};
 
 /// The name for `--workload`.
 pub const NAME: &str = "questions";
-/// Number of clients that call `Explain`, each one again as soon as it has an answer.
+/// Number of clients that call `Explain`. Each client calls again as soon as it has an answer.
 const ASKERS: usize = 4;
 /// Number of pods that are evicted, one after the other.
 const EVICTED: usize = 200;
@@ -101,7 +101,7 @@ async fn ask(client: Client, nodes: usize, done: Arc<AtomicBool>) -> Result<Vec<
     Ok(durations_ms)
 }
 
-/// Marks many pods as ready, then evicts some of them. Returns the milliseconds that each eviction took.
+/// Marks many pods as ready, then evicts some of them. Returns the milliseconds that each eviction took, sorted.
 async fn evictions(client: &Client, divisor: usize) -> Result<Vec<f64>, String> {
     load::apply(client, BUDGET).await?;
     let pods = client.list::<Pod>(&Query::namespace("default")).await.map_err(|error| error.to_string())?.items;

@@ -15,7 +15,7 @@ use super::load::node_name;
 /// Also checks that no node is overcommitted.
 ///
 /// # Errors
-/// When one of these does not hold.
+/// When a check fails, or the pods or nodes cannot be listed.
 pub async fn check(client: &Client, boards: &[&Board]) -> Result<(), String> {
     let pods = client.list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?.items;
     let nodes = client.list::<Node>(&Query::all()).await.map_err(|error| error.to_string())?.items;
@@ -36,10 +36,10 @@ pub async fn check(client: &Client, boards: &[&Board]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that on no node the pods request more than the node has.
+/// Checks that the pods of each node together request no more than the node's allocatable resources.
 ///
 /// # Errors
-/// When a node is overcommitted: its name, and the resources that it lacks.
+/// When a node is overcommitted. The error names the node and the resources that it lacks.
 pub fn overcommit(pods: &[Pod], nodes: &[Node]) -> Result<(), String> {
     let mut used: HashMap<&str, Resources> = HashMap::new();
     for pod in pods.iter().filter(|pod| !pod.is_terminal()) {

@@ -1,5 +1,5 @@
 //! The benchmark's workloads. Their pods and counts are those of scheduler_perf (Kubernetes 1.20,
-//! `test/integration/scheduler_perf`), but with 10,000 measured pods where the nodes have room for them.
+//! `test/integration/scheduler_perf`), but with 10,000 measured pods where the nodes have enough capacity.
 
 /// Number of measured pods.
 const PODS: usize = 10_000;
@@ -39,7 +39,7 @@ pub enum Shape {
 pub struct Workload {
     /// Its name. The keys of its results begin with it.
     pub name: &'static str,
-    /// Number of nodes. Each has 4 CPUs, 32Gi memory and room for 110 pods.
+    /// Number of nodes. Each has 4 CPUs, 32Gi memory and a limit of 110 pods.
     pub nodes: usize,
     /// The zones. The nodes are distributed evenly over them.
     pub zones: &'static [&'static str],
@@ -78,7 +78,8 @@ pub const ALL: &[Workload] = &[
     workload("anti_affinity_5000", 5_000, ONE_ZONE, (Shape::AntiAffinity, 1_000), (Shape::AntiAffinity, PODS)),
     workload("node_affinity_5000", 5_000, ONE_ZONE, (Shape::Default, 5_000), (Shape::NodeAffinity, PODS)),
     workload("spread_5000", 5_000, THREE_ZONES, (Shape::Default, 5_000), (Shape::Spread, PODS)),
-    // Four low pods fill a node. There are as many high pods as nodes, and each of them preempts three low ones.
+    // Four `Low` pods fill a node. There are as many `High` pods as nodes, and each `High` pod preempts three `Low`
+    // pods.
     workload("preemption_500", 500, ONE_ZONE, (Shape::Low, 2_000), (Shape::High, 500)),
     workload("unschedulable_5000", 5_000, ONE_ZONE, (Shape::TooLarge, 200), (Shape::Default, PODS)),
     Workload { churn: true, ..workload("churn_5000", 5_000, ONE_ZONE, (Shape::Default, 0), (Shape::Default, PODS)) },
@@ -100,7 +101,8 @@ impl Workload {
 }
 
 impl Shape {
-    /// The manifest of a pod of this kind. `scheduler` is the name of the scheduler that must bind it.
+    /// The manifest of a pod of this kind. `scheduler` is the name of the scheduler that must bind it. `index` chooses
+    /// the colour of an `AntiAffinity` pod.
     pub fn manifest(self, name: &str, index: usize, scheduler: &str) -> String {
         let cpu = match self {
             Shape::Low => "900m",

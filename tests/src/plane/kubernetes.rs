@@ -1,4 +1,5 @@
-//! Starts a real control plane of Kubernetes, with which the judges and a benchmark compare minipod.
+//! Starts a real control plane of Kubernetes, with which the tests of `cargo xtask judge` and the benchmarks compare
+//! minipod.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,10 +15,10 @@ use crate::{port::free_port, rest::Rest, target::Target};
 const WITHOUT_PLUGINS: &str = "ServiceAccount,TaintNodesByCondition,DefaultTolerationSeconds";
 
 impl Plane {
-    /// Keeps kube-controller-manager from taking nodes without agents for lost.
+    /// A flag for kube-controller-manager, so that it does not treat nodes without agents as lost.
     pub const WITHOUT_NODE_CONTROLLER: &str = "--controllers=*,-node-lifecycle-controller";
 
-    /// A token of the administrator at Kubernetes' API server.
+    /// A bearer token that kube-apiserver accepts as the administrator's.
     pub const TOKEN: &str = "token-for-tests";
 
     /// The path of one of the programs that `cargo xtask judge` installs.
@@ -29,7 +30,7 @@ impl Plane {
         Ok(Path::new(&dir).join(program))
     }
 
-    /// Starts etcd, and kube-apiserver with these further flags. Returns the address of etcd too.
+    /// Starts etcd, and kube-apiserver with these additional flags. Returns the control plane and the address of etcd.
     ///
     /// # Errors
     /// When a process cannot be started.
@@ -47,7 +48,8 @@ impl Plane {
             plane.flag("service-account-key-file", "certs/cluster/ca.pem"),
             plane.flag("service-account-signing-key-file", "certs/cluster/ca-key.pem"),
         ];
-        // The server refuses to announce a loopback address. Without the reconciler, nobody uses the announced one.
+        // kube-apiserver refuses to advertise a loopback address, so it gets a dummy address. The endpoint reconciler
+        // is off, so nobody uses that address.
         let fixed = "--bind-address=127.0.0.1 --advertise-address=192.0.2.1 --endpoint-reconciler-type=none \
             --authorization-mode=RBAC --service-account-issuer=https://kubernetes.default.svc \
             --service-cluster-ip-range=10.96.0.0/16 --enable-priority-and-fairness=false";
@@ -58,7 +60,8 @@ impl Plane {
         Ok((plane, etcd))
     }
 
-    /// Writes a kubeconfig that trusts any server, because kube-apiserver makes its own certificate.
+    /// Writes a kubeconfig that trusts any server, because kube-apiserver makes its own certificate. Also writes the
+    /// file with the administrator's token.
     fn write_login(&self, port: u16) -> Result<(), Box<dyn std::error::Error>> {
         let file = self.admin_kubeconfig();
         Logins::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://127.0.0.1:{port}")])?
@@ -69,7 +72,8 @@ impl Plane {
         Ok(fs::write(self.dir.join("tokens"), format!("{},admin,1,{MASTERS}\n", Plane::TOKEN))?)
     }
 
-    /// Starts kube-scheduler or kube-controller-manager, without a limit on its requests that would matter.
+    /// Starts kube-scheduler or kube-controller-manager. Its rate limit for API requests is so high that it has no
+    /// effect.
     ///
     /// # Errors
     /// When the process cannot be started.
@@ -84,7 +88,7 @@ impl Plane {
         self.spawn(program, &Plane::judge(program)?, &arguments)
     }
 
-    /// Ends a process, if it runs.
+    /// Kills the process with this name, if it runs.
     pub fn end(&mut self, name: &str) {
         for (_, mut child) in self.processes.extract_if(.., |(own, _)| *own == name) {
             // This fails if the process has ended already.

@@ -50,7 +50,7 @@ pub struct Plane {
     metrics: String,
     /// The API server's command line, without the program.
     apiserver_arguments: Vec<String>,
-    /// Makes certificates; `None` at the plain port.
+    /// Issues the clients' certificates; `None` if the clients use the plain port.
     logins: Option<Logins>,
 }
 
@@ -64,7 +64,7 @@ impl Plane {
         Plane::start_with(store, port, parent, &[GRACE])
     }
 
-    /// As [`Plane::start`], with other flags for the API server.
+    /// As [`Plane::start`], but the API server gets `flags` instead of `GRACE`.
     ///
     /// # Errors
     /// As [`Plane::start`].
@@ -121,7 +121,7 @@ impl Plane {
         Ok((flags, self.flag("kubeconfig", &format!("{SCHEDULER}.conf"))))
     }
 
-    /// The API server, with a new certificate of a user. `group` may be empty.
+    /// Issues a certificate for a user, and returns the API server's address with that login. `group` may be empty.
     ///
     /// # Errors
     /// When the API server has no secure port, or the kubeconfig file cannot be written.
@@ -148,12 +148,13 @@ impl Plane {
         self.spawn("apiserver", &bin_dir().join("minipod-apiserver"), &self.apiserver_arguments.clone())
     }
 
-    /// The API server, with an administrator's login.
+    /// The API server's address, with an administrator's login.
     pub fn admin(&self) -> &Target {
         &self.admin
     }
 
-    /// The API server, with the login of [`USER`]. At the secure port, this user needs a role binding to get rights.
+    /// The API server's address, with the login of [`USER`]. At the secure port, this user needs a role binding to get
+    /// rights.
     pub fn user(&self) -> &Target {
         &self.user
     }

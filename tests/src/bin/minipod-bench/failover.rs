@@ -61,11 +61,12 @@ async fn lose_node(cluster: &Cluster, pod: &mut Pod) -> f64 {
     took_ms
 }
 
-/// Times from the kill of an API server, for a client that was connected to it.
+/// The recovery times of a client whose API server was killed, measured from the kill.
 struct Recovery {
-    /// Until a write is acknowledged.
+    /// The time until a write is acknowledged.
     write_ms: f64,
-    /// Until the client has also read a pod's log. For that, the pod's node must be connected to a running API server.
+    /// The time until the client has also read a pod's log. For that, the pod's node must be connected to a running API
+    /// server.
     node_ms: f64,
 }
 

@@ -21,7 +21,7 @@ use super::{delete, figure, measured_pod, millis, one_node, percentile, settle, 
 const WORKLOAD: &str = "basic_5000";
 /// Number of pairs of runs of the workload.
 const RUN_PAIRS: usize = 10;
-/// Number of pairs of pods that start.
+/// Number of pairs of pod starts: one pod without a token and one with it.
 const POD_PAIRS: usize = 50;
 /// Number of RoleBindings of each user. They are all in the user's namespace, and each refers to a different Role.
 const BINDINGS: usize = 20;
@@ -69,7 +69,8 @@ async fn token() -> Result<(), String> {
     cluster.local.stop().map_err(|error| error.to_string())
 }
 
-/// Measures the time to decide on an allowed and on a denied request, and the time of a denial with its explanation.
+/// Measures the time to authorize three kinds of requests: an allowed one, a denied one, and a denied one for which the
+/// policy also builds an explanation.
 fn authorization() {
     const CALLS: u32 = 200_000;
     let cluster = defaults();

@@ -1,6 +1,6 @@
-//! Benchmarks of a whole cluster on this machine: `minipod-bench NAME`, with the names of [`Bench`]. It
-//! prints one `key value` a line. `cargo xtask bench NAME` builds this program for release, runs it, prints a table and
-//! writes a JSON file.
+//! Benchmarks of a whole cluster on this machine: `minipod-bench NAME`, with the names of [`Bench`]. The program prints
+//! each result as a line `key value`. `cargo xtask bench NAME` builds this program for release, runs it, prints a table
+//! and writes a JSON file.
 
 mod failover;
 mod kubernetes_api;
@@ -24,8 +24,9 @@ use minipod_tests::plane::Port;
 use minipod_tests::podman::Podman;
 use minipod_tests::scale;
 
-/// Number of pods in a block. In `podstart`, minipod and podman take turns, and each starts one block in its turn. With
-/// a turn for every pod, neither would find its programs in the processor's caches, as it does on a real node.
+/// Number of pods in a block. In `podstart`, minipod and podman take turns, and each starts one block in its turn. If
+/// they alternated after every pod, neither would find its programs in the processor's caches. On a real node the
+/// programs are cached.
 const BLOCK: usize = 5;
 /// Number of blocks that minipod and podman each start. The first block is a warm-up and is not measured.
 const BLOCKS: usize = 7;
@@ -315,7 +316,7 @@ async fn footprint() {
     tokio::time::sleep(REST).await;
     figure("idle_cpu_pct", (ticks() - before) as f64 / TICKS_PER_S / REST.as_secs_f64() * 100.0);
     churn(&cluster).await;
-    // The API server gives unused memory back once a minute.
+    // The API server returns unused memory to the kernel once a minute.
     tokio::time::sleep(Duration::from_secs(65)).await;
     figure("apiserver_after_churn_mb", kernel::rss_kb(daemons[0]).expect("it lives") as f64 / 1024.0);
 
@@ -353,7 +354,7 @@ async fn churn(cluster: &Cluster) {
 // ---------------------------------------------------------------------------------------------------------- density
 
 /// A pod with one container. It has a grace period, so that its object stays until the node has ended the pod. Without
-/// one, the API server would remove the object at once.
+/// a grace period, the API server would remove the object at once.
 fn dense_pod(name: &str) -> Pod {
     pod(&format!(
         "apiVersion: v1
@@ -476,7 +477,8 @@ fn supervisors_kb() -> f64 {
     processes.iter().filter_map(|process| kernel::pss_kb(process.pid)).sum::<u64>() as f64
 }
 
-/// Checks that no process, cgroup or mount of these pods remains. The kernel may need a moment to remove them.
+/// Checks that no process, cgroup or mount of these pods remains. Waits up to 30 s, because the kernel may need a
+/// moment to remove them.
 async fn nothing_is_left(uids: &[String]) -> Result<(), String> {
     let began = Instant::now();
     loop {
@@ -495,7 +497,7 @@ async fn nothing_is_left(uids: &[String]) -> Result<(), String> {
     }
 }
 
-/// A pod's memory apart from its own containers, as PSS in kB: its supervisor and its infra container.
+/// The memory of a pod's supervisor and infra container, as PSS in kB. The pod's own containers do not count.
 fn overhead_kb(uid: &str) -> f64 {
     let of_pod = |process: &Process| process.command.contains("minipod-podshim") || process.command == "pause";
     let mut processes = kernel::processes_with_argument(uid);

@@ -11,7 +11,8 @@ use super::{figure, millis, percentile};
 const RUNS: usize = 10;
 const FIRST_POD: &str = "run first --image=minipod.local/busybox --image-pull-policy=IfNotPresent -- sleep 1000";
 
-/// Starts and ends clusters. Both figures are medians, from the start of `minictl up`.
+/// Starts and removes a cluster `RUNS` times. Prints the median time until the cluster is ready, and the median and the
+/// maximum time until the first pod is ready. All times count from the start of `minictl up`.
 pub fn run() -> Result<(), String> {
     let name = format!("bench-{}", std::process::id());
     let (mut ready_ms, mut first_pod_ms) = (Vec::new(), Vec::new());
