@@ -6,10 +6,11 @@
 //! unpack:  frames ── checked ──▶ files below one directory
 //! ```
 //!
-//! Neither side trusts the other or its files. A container may replace a directory by a link during the copy, and its
-//! stream may claim any path. So the kernel resolves every path below one open directory (openat2(2) with
-//! `RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS`), and nothing follows a link in the last part. The receiver makes only
-//! regular files, directories and links. The sender leaves out other and unreadable files, and reports each.
+//! Neither side trusts the other side or the files. A container may replace a directory with a symbolic link during the
+//! copy, and its stream may claim any path. So the kernel resolves every path below one open directory (openat2(2) with
+//! `RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS`), and no call follows a symbolic link in the last component of a path. The
+//! receiver creates only regular files, directories, symbolic links and hard links. The sender skips files of other
+//! types and unreadable files, and reports each skipped file.
 
 #![forbid(unsafe_code)]
 
@@ -59,7 +60,7 @@ pub enum TransferError {
         /// The reason, such as "it is no directory".
         why: &'static str,
     },
-    /// The stream has an entry outside of its tree, or is malformed.
+    /// The stream is malformed, or has an entry whose path is outside of the copied tree.
     #[error("refused entry {path:?}: {why}")]
     Refused {
         /// The path as the sender has sent it.
@@ -67,13 +68,13 @@ pub enum TransferError {
         /// The reason.
         why: &'static str,
     },
-    /// The source is on a file system of the kernel, such as proc.
+    /// The source or the destination is on a pseudo file system, such as proc.
     #[error("{path} lies on a file system of the kernel's, whose files are not copied: use exec")]
     Pseudo {
         /// The path, as the user knows it.
         path: String,
     },
-    /// More directories than [`MAX_DIRECTORIES`].
+    /// The tree has more directories than [`MAX_DIRECTORIES`].
     #[error("the tree has more than {MAX_DIRECTORIES} directories")]
     TooMany,
     /// The receiver is gone.

@@ -18,17 +18,18 @@ use crate::path::join;
 use crate::path_root::{PathRoot, is_pseudo, open_below};
 use crate::{MAX_DATA_BYTES, MAX_DIRECTORIES, TransferError};
 
-/// Maximum number of files with several hard links that the sender remembers. It sends the links of further ones as
-/// separate files.
+/// Maximum number of files with several hard links that the sender remembers. Beyond this limit, it sends each hard
+/// link of an additional file as a separate file.
 const MAX_LINKED: usize = 100_000;
 
-/// Sends a file, or a directory with everything below it, and `complete` at the end. `emit` gets the frames, and
+/// Sends a file, or a directory with everything below it, and then the frame `Complete`. `emit` gets the frames, and
 /// returns `false` when the receiver is gone.
 ///
 /// For a file that cannot be read, and for a pipe, socket or device, it sends a [`CopyLeft`] instead.
 ///
 /// # Errors
-/// When the path itself cannot be read, reading fails in the middle of a file, or the receiver is gone.
+/// When `path` cannot be opened, is on a pseudo file system, or is neither a file nor a directory. Also when the tree
+/// has too many directories, reading fails in the middle of a file, or the receiver is gone.
 pub fn pack(base: &PathRoot, path: &[u8], emit: &mut dyn FnMut(Frame) -> bool) -> Result<(), TransferError> {
     let handle = base.open(path).map_err(|error| TransferError::io("open", path, error))?;
     let stat = fstat(&handle).map_err(|error| TransferError::io("look at", path, error))?;
@@ -53,8 +54,8 @@ pub fn pack(base: &PathRoot, path: &[u8], emit: &mut dyn FnMut(Frame) -> bool) -
     packer.send(Frame::Complete(true))
 }
 
-/// Opens the same file again with other flags. It uses the path of the open descriptor, so nobody can replace the file
-/// by another one meanwhile.
+/// Opens the same file again with different flags. It opens the descriptor's entry in `/proc/self/fd`, so it gets the
+/// same file even if somebody has replaced the original path in the meantime.
 fn reopen(handle: &OwnedFd, flags: OFlag) -> nix::Result<OwnedFd> {
     let path = format!("/proc/self/fd/{}", handle.as_raw_fd());
     open(path.as_str(), flags | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC, Mode::empty())
@@ -66,7 +67,7 @@ fn kind(stat: &FileStat) -> SFlag {
 
 struct Packer<'a> {
     emit: &'a mut dyn FnMut(Frame) -> bool,
-    /// Files with several hard links: the path that was sent first, by device and inode.
+    /// Maps the device and inode of each file with several hard links to the first path that was sent for it.
     linked: HashMap<(u64, u64), Vec<u8>>,
     buffer: Vec<u8>,
 }
@@ -211,8 +212,8 @@ impl Packer<'_> {
                     self.send(Frame::Data(data.into()))?;
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                // The receiver has a part of the file. The transfer fails, so that a truncated file does not pass for a
-                // whole one.
+                // The receiver has a part of the file. The transfer fails, so that nobody mistakes the truncated file
+                // for a complete one.
                 Err(error) => return Err(TransferError::io("read", path, error)),
             }
         }

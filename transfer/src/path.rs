@@ -4,7 +4,8 @@
 /// Maximum length of a path that the kernel accepts, in bytes, including the NUL at the end.
 const PATH_MAX: usize = 4096;
 
-/// Splits a path below the tree's root into names; `None` if it could lead out of the tree.
+/// Splits a path below the tree's root into names; `None` if the path is too long, contains a NUL, or has a name that
+/// is empty, `.` or `..`. Such a path could lead out of the tree.
 pub(crate) fn names(path: &[u8]) -> Option<Vec<&[u8]>> {
     if path.len() >= PATH_MAX || path.contains(&0) {
         return None;
@@ -15,8 +16,8 @@ pub(crate) fn names(path: &[u8]) -> Option<Vec<&[u8]>> {
 
 /// Whether a symlink at `path` (below the tree's root) could lead out of the tree.
 ///
-/// `..` is safe only at the beginning of the link's `target`: in `a/..`, `a` may itself be a link, and then `..` may
-/// lead anywhere.
+/// `..` is safe only at the beginning of the link's `target`: in `a/..`, `a` may itself be a symbolic link, and then
+/// `..` may lead anywhere.
 #[must_use]
 pub fn leads_out(path: &[u8], target: &[u8]) -> bool {
     if target.starts_with(b"/") {
@@ -30,7 +31,8 @@ pub fn leads_out(path: &[u8], target: &[u8]) -> bool {
     levels_up > depth || parts.any(|part| part == b"..")
 }
 
-/// The directory part and the last name of a user's path. The name is empty if the path means a directory's content.
+/// Splits a user's path into its directory and its last name: `/a/b` gives `/a` and `b`. The name is empty if the path
+/// means a directory's content, such as `/` or `a/.`.
 pub(crate) fn split(path: &[u8]) -> (&[u8], &[u8]) {
     let end = path.iter().rposition(|byte| *byte != b'/').map_or(0, |index| index + 1);
     let path = path.get(..end).unwrap_or_default();

@@ -8,8 +8,8 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, open, openat2};
 use nix::sys::stat::Mode;
 use nix::sys::statfs::fstatfs;
 
-/// File systems of the kernel, by their magic numbers in linux/magic.h. Reading or writing such files can have side
-/// effects, so they are not copied.
+/// The kernel's pseudo file systems, by their magic numbers in linux/magic.h. Reading or writing their files can have
+/// side effects, so they are not copied.
 const KERNEL_FILE_SYSTEMS: [i64; 12] = [
     0x9fa0,      // proc
     0x6265_6572, // sysfs
@@ -28,9 +28,9 @@ const KERNEL_FILE_SYSTEMS: [i64; 12] = [
 /// The root from which a user's path is resolved.
 #[derive(Debug)]
 pub enum PathRoot {
-    /// This process's root. Links are followed as usual.
+    /// This process's root. Symbolic links are followed as usual.
     Process,
-    /// A container's root. Links and `..` never lead out of it.
+    /// A container's root. Symbolic links and `..` never lead out of it.
     Container(OwnedFd),
 }
 
@@ -45,8 +45,8 @@ impl PathRoot {
     }
 }
 
-/// Opens a relative path below a directory. No directory in the path may be a link, and a link in the last part is not
-/// followed.
+/// Opens a relative path below a directory. It follows no symbolic link, neither in the directories of the path nor in
+/// its last component.
 pub(crate) fn open_below(dir: BorrowedFd<'_>, path: &[u8], flags: OFlag) -> io::Result<OwnedFd> {
     let how = OpenHow::new()
         .flags(flags | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)

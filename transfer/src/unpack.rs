@@ -31,22 +31,23 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// For files from a container. They lose bits such as set-uid, which could give somebody rights on this machine.
-    /// Links out of the tree are left out, because a later command could follow them. Files keep their owners if the
-    /// user is root.
+    /// The policy for files that are copied out of a container. They lose bits such as set-uid, which could give
+    /// somebody rights on this machine. Symbolic links that lead out of the tree are skipped, because a later command
+    /// could follow them. Files keep their owners if the user is root.
     #[must_use]
     pub fn out_of_container() -> Self {
         Self { owners: nix::unistd::geteuid().is_root(), bits: 0o777, outside_links: false }
     }
 
-    /// For files into a container. They keep everything, as if a `tar` in the container had unpacked them.
+    /// The policy for files that are copied into a container. They keep their owners, permissions and symbolic links,
+    /// as if a `tar` in the container had unpacked them.
     #[must_use]
     pub fn into_container() -> Self {
         Self { owners: true, bits: 0o7777, outside_links: true }
     }
 
-    /// For files that are to look like new ones of the user: they belong to the user, and nobody else may write to
-    /// them.
+    /// The policy that makes the files look as if the user had just created them: they belong to the user, and nobody
+    /// else may write to them.
     #[must_use]
     pub fn new_files() -> Self {
         Self { owners: false, bits: 0o755, outside_links: true }
@@ -78,7 +79,8 @@ impl Unpacker {
     /// `path`.
     ///
     /// # Errors
-    /// When the directory for the tree does not exist, or a file is in its place.
+    /// When the directory that should contain the tree is missing, is not a directory, or is on a pseudo file system.
+    /// Also when `name` is not a single file name.
     pub fn begin(base: &PathRoot, path: &[u8], name: &[u8], policy: Policy) -> Result<Self, TransferError> {
         let failed = |path: &[u8], error: io::Error| TransferError::io("open", path, error);
         let bad_name = || TransferError::Refused { path: lossy(name), why: "it is no name of a file" };
@@ -114,7 +116,7 @@ impl Unpacker {
         Ok(Self { dir, root_path, name, policy, file, parent, directories, has_root: false, complete: false })
     }
 
-    /// Processes the next frame. Returns the file that was left out, if any.
+    /// Processes the next frame. If the sender or the receiver has skipped a file, returns its path and the reason.
     ///
     /// # Errors
     /// When the frame is invalid, or its file cannot be created. Then the transfer has failed.
@@ -158,17 +160,18 @@ impl Unpacker {
     /// Ends the transfer: sets the permissions and times of the created directories.
     ///
     /// # Errors
-    /// When the stream was broken off, or a directory cannot be changed.
+    /// When the stream ended before the tree was complete, or a directory cannot be changed.
     pub fn finish(mut self) -> Result<(), TransferError> {
         if !self.complete || !self.has_root {
             return Err(refused(b"", "the stream was broken off"));
         }
         self.parent = None;
-        // Inner directories come first, because the permissions of an outer one may forbid to enter it.
+        // Subdirectories come first, because the final permissions of their parent may not allow this process to enter
+        // it.
         for entry in std::mem::take(&mut self.directories).into_iter().rev() {
             let failed = |error: io::Error| TransferError::io("set permissions of", entry_name(&entry.path), error);
             let full_path = join(&self.name, &entry.path);
-            // If something else has replaced the directory meanwhile, it stays as it is.
+            // If something else has replaced the directory in the meantime, the replacement is left alone.
             let Ok(dir) = open_below(self.dir.as_fd(), &full_path, OFlag::O_RDONLY | OFlag::O_DIRECTORY) else {
                 continue;
             };
@@ -348,7 +351,7 @@ fn is_dir(fd: &OwnedFd) -> bool {
     fstat(fd).is_ok_and(|stat| SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFDIR)
 }
 
-/// Ignores EPERM: a user who may not change the owner of a file still gets the file.
+/// Ignores EPERM: a user who may not set a file's owner, permissions or times still gets the file.
 fn ignore_eperm(result: nix::Result<()>) -> io::Result<()> {
     match result {
         Err(Errno::EPERM) => Ok(()),
