@@ -10,7 +10,7 @@ struct Bench {
     name: &'static str,
     binary: &'static str,
     arguments: &'static [&'static str],
-    /// Packages of the programs with which it compares minipod.
+    /// The Debian packages of the programs with which the benchmark compares minipod.
     needs: &'static [setup::Need],
 }
 

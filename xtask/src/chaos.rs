@@ -11,11 +11,13 @@ use std::sync::Mutex;
 
 /// The name of the test program.
 pub const PROGRAM: &str = "chaos";
-/// Number of clusters at the same time. They mostly wait for timers, so two cores are enough for them.
+/// Number of chaos tests that run at the same time, each with its own cluster. The clusters mostly wait for timers, so
+/// two cores are enough for them.
 pub const SIDE_BY_SIDE: usize = 4;
-/// The fault that sets the clock. It runs in a virtual machine.
+/// The test whose fault sets the system clock. It runs in a virtual machine, so that this machine's clock stays right.
 const CLOCK: &str = "f20_clock_jumps";
-/// The faults that can lose or double something get ten seeds, and the others two.
+/// The faults that could make the cluster lose or duplicate something, by the prefixes of their names. They run with
+/// ten seeds, and all other faults with two.
 const WITH_TEN_SEEDS: [&str; 7] = ["f10", "f12", "f13", "f15", "f16", "f24", "f25"];
 
 #[derive(Debug, PartialEq, Eq)]
@@ -90,10 +92,10 @@ fn tests(program: &Program, part: &str) -> Result<Vec<String>, String> {
     Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
-/// Whether a fault has passed, by its name and seed.
+/// For each run, given as the fault's name and the seed: whether it has passed.
 type Results = BTreeMap<(String, u64), bool>;
 
-/// Runs each fault with each of its seeds, except those that have passed at this commit.
+/// Runs each fault with each of its seeds, but skips the runs that have already passed at this commit.
 fn all(program: &Program) -> Result<(), String> {
     let commit = run::output(Command::new("git").args(["rev-parse", "--short", "HEAD"]).current_dir(run::root()))?;
     let dir = run::target().join("chaos");
@@ -103,7 +105,7 @@ fn all(program: &Program) -> Result<(), String> {
     let faults = tests(program, "faults::f")?;
     let missing = missing(&faults, &read());
     run::step(&format!("{} runs are missing; {} has the others", missing.len(), journal.display()));
-    // The emulated machine needs both cores, so it does not run beside the others.
+    // The emulated machine needs both cores, so its runs come last, after all other runs.
     let (in_machine, here): (Vec<_>, Vec<_>) = missing.into_iter().partition(|(fault, _)| fault == CLOCK);
     let queue = Mutex::new(here.into_iter());
     let next = || queue.lock().ok()?.next();
@@ -126,7 +128,7 @@ fn all(program: &Program) -> Result<(), String> {
     if failed == 0 { Ok(()) } else { Err(format!("{failed} runs have failed; the table is in {}", path.display())) }
 }
 
-/// The runs that have not passed yet, the first seed of every fault first.
+/// The runs (fault and seed) that have not passed yet, sorted by seed.
 fn missing(tests: &[String], results: &Results) -> Vec<(String, u64)> {
     let faults = || tests.iter().filter_map(|test| test.strip_prefix("faults::"));
     let has_seed = |fault: &str, seed| seed <= 2 || WITH_TEN_SEEDS.iter().any(|number| fault.starts_with(number));
@@ -143,7 +145,8 @@ fn record(journal: &Path, fault: &str, seed: u64, outcome: Result<(), String>) -
     file.and_then(|mut file| file.write_all(line.as_bytes())).map_err(|e| format!("write {}: {e}", journal.display()))
 }
 
-/// Reads the lines of [`record`]. The last line of a run counts, and a line that an interruption has cut off does not.
+/// Reads the lines that [`record`] has written. If a run has several lines, the last one counts. A line that an
+/// interruption has cut off is ignored.
 fn read_results(text: &str) -> Results {
     let result = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
         [fault, seed, verdict @ ("passed" | "FAILED")] => {

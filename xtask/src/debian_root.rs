@@ -9,8 +9,8 @@ const SUITE: &str = "bookworm";
 
 /// Makes `target/images/debian`, unless it exists. It has Debian's required packages and systemd.
 ///
-/// The machines reach no package archive. So apt's cache in it has the packages that minipod's package depends on, and
-/// they are not installed.
+/// The test machines cannot reach a package archive. So the dependencies of minipod's package are downloaded into apt's
+/// cache in the new root, but not installed.
 ///
 /// # Errors
 /// When this machine's package archive cannot be reached.
@@ -23,7 +23,8 @@ pub fn build() -> Result<(), String> {
     run::step("make a clean Debian with debootstrap");
     let _ = fs::remove_dir_all(&draft);
     images::make_dir(&draft)?;
-    // debootstrap mounts /proc and /sys in the new root. In a namespace, these mounts end even if it is killed.
+    // debootstrap mounts /proc and /sys in the new root. It runs in its own mount namespace, so these mounts disappear
+    // even if it is killed.
     let mut bootstrap = Command::new("unshare");
     bootstrap.args(["--mount", "debootstrap", "--variant=minbase", "--include=systemd,systemd-sysv", SUITE]);
     run::output(bootstrap.arg(&draft).arg(setup::debian_archive()?))?;

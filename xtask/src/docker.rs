@@ -1,4 +1,4 @@
-//! Starts docker's daemon if none is running. Machines without systemd start none by themselves.
+//! Starts docker's daemon if none is running. Machines without systemd do not start it at boot.
 
 use crate::run;
 use std::fs::File;
@@ -15,7 +15,8 @@ impl Daemon {
     /// Starts a daemon, unless one answers.
     ///
     /// # Errors
-    /// When the daemon ends at once or does not answer in time. The error names the file with its log.
+    /// When the daemon cannot be started, ends at once or does not answer in time. In the last two cases the error
+    /// names its log file. Also when `DOCKER_HOST` is set and no daemon answers there.
     pub fn ensure() -> Result<Self, String> {
         let Err(problem) = ping() else { return Ok(Self(None)) };
         if let Ok(host) = std::env::var("DOCKER_HOST") {

@@ -1,10 +1,11 @@
-//! Gets the clients of Kubernetes that `tests/tests/kubectl` runs. `cargo xtask judge` runs these tests with new ones.
+//! Fetches the Kubernetes programs that the tests in `tests/tests/kubectl` run. Normally these tests use Debian's
+//! kubectl. `cargo xtask judge` runs them with newer clients and a real control plane from conda-forge.
 
 use crate::{images, run, setup};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The packages of conda-forge with the new clients, and with the control plane of Kubernetes.
+/// The packages of conda-forge with the newer clients, and with the control plane of Kubernetes.
 const PACKAGES: [&str; 8] = [
     "kubernetes-client=1.33.4",
     "kubernetes-server=1.33.4",
@@ -16,7 +17,8 @@ const PACKAGES: [&str; 8] = [
     "prometheus",
 ];
 
-/// Unpacks Debian's kubectl into `target/kubectl`. An installed one could conflict with the machine's own kubectl.
+/// Unpacks Debian's kubectl into `target/kubectl`. It is not installed, because it could conflict with the machine's
+/// own kubectl.
 ///
 /// # Errors
 /// When no package archive can be reached.
@@ -43,7 +45,7 @@ pub fn install() -> Result<PathBuf, String> {
     Ok(root.join("bin"))
 }
 
-/// Runs the tests with these programs, and prints what was tried.
+/// Runs the kubectl tests with the programs of `PACKAGES`. Then prints the table "What is tested" of `docs/kubectl.md`.
 ///
 /// # Errors
 /// As [`install`], and when a test fails.

@@ -1,12 +1,12 @@
-//! Runs test programs side by side, and repeats the failed tests alone if they are few.
+//! Runs test programs side by side, and repeats the failed tests one by one if there are only a few.
 //!
 //! Most tests wait for processes and timers, so one program alone leaves the cores idle. A *lane* is a list of programs
-//! that run one after the other. All lanes run at the same time. The first lane is the longest, so a lane that is done
-//! takes programs from its end.
+//! that run one after the other. All lanes run at the same time. The first lane is the longest, so a lane that has
+//! finished takes programs from the end of the first lane.
 //!
 //! On a slow and shared machine, a test with many real processes can fail by chance. So each failed test runs a second
 //! time, alone. If it fails again, the whole run fails. If it passes, the run succeeds, but the output names the test
-//! as unsteady: this is a defect too.
+//! as unsteady (flaky), which is a defect too.
 
 use std::collections::VecDeque;
 use std::process::{Command, Stdio};
@@ -29,7 +29,7 @@ struct Outcome {
     passed: usize,
     /// The names of the failed tests.
     failed: Vec<String>,
-    /// Whether the program failed in another way than by these tests, for example by a signal.
+    /// Whether the program ended without a valid result, for example because a signal killed it.
     is_broken: bool,
 }
 
@@ -94,7 +94,7 @@ impl Job<'_> {
 }
 
 impl Outcome {
-    /// Reads the output of a test program. `succeeded`: its exit code was 0.
+    /// Reads the output of a test program. `succeeded` says whether its exit code was 0.
     fn read(output: &str, succeeded: bool) -> Outcome {
         let failed: Vec<String> = output.lines().filter_map(name_of_failed).map(str::to_owned).collect();
         // The last line is like `test result: FAILED. 7 passed; 1 failed; 0 ignored`.

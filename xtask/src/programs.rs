@@ -1,4 +1,4 @@
-//! Builds the workspace's test programs and lists them, so that other commands than `cargo test` can run them.
+//! Builds the workspace's test programs and lists them, so that xtask can run them without `cargo test`.
 
 use crate::run;
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ pub fn build() -> Result<Vec<Program>, String> {
     build_some(&[])
 }
 
-/// As [`build`], only for the programs that these arguments of `cargo test` choose.
+/// As [`build`], but only for the programs that these arguments of `cargo test` choose.
 ///
 /// # Errors
 /// As [`build`].

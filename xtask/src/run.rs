@@ -42,7 +42,7 @@ pub fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
 /// The text of a file.
 ///
 /// # Errors
-/// When it cannot be read.
+/// When the file cannot be read.
 pub fn read(file: &Path) -> Result<String, String> {
     std::fs::read_to_string(file).map_err(|e| format!("read {}: {e}", file.display()))
 }
@@ -62,7 +62,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
 /// Runs a command to its end. The command uses xtask's own input and output.
 ///
 /// # Errors
-/// When it cannot be started or its exit code is not 0.
+/// When the command cannot be started or its exit code is not 0.
 pub fn command(command: &mut Command) -> Result<(), String> {
     let status = command.status().map_err(|e| format!("start {}: {e}", shown(command)))?;
     if status.success() { Ok(()) } else { Err(format!("{} failed: {status}", shown(command))) }
@@ -71,7 +71,7 @@ pub fn command(command: &mut Command) -> Result<(), String> {
 /// Runs a command and returns its standard output.
 ///
 /// # Errors
-/// When it cannot be started or its exit code is not 0. The error contains the command's output.
+/// When the command cannot be started or its exit code is not 0. The error contains the command's output.
 pub fn output(command: &mut Command) -> Result<String, String> {
     let out = command.stdin(Stdio::null()).output().map_err(|e| format!("start {}: {e}", shown(command)))?;
     let stdout = String::from_utf8_lossy(&out.stdout).into_owned();
@@ -107,8 +107,8 @@ pub fn cargo_command() -> Command {
 
 /// A command without the variables that cargo sets for xtask's own package.
 ///
-/// Some build scripts (ring's) depend on these variables. With them, a switch between `cargo xtask` and `cargo build`
-/// would rebuild ring and every crate that uses it.
+/// Some build scripts (ring's) depend on these variables. If the command inherited them, a switch between `cargo xtask`
+/// and `cargo build` would rebuild ring and every crate that uses it.
 pub fn outside_of_xtask(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);
     let of_package = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");

@@ -1,4 +1,5 @@
-//! Installs the missing Debian packages. It does not run apt when nothing is missing.
+//! Installs the missing Debian packages, and does not run apt when nothing is missing. Also downloads and unpacks
+//! packages without installing them.
 
 use crate::{images, run};
 use std::path::Path;
@@ -38,15 +39,15 @@ pub const BASE: &[Need] = &[
     need("ca-certificates", "/etc/ssl/certs/ca-certificates.crt", "the authorities that nodes trust"),
 ];
 
-/// Packages that make a clean Debian.
+/// Packages that are needed to create a clean Debian root directory.
 pub const DEBOOTSTRAP: &[Need] = &[
     need("debootstrap", "debootstrap", "makes the machines that run docs/install.md"),
     need("wget", "wget", "downloads for debootstrap"),
 ];
 
 /// Packages whose daemons Debian starts after installation and at each boot, with their systemd units. The tests start
-/// their own daemons. Debian's would occupy ports that a user needs, such as 2379, which docs/store.md uses for the API
-/// server's store.
+/// their own daemons. Debian's daemons would occupy ports that a user needs, such as 2379, which docs/store.md uses for
+/// the API server's store.
 const DAEMONS: &[(&str, &str)] = &[("etcd-server", "etcd"), ("docker-registry", "docker-registry")];
 
 /// Packages that the images of the example tomcat-war need.
@@ -238,8 +239,8 @@ fn present(need: &Need) -> bool {
     }
 }
 
-/// Whether a program is statically linked, so that it can run in an image without libraries. The busybox of Debian's
-/// installer is not.
+/// Whether a program is statically linked, so that it can run in an image without libraries. The busybox that Debian
+/// installs by default is linked dynamically.
 fn is_static(program: &Path) -> bool {
     !images::shared_libraries(program).is_ok_and(|libraries| !libraries.is_empty())
 }

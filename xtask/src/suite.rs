@@ -26,10 +26,10 @@ const WITH_ONE_STORE: &[&str] = &[
     "workloads",
 ];
 
-/// `cargo xtask test [FILTER]`. With a filter, it builds only what the tests need and runs only the matching tests.
+/// `cargo xtask test [FILTER]`. With a filter, it only builds the programs and images and runs the matching tests.
 ///
 /// # Errors
-/// The first stage that fails.
+/// When a stage fails. The later stages do not run.
 pub fn test(filter: &[&str]) -> Result<(), String> {
     let all = filter.is_empty();
     let start = Instant::now();
@@ -62,7 +62,7 @@ fn cargo_test() -> Command {
 }
 
 /// Runs the test programs in three groups ("lanes") side by side: whole clusters, the node, and all other crates. The
-/// chaos tests follow alone, because their clusters need the cores.
+/// chaos tests run afterwards, on their own, because their clusters need the cores.
 fn all_tests() -> Result<(), String> {
     let mut programs = programs::build()?;
     programs.sort_by(|a, b| (&a.dir, &a.name).cmp(&(&b.dir, &b.name)));

@@ -28,7 +28,7 @@ pub fn test() -> Result<(), String> {
     run::command(run::cargo_command().args(test).env(PROGRAMS, old))
 }
 
-/// Builds the commit in `target/first-release`. Returns the directory of its programs.
+/// Builds the commit `FIRST_RELEASE` in `target/first-release`. Returns the directory of its programs.
 fn build_first_release() -> Result<PathBuf, String> {
     run::step("build version 0.1.0");
     let dir = run::target().join("first-release");

@@ -1,4 +1,5 @@
-//! Builds the images of the cluster in containers, from `deploy/Dockerfile`.
+//! Builds the docker images for `cargo xtask compose` from `deploy/Dockerfile`, and copies files into the cluster's
+//! volumes.
 
 use crate::images::{copy, make_dir, shared_libraries};
 use crate::run;
@@ -48,7 +49,7 @@ pub fn image_name(target: &str) -> String {
 /// sees the same files as xtask.
 pub fn fill_volume(volume: &str, from: &Path) -> Result<(), String> {
     let mount = format!("--volume={}_{volume}:/volume", super::PROJECT);
-    // `docker cp` needs a container, which never runs.
+    // `docker cp` needs a container that has the volume. This container is never started.
     let created =
         run::output(Command::new("docker").args(["create", "--network=none", &mount, &image_name("registry")]))?;
     let copied =

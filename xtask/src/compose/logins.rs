@@ -27,8 +27,8 @@ pub fn admin() -> PathBuf {
     dir().join("admin.conf")
 }
 
-/// Makes the certificates of etcd and of the store in each of the API servers `servers`. Certificates of an earlier run
-/// stay, because they are valid for ten years.
+/// Makes the certificates of etcd and of the store in each of the API servers `servers`. Keeps the certificates of an
+/// earlier run, which are valid for ten years.
 pub fn make_certificates(servers: &[&str]) -> Result<(), String> {
     if dir().join("etcd.pem").is_file() {
         return Ok(());
@@ -52,7 +52,8 @@ pub fn copy_admin(container: &str) -> Result<(), String> {
     if fs::read(admin()).ok() == before { Ok(()) } else { forget_tokens() }
 }
 
-/// Makes the tokens that are missing. Existing ones stay, because Compose replaces a container whose variables change.
+/// Makes the tokens that are missing. Keeps the existing tokens, because Compose would recreate every container whose
+/// environment variables change.
 pub fn make_tokens(minictl: impl Fn(&[&str]) -> Result<String, String>) -> Result<(), String> {
     for (daemon, count) in JOINING {
         if fs::read(token_file(daemon)).unwrap_or_default().is_empty() {

@@ -14,13 +14,13 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Compose puts this before the names of volumes and networks. `deploy/compose.yaml` names the containers itself,
-/// because Compose's versions name them differently.
+/// The project name, which Compose uses as a prefix for the names of volumes and networks. `deploy/compose.yaml` names
+/// the containers itself, because different versions of Compose generate different container names.
 const PROJECT: &str = "minipod";
 const NODES: &[&str] = &["node-1", "node-2", "node-3", "node-4", "node-5"];
 const SERVERS: [&str; 3] = ["api-1", "api-2", "api-3"];
-/// Prefix of the pods' cgroups, as in `deploy/compose.yaml`. They are in the host's cgroup tree, so they can outlive
-/// the node's container.
+/// Prefix of the pods' cgroups, as in `deploy/compose.yaml`. These cgroups are in the host's cgroup tree, so they can
+/// outlive the node's container.
 const CGROUPS: &str = "minipod-compose-";
 /// Part of the command line of a supervisor, the process that manages one pod's containers. It does not match a spare
 /// supervisor, which has no pod yet and runs with `--spare`.
@@ -37,7 +37,7 @@ pub enum Store {
 }
 
 impl Store {
-    /// Reads the flags after the verb.
+    /// Reads the flags after `compose up` or `compose test`.
     ///
     /// # Errors
     /// When a flag is unknown.
@@ -252,7 +252,7 @@ impl Cluster {
     }
 
     /// Kills an API server. The pod must keep running, and each other API server must reach the pod, even if the pod's
-    /// node was connected to the killed one. Then the killed server starts again and must reach the pod too.
+    /// node was connected to the killed server. Then the killed server starts again and must reach the pod too.
     fn lose_apiserver(&self, node: &str, before: &[Process]) -> Result<(), String> {
         let [victim, others @ ..] = SERVERS;
         run::step(&format!("kill {victim}: the others serve, the pod does not notice"));
@@ -273,7 +273,7 @@ impl Cluster {
     }
 
     /// Starts a pod whose annotation lets it move off a lost node, and kills that node. The pod must become ready on
-    /// another node, and the first node must keep nothing of it when it is back.
+    /// another node, and when the killed node is back, nothing of the pod may remain there.
     fn lose_node(&self) -> Result<(), String> {
         run::step("kill a node: its pod moves");
         self.minictl(&["apply", "-f", &run::root().join("deploy/examples/move.yaml").to_string_lossy()])?;
@@ -307,7 +307,7 @@ impl Cluster {
         })
     }
 
-    /// The node of helloworld, once all four containers are ready.
+    /// The node of the pod helloworld. An error until all four of its containers are ready.
     fn running(&self) -> Result<String, String> {
         let table = self.minictl(&["get", "pod", "helloworld", "-o", "wide"])?;
         let row: Vec<&str> = table.lines().nth(1).unwrap_or_default().split_whitespace().collect();
@@ -388,8 +388,8 @@ fn wait<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> Result
     }
 }
 
-/// Four different ports on which nothing listens. All stay bound until the last one is found, because otherwise the
-/// kernel could return the same port twice.
+/// Four different ports on which nothing listens. All four stay bound until the last port is found, because otherwise
+/// the kernel could return the same port twice.
 fn free_ports() -> Result<[String; 4], String> {
     let find = || std::net::TcpListener::bind("127.0.0.1:0").map_err(|e| format!("find a free port: {e}"));
     let held = [find()?, find()?, find()?, find()?];

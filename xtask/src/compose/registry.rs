@@ -1,4 +1,5 @@
-//! The registry of the cluster in containers: Debian's docker-registry, which the nodes know as `minipod.local`.
+//! The image registry of the cluster that `cargo xtask compose` runs: Debian's docker-registry, which the nodes know as
+//! `minipod.local`.
 
 use super::build::fill_volume;
 use crate::images::{self, copy};
@@ -15,11 +16,11 @@ http: {addr: ':443', tls: {certificate: /data/registry.pem, key: /data/registry-
 ";
 
 /// Gives the registry its certificate, and the nodes the authority that has signed it. This is not the store's
-/// authority, because the store accepts each certificate of its own authority as a member.
+/// authority, because the store would accept anybody with a certificate of that authority as a member.
 pub fn fill_volumes() -> Result<(), String> {
     let dir = run::target().join("compose/registry");
     let (made, own, trusted) = (dir.join("made"), dir.join("own"), dir.join("trusted"));
-    // The certificate of an earlier run stays, because a running registry does not read a new one.
+    // Keeps the certificate of an earlier run, because a running registry does not read a new one.
     if !trusted.join("minipod.local/ca.crt").is_file() {
         if dir.exists() {
             fs::remove_dir_all(&dir).map_err(|e| format!("remove {}: {e}", dir.display()))?;
@@ -39,6 +40,7 @@ pub fn fill_volumes() -> Result<(), String> {
 pub fn push(port: &str, image: &str) -> Result<(), String> {
     let source = format!("oci-archive:{}", images::dir().join(format!("{image}.oci.tar")).display());
     let target = format!("docker://127.0.0.1:{port}/{image}:latest");
-    // The certificate does not name 127.0.0.1, and the connection does not leave this machine.
+    // Verification is off because the certificate does not name 127.0.0.1. That is safe: the connection does not leave
+    // this machine.
     run::output(Command::new("skopeo").args(["copy", "--dest-tls-verify=false", &source, &target])).map(drop)
 }

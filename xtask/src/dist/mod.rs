@@ -1,7 +1,7 @@
 //! `cargo xtask dist`: makes the files of a release from one build, for this machine's architecture.
 //!
 //! [`tree`] lays out the installed files, which the archive and the Debian package share. [`sbom`] lists the software
-//! in them. `deploy/package` has the scripts.
+//! in these files. `deploy/package` has the installation scripts.
 
 mod sbom;
 mod tree;
@@ -13,13 +13,13 @@ use std::process::Command;
 
 /// The programs of a release.
 pub const PROGRAMS: [&str; 3] = ["minipod", "minipod-podshim", "minipod-pause"];
-/// A release must not take more than this on a machine, in bytes.
+/// The maximum size of an installed release, in bytes.
 const MAX_INSTALLED_BYTES: u64 = 60_000_000;
 
 /// The command line of `dist`.
 #[derive(Debug, Default)]
 struct Request {
-    /// Pack the programs of this directory instead of a release build, quickly and without debug symbols.
+    /// A directory with programs to pack instead of a release build. They are packed quickly and without debug symbols.
     programs: Option<PathBuf>,
     to: Option<PathBuf>,
     version: Option<String>,
@@ -43,7 +43,7 @@ fn is_version(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || ".+~".contains(c))
 }
 
-/// Builds and packs.
+/// Builds the programs and packs the files of the release.
 ///
 /// # Errors
 /// When a program is missing, the build fails, or the result is too large.
@@ -67,7 +67,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     packed
 }
 
-/// Builds the programs of a release, and `more`.
+/// Builds the programs of a release, and the additional binaries `more`.
 ///
 /// # Errors
 /// When the build fails.
@@ -78,7 +78,8 @@ pub fn build_release(more: &[&str]) -> Result<(), String> {
     run::command(run::cargo_command().args(["build", "--release", "--locked", "--workspace"]).args(programs))
 }
 
-/// Makes a directory in which the programs of a release build have all their names, as in an installation.
+/// Installs the programs of a release build below `prefix`, with their symbolic links and the examples. Returns the
+/// directory of the programs.
 ///
 /// # Errors
 /// When a file cannot be written.
@@ -89,7 +90,8 @@ pub fn install_programs(prefix: &Path) -> Result<PathBuf, String> {
     Ok(prefix.join("bin"))
 }
 
-/// The workspace's version with the time of the last commit, so that apt takes a later commit for an upgrade.
+/// The workspace's version with the time of the last commit, so that apt treats the package of a later commit as an
+/// upgrade.
 fn version_of_commit() -> Result<String, String> {
     let mut git = Command::new("git");
     git.args(["log", "-1", "--date=format-local:%Y%m%d%H%M%S", "--format=%cd.%h"])
@@ -106,7 +108,8 @@ struct Release {
     to: PathBuf,
     /// A temporary directory.
     work: PathBuf,
-    /// Whether the files are for a test: hardly compressed, without debug symbols, and of any size.
+    /// Whether the files are for a test: with little or no compression, without debug symbols, and without the size
+    /// limit.
     is_quick: bool,
 }
 
@@ -139,7 +142,7 @@ impl Release {
         Ok(())
     }
 
-    /// Packs a directory, with its own name as the top one. Returns the name of the file.
+    /// Packs `dir` into a `.tar.gz` whose top-level directory has the name of `dir`. Returns the name of the file.
     fn archive(&self, dir: &Path) -> Result<String, String> {
         let top = dir.file_name().unwrap_or_default().to_string_lossy();
         let (file, level) = (format!("{top}.tar.gz"), if self.is_quick { 1 } else { 6 });
@@ -150,7 +153,7 @@ impl Release {
         Ok(file)
     }
 
-    /// Returns the name of the file.
+    /// Builds the Debian package from the files below `prefix`, whose size is `bytes`. Returns the name of the file.
     fn debian_package(&self, prefix: &Path, name: &str, bytes: u64) -> Result<String, String> {
         let (root, scripts) = (self.work.join("package"), run::root().join("deploy/package"));
         for script in ["postinst", "prerm", "postrm"] {

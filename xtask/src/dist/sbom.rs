@@ -7,7 +7,7 @@ use std::process::Command;
 /// The Debian packages whose files are in a release: glibc in the programs, and the content of the images.
 pub const DEBIAN_PACKAGES: [&str; 5] = ["libc6", "busybox-static", "netcat-openbsd", "libbsd0", "libmd0"];
 
-/// The JSON text of the list.
+/// Returns the bill of materials as JSON text.
 pub fn cyclone_dx(version: &str) -> Result<String, String> {
     let mut tree = run::cargo_command();
     tree.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}|{l}|"]);
@@ -46,7 +46,7 @@ fn of_crate(line: &str, lock: &str) -> Option<String> {
     let (_, entry) = lock.split_once(&format!("\nname = \"{name}\"\nversion = \"{version}\"\n"))?;
     let checksum = entry.split("\n\n").next()?.split_once("checksum = \"")?.1.split('"').next()?;
     let mut more = format!(r#", "hashes": [{{"alg": "SHA-256", "content": "{checksum}"}}]"#);
-    // Old crates write a slash for OR.
+    // Old crates write a slash for OR in their licence, as in `MIT/Apache-2.0`.
     let licence = rest.split('|').next()?.replace(" / ", "/").replace('/', " OR ");
     if !licence.is_empty() {
         more += &format!(r#", "licenses": [{{"expression": {licence:?}}}]"#);
@@ -54,7 +54,8 @@ fn of_crate(line: &str, lock: &str) -> Option<String> {
     Some(component(name, version, "cargo", &more))
 }
 
-/// `origin` is the beginning of the package's URL (purl), and `more` has further JSON fields.
+/// Makes the JSON object of one component. `origin` is the beginning of the package's URL (purl), such as `cargo` or
+/// `deb/debian`. `more` has additional JSON fields.
 fn component(name: &str, version: &str, origin: &str, more: &str) -> String {
     let url = format!("pkg:{origin}/{name}@{}", version.replace('+', "%2B"));
     format!(r#"{{"type": "library", "name": "{name}", "version": "{version}", "purl": "{url}"{more}}}"#)

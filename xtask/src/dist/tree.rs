@@ -5,7 +5,7 @@ use crate::{images, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The other names of the program `minipod`.
+/// The other names of the program `minipod`, each installed as a symbolic link to it.
 const LINKS: [&str; 5] = ["minictl", "minipod-apiserver", "minipod-scheduler", "minipod-nodeagent", "minipod-store"];
 /// Each shell, and the place below `share` where it looks for completions.
 const COMPLETIONS: [(&str, &str); 3] = [
@@ -13,10 +13,12 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "zsh/vendor-completions/_minictl"),
     ("fish", "fish/vendor_completions.d/minictl.fish"),
 ];
-/// This example needs Tomcat's image, which is larger than all the rest together.
+/// This example needs Tomcat's image, which is larger than the whole rest of the release, so the release leaves the
+/// example out.
 const LEFT_OUT: &str = "tomcat-war.yaml";
 
-/// Copies the programs without their debug symbols, and makes the links. The symbols go into `symbols` if it is given.
+/// Copies the programs without their debug symbols, and makes the symbolic links. If `symbols` is given, the debug
+/// symbols are saved in that directory.
 pub fn programs(built: &Path, prefix: &Path, symbols: Option<&Path>) -> Result<(), String> {
     let bin = prefix.join("bin");
     images::make_dir(&bin)?;
@@ -86,7 +88,8 @@ pub fn units(prefix: &Path, bin: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds what only the archive has: its units, the script for an upgrade, and the list for `minictl uninstall`.
+/// Adds the files that only the `.tar.gz` has: systemd units for `/usr/local`, the script that restarts the services
+/// after an upgrade, and the list of files for `minictl uninstall`.
 pub fn for_archive(prefix: &Path) -> Result<(), String> {
     units(prefix, "/usr/local/bin")?;
     // Below /usr/local, zsh looks in another directory.
@@ -96,13 +99,14 @@ pub fn for_archive(prefix: &Path) -> Result<(), String> {
     images::copy(&run::root().join("deploy/package/postinst"), &prefix.join("share/minipod/restart-services"))?;
     let list = prefix.join("share/minipod/files");
     images::write(&list, "")?;
-    // Each directory follows its content. Directories such as `bin` and `share/man` belong to the system.
+    // The list names each directory after its content, which is the order for removal. It leaves out directories such
+    // as `bin` and `share/man`, because they belong to the system.
     let mut find = Command::new("find");
     find.args([".", "-depth", "-mindepth", "2", "!", "-path", "./share/man", "-printf", "%P\n"]);
     images::write(&list, &run::output(find.current_dir(prefix))?)
 }
 
-/// The space that the files take on a disk.
+/// The disk space that the files below `prefix` take, in bytes.
 pub fn bytes(prefix: &Path) -> Result<u64, String> {
     let listed = run::output(Command::new("du").args(["--summarize", "--block-size=1"]).arg(prefix))?;
     listed.split('\t').next().and_then(|bytes| bytes.parse().ok()).ok_or_else(|| format!("du has printed {listed:?}"))

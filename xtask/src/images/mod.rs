@@ -20,7 +20,8 @@ pub fn dir() -> PathBuf {
     run::target().join("images")
 }
 
-/// Builds all images that do not exist yet, and the disk of the machines that test the installation.
+/// Builds all images that are missing or out of date. Also unpacks kubectl, and makes the Debian root directory for the
+/// installation tests.
 ///
 /// # Errors
 /// When a program or package is missing, or a file cannot be written.
@@ -32,8 +33,8 @@ pub fn build_all() -> Result<(), String> {
     tomcat::build()
 }
 
-/// Builds busybox and toolbox, which all examples except one use. Keeps the archives if they are newer than the
-/// programs in them.
+/// Builds busybox and toolbox, which all examples except one use. Keeps the archives if they are newer than xtask and
+/// the programs in them.
 ///
 /// # Errors
 /// When a program is missing, or a file cannot be written.
@@ -227,7 +228,7 @@ pub fn make_dir(dir: &Path) -> Result<(), String> {
 /// Writes a file.
 ///
 /// # Errors
-/// When it cannot be written.
+/// When the file cannot be written.
 pub fn write(file: &Path, text: &str) -> Result<(), String> {
     fs::write(file, text).map_err(|e| format!("write {}: {e}", file.display()))
 }
@@ -235,7 +236,7 @@ pub fn write(file: &Path, text: &str) -> Result<(), String> {
 /// Makes a symbolic link.
 ///
 /// # Errors
-/// When it cannot be made.
+/// When the link cannot be created.
 pub fn link(target: &str, place: &Path) -> Result<(), String> {
     symlink(target, place).map_err(|e| format!("link {}: {e}", place.display()))
 }

@@ -19,8 +19,8 @@ use std::process::Command;
 const LAYOUT: &str = "1";
 
 /// The fields of the image's config about its process. The command does the same as Debian's start script, but without
-/// a shell: the image has none, and so Java itself gets the signals. The serial collector and the quick compiler give
-/// the fastest start in a container with two processors and little memory.
+/// a shell: the image has no shell, and this way Java itself gets the signals. The serial collector and the quick
+/// compiler give the fastest start in a container with two processors and little memory.
 const PROCESS: &str = r#""Entrypoint":["/usr/bin/java","-XX:+UseSerialGC","-XX:TieredStopAtLevel=1","-XX:-UsePerfData","-Xmx96m","-Djava.io.tmpdir=/tmp","-Dcatalina.home=/usr/share/tomcat10","-Dcatalina.base=/var/lib/tomcat10","-cp","/usr/share/tomcat10/bin/bootstrap.jar:/usr/share/tomcat10/bin/tomcat-juli.jar","org.apache.catalina.startup.Bootstrap","start"],"WorkingDir":"/var/lib/tomcat10","User":"tomcat""#;
 
 /// A server with one connector. It reads applications directly from their archives, so their volume can be read-only.
@@ -55,7 +55,7 @@ const LEFT_OUT: [&str; 4] = ["usr/share/doc", "usr/share/man", "usr/share/maven-
 /// Files of the Java runtime that the image does not need: one for compilers, and one for heaps of 32 GB and more.
 const LEFT_OUT_OF_JAVA: [&str; 2] = ["lib/ct.sym", "lib/server/classes_nocoops.jsa"];
 
-/// Builds both images, unless they exist and were built from the same constants.
+/// Builds the images `tomcat` and `sample`, unless they exist and were built from the same constants.
 ///
 /// # Errors
 /// When a package cannot be fetched, or a file cannot be written.
@@ -101,7 +101,8 @@ fn tomcat(work: &Path, to: &Path) -> Result<(), String> {
     archive("minipod.local/tomcat:latest", &[&layer], PROCESS, &work.join("tomcat-layout"), to)
 }
 
-/// Adds the C libraries that Java needs and a link `/usr/bin/java`, and removes files that nothing here uses.
+/// Adds the C libraries that Java needs and the symbolic link `/usr/bin/java`, and removes the files of
+/// `LEFT_OUT_OF_JAVA`.
 fn java_rootfs(root: &Path) -> Result<(), String> {
     let all = run::entries(&root.join("usr/lib/jvm"))?;
     let home = all.iter().find(|home| home.join("bin/java").is_file() && !home.is_symlink());

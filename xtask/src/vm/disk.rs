@@ -71,7 +71,7 @@ impl Kernel {
         Ok(found.filter(|kernel| kernel.image.is_file() && kernel.modules.join("modules.dep").is_file()))
     }
 
-    /// The files of modules and their dependencies, in load order.
+    /// The files of the kernel modules `names` and of their dependencies, in load order.
     fn load_order(&self, names: &[&str]) -> Result<Vec<String>, String> {
         let path = self.modules.join("modules.dep");
         let text = fs::read_to_string(&path).map_err(|e| format!("read {}: {e}", path.display()))?;
@@ -80,7 +80,7 @@ impl Kernel {
 }
 
 /// Reads a load order from the text of `modules.dep`. Each line of `modules.dep` lists all dependencies of a module;
-/// the last one must be loaded first. A module without a line is built into the kernel.
+/// the last dependency in the line must be loaded first. A module without a line is built into the kernel.
 fn load_order(modules_dep: &str, names: &[&str]) -> Vec<String> {
     let mut order: Vec<String> = Vec::new();
     for name in names {
@@ -153,7 +153,8 @@ impl Archive {
     }
 }
 
-/// The size as a cpio field. No file here comes near 4 GB; the kernel would refuse the archive of a larger one.
+/// The size as a cpio field. The field holds at most 4 GB, and no file here comes near that. The kernel would refuse an
+/// archive with a larger file.
 fn length(content: &[u8]) -> u32 {
     u32::try_from(content.len()).unwrap_or(u32::MAX)
 }
@@ -190,7 +191,7 @@ pub fn root(kernel: &Kernel, files: &[PathBuf], script: &str, journal: bool, wor
     Ok(image)
 }
 
-/// Makes a qcow2 image on top of another image. The new one stores all writes.
+/// Makes a qcow2 image on top of another image. The new image stores all writes, so `image` stays unchanged.
 ///
 /// # Errors
 /// When the overlay cannot be made.
@@ -227,7 +228,7 @@ fn programs(root: &Path) -> Result<(), String> {
     write(&root.join("etc/hosts"), "127.0.0.1 localhost\n")
 }
 
-/// Copies the files that the tests read at paths compiled into them.
+/// Copies the files that the tests read. Their paths are compiled into the tests, so each file keeps its path.
 fn copy_test_data(root: &Path) -> Result<(), String> {
     for name in ["busybox", "toolbox"] {
         copy_into(root, &images::dir().join(format!("{name}.oci.tar")))?;

@@ -96,7 +96,7 @@ fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
     });
     let end = follow(&lines, machine.time_limit);
     if matches!(end, Ok(End::Cut)) {
-        // The channel has room for the few lines that the machine prints in this time.
+        // Nobody reads the channel during this sleep. Its capacity is enough for the few lines that the machine prints.
         std::thread::sleep(cut_after);
     }
     drop((running, lines));
@@ -142,8 +142,8 @@ fn command(machine: &Machine) -> Command {
     qemu.args(["-smp", &PROCESSORS.to_string(), "-m", &MEMORY_MB.to_string()]);
     qemu.arg("-kernel").arg(machine.kernel).arg("-initrd").arg(machine.initramfs);
     // When qemu is killed, a qcow2 image loses data that the machine has written but not flushed, because the tables
-    // that locate the data are still in qemu's memory. So the image acts like a real disk with a write cache. Without a
-    // kill nothing is lost, so `cache=unsafe` skips the flushes of a raw image.
+    // that locate the data are still in qemu's memory. So the image acts like a real disk with a write cache. A machine
+    // with a raw image has no power cuts, so `cache=unsafe` can skip its flushes.
     let drive = match machine.disk {
         Disk::Plain(image) => format!("file={},if=virtio,format=raw,cache=unsafe", image.display()),
         Disk::Lossy(image) => format!("file={},if=virtio,format=qcow2,cache=writeback", image.display()),

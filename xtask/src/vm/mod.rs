@@ -26,7 +26,7 @@ const QUICK_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
 /// The programs of a node.
 const BINARIES: [&str; 3] = ["minipod-podshim", "minipod-pause", "minipod-nodeagent"];
 
-/// The further programs of a whole cluster.
+/// The additional programs that a whole cluster needs.
 const CLUSTER_BINARIES: [&str; 3] = ["minipod-apiserver", "minipod-scheduler", "minictl"];
 
 const PODSHIM: &str = "nodeagent/podshim";
@@ -125,7 +125,7 @@ pub fn clock(chaos_seed: u64) -> Result<(), String> {
 /// The settings of a machine.
 struct Boot {
     time_limit: Duration,
-    /// The machine gets a disk that loses unflushed data at each power cut.
+    /// Whether the tests cut the machine's power. The machine then gets a disk that loses unflushed data at each cut.
     has_power_cuts: bool,
     chaos_seed: u64,
 }

@@ -1,4 +1,6 @@
-//! The checks that need the past, which `minictl check` does not know. There is no I/O here.
+//! The checks that need the history of the run, which `minictl check` does not know. There is no I/O here. An *app* is
+//! the process of a pod's app container. Each problem begins with a letter for the broken invariant: `D` for a lost
+//! write, `C` for a cluster that has not converged, `A` for an app that has ended without a reason.
 
 use super::plan::Fault;
 use super::processes::App;
@@ -7,7 +9,7 @@ use std::collections::BTreeMap;
 /// The names of pods that move when their node is lost begin with this.
 pub const MOVABLE: &str = "move-";
 
-/// The state of an object that the answers of the API servers have promised.
+/// The state that an object must have, according to the answers of the API servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Promise {
     /// Its creation was acknowledged, and nobody has tried to delete it.
@@ -18,18 +20,18 @@ pub enum Promise {
     Nothing,
 }
 
-/// The promises by object, such as `pod/move-3`.
+/// The promise for each object. A key looks like `pod/move-3`.
 pub type Promises = BTreeMap<String, Promise>;
 
 /// An object in a list of the API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
     pub is_terminating: bool,
-    /// A pod is ready; other objects always are.
+    /// Whether the pod is ready. Always true for other kinds of objects.
     pub is_ready: bool,
 }
 
-/// The promises that held during the whole time between two readings.
+/// The promises that are the same in `before` and `after`, and so held during the whole time between the two.
 pub fn steady(before: &Promises, after: &Promises) -> Promises {
     let kept = before.iter().filter(|(name, promise)| after.get(*name) == Some(promise));
     kept.map(|(name, promise)| (name.clone(), *promise)).collect()
@@ -74,7 +76,7 @@ pub fn restarted(fault: &Fault, promises: &Promises, before: &[App], after: &[Ap
     ended.map(|app| format!("A: process {} of pod {} on {} has ended", app.pid, app.pod, app.node)).collect()
 }
 
-/// The pairs of apps that belong to the same movable pod.
+/// The pairs of apps that belong to the same movable pod. Such *twins* mean that the pod runs twice.
 pub fn twins(apps: &[App]) -> Vec<(&App, &App)> {
     let mut first: BTreeMap<&str, &App> = BTreeMap::new();
     let movable = apps.iter().filter(|app| app.pod.starts_with(MOVABLE));

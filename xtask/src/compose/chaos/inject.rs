@@ -5,7 +5,7 @@ use super::plan::{Action, Fault};
 use crate::run;
 use std::process::Command;
 
-/// The table of the packet rules. The rules spare the container's loopback.
+/// The nftables table of the packet rules. The rules match only `eth0`, so the container's loopback keeps working.
 const TABLE: &str = "ip chaos";
 const DROP_IN: &str = "chain in { type filter hook prerouting priority -400; iifname \"eth0\" drop; };";
 const DROP_OUT: &str = "chain out { type filter hook postrouting priority 400; oifname \"eth0\" drop; };";
@@ -15,7 +15,8 @@ pub fn begin(fault: &Fault) -> Result<(), String> {
     match fault.action {
         Action::Kill => docker("kill", fault),
         Action::Pause => docker("pause", fault),
-        // `docker network disconnect` would remove the link. A program notices that at once, unlike a broken network.
+        // `docker network disconnect` would remove the network interface. A program notices that at once, unlike a
+        // broken network.
         Action::Cut => nft(&format!("table {TABLE} {{ {DROP_IN} {DROP_OUT} }}"), fault),
         Action::Mute => nft(&format!("table {TABLE} {{ {DROP_OUT} }}"), fault),
     }

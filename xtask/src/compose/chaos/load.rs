@@ -1,4 +1,5 @@
-//! The load: it applies and deletes pods and ConfigMaps without an end, and notes each answer.
+//! Generates the load of a chaos run: it keeps creating and deleting pods and ConfigMaps. It records each answer as a
+//! *promise*, the state that the object must have from then on.
 
 use super::super::Cluster;
 use super::history::{Listed, MOVABLE, Promise, Promises};
@@ -10,9 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The load keeps about this many objects. So each node has some pods of both kinds, and a pod lives for some rounds.
+/// The load keeps about this many objects. With this number, each node has both movable and ordinary pods, and a pod
+/// lives for several rounds of faults.
 pub const OBJECTS: usize = 40;
-/// The pause between two calls, when the load has all its objects.
+/// The pause before each deletion, and after a call that has failed.
 const PAUSE: Duration = Duration::from_millis(700);
 
 /// Makes calls until the run ends.
@@ -45,8 +47,9 @@ pub fn names(promises: &Promises, wanted: Promise) -> Vec<String> {
     promises.iter().filter(|(_, promise)| **promise == wanted).map(|(name, _)| name.clone()).collect()
 }
 
-/// The name and manifest of a new object. `choice` is below 5. An app ignores SIGTERM, as each first process of a
-/// container does that has no handler for it.
+/// The name and manifest of a new object. `choice` is 0 for a ConfigMap, 1 or 2 for a movable pod, and 3 or 4 for an
+/// ordinary pod. A pod's app container ignores SIGTERM, because the kernel does not deliver it to a container's first
+/// process unless that process has a handler.
 fn object(number: u64, choice: usize) -> (String, String) {
     let (name, annotations) = match choice {
         0 => {
@@ -57,7 +60,7 @@ fn object(number: u64, choice: usize) -> (String, String) {
         _ => (format!("stay-{number}"), ""),
     };
     let image = "image: minipod.local/busybox, imagePullPolicy: IfNotPresent";
-    // The init container asks the registry each time.
+    // The init container has the pull policy `Always`, so every start of a pod needs the registry.
     let manifest = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, annotations: {{{annotations}}}}}\nspec:\n  \
          terminationGracePeriodSeconds: 1\n  volumes: [{{name: memory, emptyDir: {{medium: Memory}}}}]\n  \

@@ -1,8 +1,8 @@
 //! `cargo xtask compose chaos`: breaks the cluster in containers again and again, under load.
 //!
-//! A *round* begins a fault, heals it, waits until the cluster has done all its work, and checks the invariants: those
-//! of the present with `minictl check`, and those of the past in [`history`]. The seed decides the faults and their
-//! order, but not the timing.
+//! A *round* begins a fault, heals it, waits until the cluster has done all its work, and checks the invariants.
+//! `minictl check` checks the current state, and [`history`] compares that state with what happened earlier in the run.
+//! The seed decides the faults and their order, but not the timing.
 
 mod history;
 mod inject;
@@ -22,8 +22,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// The time between two searches for a movable pod that runs twice.
 const SEARCH_EVERY: Duration = Duration::from_millis(100);
-/// The processes of a paused node exist but do nothing, so they do not count. After the pause they count again when
-/// their supervisors have had this time to kill them (docs/lost-nodes.md, "Limits").
+/// The search for pods that run twice ignores the processes of a paused node, because they do nothing. After the pause
+/// it ignores them for this much longer, so that their supervisors have time to kill them (docs/lost-nodes.md,
+/// "Limits").
 const THAW: Duration = Duration::from_secs(2);
 
 /// The flags of the command.
@@ -33,14 +34,14 @@ struct Options {
     seed: u64,
 }
 
-/// The state that the rounds, the load and the search for twins share.
+/// The state that the rounds, the load and the search for twins (movable pods that run twice) share.
 struct Shared {
     begun: Instant,
     is_over: AtomicBool,
     promises: Mutex<Promises>,
     /// The nodes that are paused.
     frozen: Mutex<Vec<&'static str>>,
-    /// The first movable pod that has run twice.
+    /// The error message about the first movable pod that has run twice.
     twice: Mutex<Option<String>>,
     timeline: Mutex<Vec<String>>,
 }
@@ -48,7 +49,8 @@ struct Shared {
 /// Starts a cluster, runs rounds for the given time, and removes the cluster.
 ///
 /// # Errors
-/// When a flag is wrong, the cluster does not start, or an invariant is broken. The error has seed and timeline.
+/// When a flag is wrong, the cluster does not start, or an invariant is broken. The error for a broken invariant
+/// contains the seed and the timeline.
 pub fn run(flags: &[&str]) -> Result<(), String> {
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let options = Options::of(flags, u64::from(clock.subsec_micros()))?;
@@ -147,7 +149,8 @@ fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize
         shared.note(&format!("round {count}: {fault}; {} apps run", before.len()));
         suffer(shared, &fault)?;
         let settled = settle(cluster, shared);
-        // The apps are read first. Otherwise a pod could be deleted after its promise was read.
+        // The apps are read first. If the promises were read first, the load could delete a pod in between, and its end
+        // would look like a violation.
         let after = processes::apps();
         let mut problems = history::restarted(&fault, &lock(&shared.promises), &before, &after);
         problems.extend(lock(&shared.twice).take());
@@ -179,8 +182,8 @@ fn suffer(shared: &Shared, fault: &Fault) -> Result<(), String> {
     Ok(())
 }
 
-/// Waits until the cluster has done everything that it had acknowledged when this call began. Then `minictl check` must
-/// find nothing at its first run. The load goes on meanwhile.
+/// Waits until the cluster has done everything that it had acknowledged when this call began. Then runs `minictl check`
+/// once, which must find no problem. The load continues meanwhile.
 fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
     let before = lock(&shared.promises).clone();
     // A lost write is final, so it ends the wait at once.
@@ -198,7 +201,8 @@ fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
         return Err(lost.join("\n"));
     }
     cluster.check_invariants()?;
-    // These objects would pile up. Their promise stays `Nothing`, because their creation may still arrive.
+    // Deletes the objects for which a call got no answer. The load never deletes them, so they would pile up. Their
+    // promise stays `Nothing`, because their creation may still arrive.
     let listed = load::list(cluster)?;
     for name in load::names(&before, Promise::Nothing).iter().filter(|name| listed.contains_key(*name)) {
         cluster.minictl(&["delete", name, "--wait=false", "--ignore-not-found"])?;
@@ -212,7 +216,8 @@ fn search_twins(shared: &Shared) {
         let frozen = lock(&shared.frozen).clone();
         let mut apps = processes::apps();
         apps.retain(|app| !frozen.contains(&app.node.as_str()));
-        // The search takes a while. Two apps that are both still alive after it were alive together.
+        // Reading all processes takes a while, so two apps in the list may never have run at the same time. If both are
+        // still alive now, they have.
         let is_proven = |(one, other): &(&_, &_)| processes::is_alive(one) && processes::is_alive(other);
         if let Some((one, other)) = history::twins(&apps).into_iter().find(is_proven) {
             lock(&shared.twice).get_or_insert_with(|| {
@@ -228,7 +233,7 @@ fn search_twins(shared: &Shared) {
     }
 }
 
-/// Saves the containers' logs and the cluster's objects, which go with the cluster.
+/// Saves the containers' logs, the pods and the events to a file, because removing the cluster deletes them.
 fn save_logs(cluster: &Cluster) {
     let file = run::target().join("compose/chaos.log");
     let parts = [

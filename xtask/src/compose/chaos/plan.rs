@@ -8,23 +8,24 @@ use std::time::Duration;
 /// The containers that are neither API servers nor nodes.
 const SCHEDULERS: &[&str] = &["scheduler-1", "scheduler-2"];
 const REGISTRY: &[&str] = &["registry"];
-/// A fault that must pass unnoticed lasts this long, in seconds.
+/// The length of a short fault, in seconds. It is so short that no pod may move off an affected node.
 const SHORT: u64 = 6;
-/// After this many seconds each client has changed its API server.
+/// The length of a medium fault, in seconds. By then each client of an affected API server has switched to another one.
 const MEDIUM: u64 = 14;
-/// After this many seconds the pods that may move have left a lost node.
+/// The length of a long fault, in seconds. By then the pods that may move have left a lost node.
 const LONG: u64 = 33;
 
 /// The way in which a container fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// SIGKILL for all its processes. It starts again with its volumes, like a machine after a power cut.
+    /// All processes of the container get SIGKILL. The container later starts again with its volumes, like a machine
+    /// after a power cut.
     Kill,
-    /// The kernel freezes all its processes.
+    /// The kernel freezes all processes of the container.
     Pause,
-    /// It neither receives nor sends packets.
+    /// The container neither receives nor sends packets.
     Cut,
-    /// It receives packets, and its own are lost.
+    /// The container receives packets, but the packets that it sends are dropped.
     Mute,
 }
 
@@ -37,7 +38,8 @@ pub struct Fault {
     pub length: Duration,
 }
 
-/// Each kind of fault: the action, the possible victims (none: all containers), their number, and the seconds.
+/// Each kind of fault: the action, the possible victims, how many of them are chosen, and the length in seconds. An
+/// empty list of victims means that the fault hits all containers.
 const KINDS: [(Action, &[&str], usize, u64); 14] = [
     (Action::Kill, &SERVERS, 1, SHORT),
     (Action::Pause, &SERVERS, 1, MEDIUM),
@@ -75,7 +77,8 @@ pub fn faults(seed: u64) -> impl Iterator<Item = Fault> {
 }
 
 impl Fault {
-    /// Whether the fault may end a container on this node. `is_movable`: its pod moves when its node is lost.
+    /// Whether the fault may end a container on this node. `is_movable` says whether the container's pod moves when its
+    /// node is lost.
     pub fn may_end(&self, node: &str, is_movable: bool) -> bool {
         let is_hit = self.victims.contains(&node);
         let stops_the_store = self.victims.iter().filter(|victim| SERVERS.contains(victim)).count() * 2 > SERVERS.len();
@@ -106,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_fault_may_end_only_some_containers() {
-        // The last column: a plain and a movable pod on node-1.
+        // The last column says whether the fault may end an ordinary pod, and a movable pod, on node-1.
         for (action, victims, seconds, ends) in [
             (Action::Kill, vec!["node-1"], SHORT, (true, true)),
             (Action::Kill, vec!["node-2"], LONG, (false, false)),

@@ -5,7 +5,7 @@ use std::fs;
 
 /// The app of each pod runs `sleep` with this argument.
 pub const SLEEP_SECONDS: &str = "7654321";
-/// The variable in which an app has its pod's name.
+/// The environment variable of an app that contains the name of its pod.
 pub const NAME_VARIABLE: &str = "CHAOS_POD";
 
 /// The process of an app container.
@@ -14,7 +14,8 @@ pub struct App {
     pub pod: String,
     pub node: String,
     pub pid: u32,
-    /// The start time in clock ticks since boot. The kernel reuses process ids.
+    /// The start time in clock ticks since boot. Together with `pid` it identifies the process, because the kernel
+    /// reuses process ids.
     pub start_ticks: u64,
 }
 
@@ -29,7 +30,7 @@ pub fn is_alive(known: &App) -> bool {
     app(known.pid).as_ref() == Some(known)
 }
 
-/// A process that has ended has no command line, even if its parent has not collected it yet.
+/// Reads the process `pid`; `None` if it is not a live app. A zombie has no command line, so it gives `None` too.
 fn app(pid: u32) -> Option<App> {
     let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
     read("cmdline").filter(|words| words.split('\0').nth(1) == Some(SLEEP_SECONDS))?;
