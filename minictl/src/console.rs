@@ -1,4 +1,5 @@
-//! Output of all commands: data on standard output, everything else on standard error.
+//! The output of all commands. Data goes to standard output, and so do progress messages. Errors, warnings and
+//! questions go to standard error.
 
 use std::io::{IsTerminal, Write};
 
@@ -28,7 +29,8 @@ macro_rules! print_progress {
 
 pub(crate) use {print_progress, print_stderr};
 
-/// Prints data on standard output. If the reader has closed it (`| head`), the command ends without an error message.
+/// Prints data on standard output. If the receiving program has closed the pipe (`| head`), the command ends without an
+/// error message.
 pub fn print(data: &str) -> Result<(), CliError> {
     print_bytes(data.as_bytes())
 }
@@ -39,12 +41,13 @@ pub fn print_bytes(data: &[u8]) -> Result<(), CliError> {
     out.write_all(data).and_then(|()| out.flush()).map_err(CliError::output)
 }
 
-/// Prints data from objects. On a terminal it makes control characters visible, so that no object can move the cursor.
+/// Prints text that comes from objects. On a terminal it escapes control characters, so that the content of an object
+/// cannot move the cursor.
 pub fn print_escaped(data: &str) -> Result<(), CliError> {
     if std::io::stdout().is_terminal() { print(&text::block(data)) } else { print(data) }
 }
 
-/// Prints one object. The formats for tables print its name.
+/// Prints one object. With a table format (wide or custom columns), prints only the object's name.
 pub fn print_object(format: &Format, object: &Object) -> Result<(), CliError> {
     match format {
         Format::Simple(SimpleFormat::Json) => print(&manifest::to_json(object)),
@@ -63,7 +66,8 @@ pub fn confirm(question: &str) -> bool {
     std::io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim(), "y" | "Y" | "yes")
 }
 
-/// Prints an error and its hint on standard error. Prints nothing for the exit code of a container or a closed output.
+/// Prints an error and its hint on standard error. Prints nothing if the error only carries an exit code (`Exit`) or
+/// says that standard output was closed (`Closed`).
 pub fn report(error: &CliError) {
     if matches!(error, CliError::Exit(_) | CliError::Closed) {
         return;

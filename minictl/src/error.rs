@@ -25,7 +25,7 @@ pub enum CliError {
     /// A call to a member of the store failed.
     #[error(transparent)]
     StoreMember(#[from] RemoteError),
-    /// A store's files and a running member have different contents.
+    /// The files of a store and a running member of the store have different contents at the same revision.
     #[error(
         "the hash at revision {revision} is {here} here and {there} at {endpoint}: one of them has lost or changed something"
     )]
@@ -42,17 +42,17 @@ pub enum CliError {
     /// The cluster on this machine cannot be started or removed.
     #[error(transparent)]
     Local(#[from] LocalError),
-    /// A service of this machine was started, and does not work.
+    /// A service of this machine was started, but does not work.
     #[error("{unit} does not work: {problem}; the end of its log:\n{log}")]
     Service {
         /// The name of its systemd unit.
         unit: String,
-        /// The last thing that minictl has seen.
+        /// The problem that minictl's last check of the service found.
         problem: String,
-        /// The last lines of its log.
+        /// The last lines of the service's log.
         log: String,
     },
-    /// The cluster does not take this machine.
+    /// This machine could not join the cluster.
     #[error(transparent)]
     Join(#[from] minipod_client::daemon::JoinError),
     /// A manifest is wrong.
@@ -60,7 +60,7 @@ pub enum CliError {
     Manifest {
         /// The file, or `standard input`.
         source_name: String,
-        /// Everything that is wrong with it.
+        /// The problems that were found in the manifest.
         problems: Problems,
     },
     /// An operation on a file or stream failed.
@@ -99,10 +99,10 @@ pub enum CliError {
     /// `cp` left out this many files or directories. It has already printed the reason for each.
     #[error("{0} of the entries were left out")]
     LeftOut(usize),
-    /// An event did not happen in time.
+    /// Something that the command waited for did not happen in time.
     #[error("{what} did not happen within {seconds} s; last seen: {last}")]
     Waited {
-        /// The event, such as `the start of pod "web"`.
+        /// What the command waited for, such as `the start of pod "web"`.
         what: String,
         /// How long minictl has waited, seconds.
         seconds: u64,
@@ -130,7 +130,7 @@ pub enum CliError {
     /// A command in a container ended with this code. minictl exits with the same code.
     #[error("the command ended with exit code {0}")]
     Exit(i32),
-    /// The reader of standard output has closed it, as `| head` does.
+    /// The program that reads minictl's standard output has closed the pipe, as `| head` does.
     #[error("standard output was closed")]
     Closed,
 }
@@ -141,7 +141,7 @@ impl CliError {
         CliError::Usage { message: message.into(), hint: hint.into() }
     }
 
-    /// An error of writing to standard output.
+    /// Converts the error of a write to standard output. A broken pipe becomes `Closed`.
     #[must_use]
     pub fn output(error: io::Error) -> CliError {
         if error.kind() == io::ErrorKind::BrokenPipe { CliError::Closed } else { CliError::Output(error) }
@@ -178,7 +178,8 @@ impl CliError {
                 // A message that does not begin with a kind is about a file in a container or an old log. The pod
                 // itself exists, so there is no hint.
                 kind(message)?;
-                // The namespace is missing, not the object that was to be created in it.
+                // The missing object is the namespace, and not the object that the user wanted to create in that
+                // namespace.
                 if kind(message) == Some(Kind::Namespace) && requested != Some(Kind::Namespace) {
                     let name = message.split_whitespace().nth(1).unwrap_or("NAME");
                     return Some(format!("make it: minictl create namespace {name}"));
@@ -191,8 +192,8 @@ impl CliError {
             }
             CliError::Client(error @ ClientError::Unreachable { servers, .. }) => {
                 let mut hint = error.hint().unwrap_or_default().to_owned();
-                // `minictl up` prints a command that sets MINIPOD_SERVER. The user may have run it in another terminal
-                // only.
+                // `minictl up` prints a command that sets MINIPOD_SERVER. The user may have run that command in another
+                // terminal, but not in this one.
                 if let Some(cluster) = local::kept().into_iter().find(|cluster| cluster.server != *servers) {
                     hint += &format!("; a cluster of this machine is at MINIPOD_SERVER={}", cluster.server);
                 }
@@ -225,8 +226,8 @@ impl CliError {
     #[must_use]
     pub fn exit_code(&self) -> ExitCode {
         match self {
-            // Codes above one byte are cut to their lowest byte, as a shell does. 0 becomes 1, because 0 would mean
-            // success.
+            // An exit code has only one byte, so this keeps the lowest byte, as a shell does. If that byte is 0 it
+            // becomes 1, because 0 would mean success.
             CliError::Exit(code) => ExitCode::from(u8::try_from(code & 0xff).unwrap_or(1).max(1)),
             CliError::Closed => ExitCode::SUCCESS,
             CliError::Usage { .. } => ExitCode::from(2),
@@ -235,7 +236,7 @@ impl CliError {
     }
 }
 
-/// Whether the pod or container has not started yet. Recognizes messages of the API server and of the node.
+/// Whether an error message of the API server or of a node says that the pod or container has not started yet.
 fn has_not_started(message: &str) -> bool {
     ["not bound to a node yet", "has not started yet", "is not running"].iter().any(|words| message.ends_with(words))
 }

@@ -1,4 +1,4 @@
-//! `minictl`.
+//! The entry point of the program `minictl`.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

@@ -29,8 +29,8 @@ pub fn json_list(objects: &[Object]) -> Value {
     json!({"apiVersion": "v1", "kind": "List", "items": objects.iter().map(json).collect::<Vec<Value>>()})
 }
 
-/// Kind and name of an object, such as `pod/web`. An object for which the server still has to generate a name has the
-/// prefix of that name instead.
+/// Kind and name of an object, such as `pod/web`. If the server has not generated the name yet, the result has the
+/// prefix `metadata.generateName` instead.
 pub fn name(object: &Object) -> String {
     let custom = object.as_document().map_or("object", |document| &document.kind);
     let kind = text::line(object.kind_of().map_or(custom, |kind| kind.name())).to_ascii_lowercase();
@@ -38,7 +38,7 @@ pub fn name(object: &Object) -> String {
     format!("{kind}/{}", text::line(if meta.name.is_empty() { &meta.generate_name } else { &meta.name }))
 }
 
-/// Removes a field of a JSON object. `path` has the names of the fields that lead to it, and its own name.
+/// Removes a field of a JSON object. `path` leads to the field, for example `["metadata", "managedFields"]`.
 pub fn remove_field(json: &mut Value, path: &[&str]) {
     let Some((last, parents)) = path.split_last() else { return };
     let mut parent = Some(json);

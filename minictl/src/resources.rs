@@ -14,6 +14,7 @@ use crate::error::CliError;
 use crate::objects;
 use crate::targets::SelectArgs;
 
+/// The media type of aggregated discovery, with which one answer lists the resources of all API groups.
 const EVERYTHING: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 /// One version of a resource, such as `deployments` in `apps/v1`.
@@ -25,7 +26,8 @@ pub struct Resource {
     pub short_names: Vec<String>,
     pub is_namespaced: bool,
     pub verbs: Vec<String>,
-    /// Whether it is the first version of its group that has the resource.
+    /// Whether this is the preferred version of the resource: the first version in the server's list for the API group
+    /// that has this resource.
     pub is_preferred: bool,
 }
 
@@ -57,7 +59,8 @@ pub async fn discover(connection: &Connection) -> Result<Vec<Resource>, CliError
     Ok(all)
 }
 
-/// Finds the resources of objects. It asks the server only for a custom kind that it does not know yet.
+/// Finds the resource to which an object belongs. The catalog caches the server's resources, and asks the server only
+/// when it meets a custom kind that is not in the cache.
 #[derive(Default)]
 pub struct Catalog(Vec<Resource>);
 
@@ -88,8 +91,9 @@ impl Catalog {
     }
 }
 
-/// The custom resource that the words `KIND NAME…` or `KIND/NAME…` mean, and the names. `None` if the first word
-/// names one of Kubernetes' kinds, or no kind at all.
+/// The custom resource that the words `KIND NAME…` or `KIND/NAME…` mean, and the names. `None` if the first word names
+/// one of Kubernetes' kinds or no kind at all, if the words name different kinds, or if the request for the server's
+/// resources fails.
 pub async fn custom(connection: &Connection, words: &[String]) -> Option<(Resource, Vec<String>)> {
     let (first, rest) = words.split_first()?;
     let word = first.split('/').next().filter(|word| crate::targets::parse(&[(*word).to_owned()]).is_err())?;
@@ -117,7 +121,8 @@ impl Resource {
         is_name && (group.is_empty() || self.api_version.split('/').next() == Some(group))
     }
 
-    /// The path of an object, or without a name that of all objects. Empty parameters are left out.
+    /// The URL path and query for an object. With an empty `name`, the path is that of the list of all objects.
+    /// Parameters with an empty value are left out.
     pub fn path(&self, namespace: &str, name: &str, parameters: &[(&str, &str)]) -> String {
         let escaped =
             |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20");
@@ -142,7 +147,8 @@ impl Resource {
         connection.client.http(Operation::new(verb, format!("{} {name}", self.kind).trim_end()), request).await
     }
 
-    /// Gets the named objects, or without names the list of the selected ones, in the form of this media type.
+    /// Gets the objects in `names`, with one answer for each. If `names` is empty, the only answer is the list of the
+    /// objects that `select` selects. `media_type` is the format that the server should answer in.
     pub async fn read(
         &self,
         connection: &Connection,
@@ -164,7 +170,7 @@ impl Resource {
         Ok(answers)
     }
 
-    /// The named or the selected objects.
+    /// Gets the objects in `names`, or the objects that `select` selects if `names` is empty.
     pub async fn objects(
         &self,
         connection: &Connection,

@@ -77,7 +77,7 @@ pub fn parse(words: &[String]) -> Result<Vec<Target>, CliError> {
 }
 
 fn kind_of(word: &str) -> Result<Kind, CliError> {
-    // kubectl's "all" also means the objects that manage pods. Here it has always meant pods alone.
+    // kubectl's "all" also means the objects that manage pods. In minictl it means only pods, as in earlier releases.
     let all = word.eq_ignore_ascii_case("all").then_some(Kind::Pod);
     let with_group =
         word.split_once('.').and_then(|(name, group)| Kind::parse(name).filter(|kind| kind.group() == group));
@@ -95,12 +95,13 @@ pub struct ChosenObject {
     pub namespace: String,
     /// The name of the object.
     pub name: String,
-    /// The object, if it came from a list or a manifest. `None` if the user named it: it may not exist.
+    /// The object, if it came from a list or a manifest. `None` if the user gave only its name, so the object may not
+    /// exist.
     pub object: Option<Object>,
 }
 
 impl ChosenObject {
-    /// Chooses an object that came from a list or a manifest. `None` if its kind is unknown.
+    /// Wraps an object that came from a list or a manifest. `None` if its kind is unknown.
     pub fn of(object: Object) -> Option<Self> {
         let (kind, meta) = (object.kind_of()?, object.meta());
         let (namespace, name) = (meta.namespace.clone(), meta.name.clone());
@@ -108,7 +109,7 @@ impl ChosenObject {
     }
 }
 
-/// Checks that the user has either named objects or selected them.
+/// Checks that the user has either named objects or selected them (with a selector or `--all`), but not both.
 pub fn check_choice(plural: &str, names: &[String], select: &SelectArgs, all: bool) -> Result<(), CliError> {
     match (names.is_empty(), all || !select.selector.is_empty() || !select.field_selector.is_empty()) {
         (true, false) => Err(CliError::usage(
@@ -170,7 +171,7 @@ impl OneObjectArgs {
     }
 }
 
-/// The objects of a kind that name this one as their owner.
+/// The objects of a kind that have `owner` among their owner references.
 pub async fn owned(connection: &Connection, owner: &Object, kind: Kind) -> Result<Vec<Object>, CliError> {
     let mut all = connection.client.list_objects(kind, &Query::namespace(&owner.meta().namespace)).await?.items;
     all.retain(|object| object.meta().owner_references.iter().any(|its| its.uid == owner.meta().uid));

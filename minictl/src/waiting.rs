@@ -15,7 +15,8 @@ use crate::error::CliError;
 use crate::view::pod_status::summary;
 use crate::view::text;
 
-/// Pause before a broken watch starts again. It begins with another read of the object.
+/// The pause after a failed read or a broken watch. After the pause, the wait reads the object again and starts a new
+/// watch.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long calls may fail, after the API server has answered once, before the wait fails too.
 const MAX_OUTAGE: Duration = Duration::from_secs(30);
@@ -30,7 +31,7 @@ pub fn deadline(timeout: Duration) -> Instant {
     Instant::now() + timeout.min(LONGEST)
 }
 
-/// Calls `check` with the present object and again after each change, until `check` returns a value. `judge(None)`
+/// Calls `check` with the present object and again after each change, until `check` returns a value. `check(None)`
 /// means that the object does not exist.
 pub async fn until<T>(
     connection: &Connection,
@@ -104,7 +105,7 @@ pub fn is_temporary(error: &ClientError) -> bool {
     error.is_transient() || matches!(error, ClientError::Server { .. })
 }
 
-/// Waits until an object is gone. Returns its last state if it still exists at the deadline.
+/// Waits until an object is gone. If the object still exists at the deadline, returns its last state as text.
 pub async fn for_deletion(
     connection: &Connection,
     kind: Kind,
@@ -140,7 +141,7 @@ pub async fn for_start(
     });
     match waiting.await? {
         Some(Some(pod)) => Ok(pod),
-        // The pod does not exist. Another read gives the usual error for that.
+        // The pod does not exist. Reading the pod again produces the usual "not found" error.
         Some(None) => Ok(connection.client.get(namespace, name).await?),
         None => {
             let what = format!("the start of pod {name:?}");
@@ -163,7 +164,7 @@ fn has_started(pod: &Pod, container: &str) -> bool {
     status.container_statuses.iter().chain(others).any(|status| status.name == container && began(status))
 }
 
-/// Waits until a pod is gone or has ended. Returns the reason.
+/// Waits until a pod is gone or has ended. Returns a text that says what happened, such as `it was deleted`.
 pub async fn for_end(connection: &Connection, pod: &Pod) -> Result<String, CliError> {
     until(connection, Kind::Pod, (pod.namespace(), pod.name()), |object| match object.and_then(Object::as_pod) {
         None => Some("it was deleted".to_owned()),

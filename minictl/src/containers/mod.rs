@@ -1,4 +1,5 @@
-//! Chooses the container that a command uses.
+//! Chooses the container that a command uses. The submodules connect the user's input, output and terminal to that
+//! container.
 
 pub mod streams;
 pub mod terminal;
@@ -17,7 +18,7 @@ use crate::error::CliError;
 use crate::view::text;
 use crate::waiting;
 
-/// Annotation of a pod with the container that commands use if the user names none.
+/// The pod annotation that names the default container. Commands use that container if the user names none.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
 /// Options of `exec` and `attach` for the container.
@@ -51,8 +52,9 @@ impl<'a> From<&'a ContainerArgs> for ContainerChoice<'a> {
     }
 }
 
-/// Returns the name of the container that a command uses. `pod` is its namespace and name. If the user named no
-/// container and the pod has several, a note names the chosen one.
+/// Returns the name of the container that a command uses. `pod` is the pod's namespace and name. If the user named no
+/// container and the pod has several, prints a note that names the chosen container. With `choice.start_timeout`, also
+/// waits until the container has started.
 pub async fn choose(
     connection: &Connection,
     pod: (&str, &str),

@@ -28,7 +28,7 @@ pub struct AttachOptions {
     pub stdin: bool,
     /// Whether the user expects a terminal.
     pub tty: bool,
-    /// Whether this command has created the container. Its user then wants the output from the start.
+    /// Whether this command has created the container. The user then wants all output since the container's start.
     pub from_start: bool,
     /// Whether to leave out messages of minictl.
     pub is_quiet: bool,
@@ -62,8 +62,8 @@ pub async fn attach(
         from_start,
     };
     let attached = connection.client.attach(start, is_raw).await?;
-    // A container that has just started will still print its prompt. An older one has printed it before minictl
-    // attached.
+    // A container that has just started will still print its prompt. A container that has run for longer printed its
+    // prompt before minictl attached.
     if is_raw && !from_start && !is_quiet {
         print_stderr!("Attached. If there is no prompt, press enter.");
     }
@@ -85,7 +85,8 @@ fn streams_of(pod: &Pod, container: &str) -> Streams {
     own.or(of_debug).unwrap_or_default()
 }
 
-/// Passes the streams between the user and the process until the process ends. minictl exits with the same code.
+/// Passes the streams between the user and the process until the process ends. An exit code other than 0 becomes
+/// `CliError::Exit`, so that minictl exits with the same code.
 pub async fn connect(mut process: Exec) -> Result<(), CliError> {
     // From here on, every return drops `_raw`, which restores the terminal.
     let (_raw, mut signals) = match process.take_terminal() {
@@ -123,8 +124,8 @@ async fn pass_size(remote: ExecTerminal) {
     while changes.recv().await.is_some() && remote.resize(terminal::size()).await {}
 }
 
-/// Passes standard input to the remote process. A thread reads it, because a read from a terminal cannot be cancelled.
-/// The thread ends with minictl.
+/// Passes standard input to the remote process. A separate thread reads the input, because a read from a terminal
+/// cannot be cancelled. The thread ends with minictl.
 fn pass_stdin(stdin: ExecStdin) {
     let (sender, mut receiver) = mpsc::channel::<Bytes>(QUEUED_READS);
     std::thread::spawn(move || {

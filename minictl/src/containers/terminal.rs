@@ -1,4 +1,5 @@
-//! Puts the user's terminal into raw mode while a remote program uses it, and always restores it.
+//! Puts the user's terminal into raw mode while a remote program uses it, and always restores the terminal afterwards.
+//! Also catches the signals that ask minictl to end.
 
 use std::io;
 use std::sync::{Mutex, Once, PoisonError};
@@ -11,7 +12,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::error::CliError;
 
 /// The terminal's settings before raw mode. They are in a static because the panic hook needs them: minictl aborts
-/// after a panic, so no value is dropped that could restore the terminal.
+/// after a panic, so the `Drop` of `RawMode` does not run.
 static SAVED_SETTINGS: Mutex<Option<Termios>> = Mutex::new(None);
 static HOOK: Once = Once::new();
 
@@ -23,7 +24,7 @@ impl RawMode {
     /// Starts raw mode on standard input.
     ///
     /// # Errors
-    /// When standard input is not a terminal, or raw mode fails.
+    /// When standard input is not a terminal, or its settings cannot be changed.
     pub fn begin() -> Result<Self, CliError> {
         let failed = |errno: rustix::io::Errno| {
             let text = format!("make the terminal raw: {}", io::Error::from(errno));
@@ -90,7 +91,7 @@ impl EndSignals {
         Ok(Self([terminate, hangup, listen(SignalKind::interrupt())?, listen(SignalKind::quit())?]))
     }
 
-    /// Waits for the next signal. Returns the exit code for it: 128 + its number. Cancel safe.
+    /// Waits for the next signal. Returns the exit code for it: 128 + the signal's number. Cancel safe.
     pub async fn next(&mut self) -> i32 {
         let [(a, a_code), (b, b_code), (c, c_code), (d, d_code)] = &mut self.0;
         tokio::select! {

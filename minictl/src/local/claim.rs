@@ -1,6 +1,7 @@
-//! Gives a new cluster on this machine a free number. The cluster's directories and addresses follow from the number,
-//! so several clusters can run side by side. A [`Slot`] is a number with a file lock on it. A number is in use while a
-//! process holds its lock, or while its cluster is *kept*: left running without an owner, as by `minictl up`.
+//! Assigns a free number to a new cluster on this machine. The cluster's directories and addresses follow from the
+//! number, so several clusters can run side by side. A [`Slot`] is a number with a file lock on it. A number is in use
+//! while a process holds its lock, while its cluster has saved data, or while its cluster is *kept*. A kept cluster
+//! keeps running without an owning process, as after `minictl up`.
 
 use std::fs::File;
 use std::path::Path;
@@ -12,8 +13,9 @@ use super::slot::{RUN, SLOTS, Slot, clusters, make_dir, saved_file};
 /// Lock file for assigning names, so that two clusters never get the same name.
 const NAMES_LOCK: &str = "names.lock";
 
-/// Takes the first free number, and the name if it is not empty. A name with saved data gets the number of that data.
-/// First removes the remains of a crashed cluster with this number or name.
+/// Reserves the first free number, and also `name` unless it is empty. If an earlier cluster with this name has left
+/// saved data, reserves the number of that cluster instead. First removes the remains of a crashed cluster with this
+/// number or name.
 ///
 /// # Errors
 /// When no number is free, another cluster has the name, minictl does not run as root, or the directories cannot be
@@ -52,8 +54,8 @@ fn claim_number() -> Result<Slot, LocalError> {
             continue;
         }
         remove(&slot)?;
-        // `remove` has also deleted the lock file, so the lock on it no longer counts. This locks a new file, unless
-        // another process was faster.
+        // `remove` has also deleted the lock file, so the old lock no longer excludes other processes. Create and lock
+        // a new file. If another process was faster, try the next number.
         let Some(slot) = Slot::lock(number)? else { continue };
         make_dir(&slot.data())?;
         return Ok(slot);

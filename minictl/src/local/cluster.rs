@@ -24,9 +24,10 @@ use super::uplink::{self, Nameservers};
 
 /// How long the nodes may take to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause between two checks of the nodes' readiness.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A running cluster. Dropping it removes the cluster, unless [`keep`](LocalCluster::keep) was called.
+/// A running cluster. Dropping this value removes the cluster, unless [`keep`](LocalCluster::keep) was called.
 #[derive(Debug)]
 pub struct LocalCluster {
     /// `None` after the cluster was kept or removed.
@@ -45,8 +46,8 @@ impl LocalCluster {
     /// Starts the cluster and waits until all nodes are ready.
     ///
     /// # Errors
-    /// When something is missing or does not start. The error says what to install. Nothing of the cluster is left
-    /// then.
+    /// When the cluster cannot be set up, for example because a program is missing or a daemon does not start. For a
+    /// missing program, the error says what to install. The parts that were already started are removed.
     pub async fn start(options: Options) -> Result<LocalCluster, LocalError> {
         let etcd = match options.store {
             Store::Etcd => Some(process::find("etcd").ok_or(LocalError::NotInstalled("etcd", "etcd-server"))?),
@@ -97,7 +98,7 @@ impl LocalCluster {
         for index in 0..self.options.nodes.len() {
             self.start_agent(index, &logins)?;
         }
-        // This takes some milliseconds, in which the daemons start.
+        // Creating the uplink takes some milliseconds. It comes last, so that the daemons start up in the meantime.
         if let Some(nameservers) = &self.nameservers
             && let Err(error) = uplink::create(self.slot()?, self.options.nodes.len(), nameservers)
         {
@@ -129,7 +130,8 @@ impl LocalCluster {
         let name = format!("scheduler-{index}");
         let login = self.slot()?.data().join(format!("{name}.conf"));
         logins.write(&login, SCHEDULER, "")?;
-        // Each scheduler begins with another API server, so that not all of them use the same one.
+        // Each scheduler gets a different API server first in its list, so that the schedulers spread over the API
+        // servers.
         let mut addresses = logins.servers().to_vec();
         let first = index % addresses.len().max(1);
         addresses.rotate_left(first);
@@ -282,8 +284,9 @@ impl LocalCluster {
         Ok(self.slot()?.data().join("admin.conf"))
     }
 
-    /// The addresses of the API servers' ports without TLS, in the form of `MINIPOD_SERVER`. These ports accept only
-    /// processes of root. With [`Options::has_servers_apart`] these are the TLS ports.
+    /// The URLs of the API servers' plain (non-TLS) ports, separated by commas as in `MINIPOD_SERVER`. These ports
+    /// accept only processes of root. With [`Options::has_servers_apart`] the result has the URLs of the TLS ports
+    /// instead.
     #[must_use]
     pub fn server(&self) -> &str {
         &self.server
@@ -295,7 +298,8 @@ impl LocalCluster {
         &self.client
     }
 
-    /// The parts of the options that did not work. The cluster runs without them.
+    /// A message for each optional feature that could not be set up, such as the uplink. The cluster runs without these
+    /// features.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
@@ -345,7 +349,7 @@ impl LocalCluster {
 
     fn take_down(&mut self) -> Result<(), LocalError> {
         let Some(slot) = self.slot.take() else { return Ok(()) };
-        // The other daemons use the etcd, so it gets its signal last. `remove` kills daemons that ignore the signal.
+        // The other daemons use the etcd, so the etcd gets SIGTERM last. `remove` kills daemons that ignore the signal.
         let (stores, others): (Vec<_>, Vec<_>) = self.daemons.values_mut().partition(|daemon| daemon.is_store());
         others.into_iter().chain(stores).for_each(Daemon::terminate);
         let removed = remove(&slot);

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 /// Why a cluster on this machine cannot be started or removed.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
-    /// This program of this Debian package is missing.
+    /// A program is not installed. The fields are the program's name and the Debian package that contains it.
     #[error("{0} is not installed; install it with: apt-get install {1}")]
     NotInstalled(&'static str, &'static str),
-    /// This program of minipod is missing.
+    /// One of minipod's own programs is missing at this path.
     #[error(
         "{} is missing: it has to be beside minictl, or where --bin-dir says; in a checkout: cargo build --workspace --bins",
         .0.display()
@@ -29,14 +29,14 @@ pub enum LocalError {
         /// The number of the cluster that has the name.
         number: u8,
     },
-    /// The saved data of a cluster does not fit the options.
+    /// The saved data of a cluster was created with other flags than the present ones.
     #[error(
         "the data of cluster {name} belongs to {shape}; give these flags again, or delete it: minictl down {name} --delete-data"
     )]
     OtherShape {
         /// The cluster's name.
         name: String,
-        /// The flags that made the cluster.
+        /// The flags with which the cluster was created.
         shape: String,
     },
     /// The cluster belongs to a process that still runs.
@@ -47,7 +47,7 @@ pub enum LocalError {
     TooManyNodes {
         /// Number of nodes in the options.
         nodes: usize,
-        /// Largest possible number.
+        /// The maximum number of nodes.
         most: u32,
     },
     /// An operation on a file or directory failed.
@@ -61,7 +61,7 @@ pub enum LocalError {
         #[source]
         source: io::Error,
     },
-    /// A command of the system failed.
+    /// An external command, such as `ip`, failed.
     #[error("{command}: {message}")]
     Command {
         /// The command line.
@@ -95,10 +95,10 @@ pub enum LocalError {
     /// The certificates of the cluster could not be made.
     #[error("make the cluster's certificates")]
     Certificates(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// No node with that index.
+    /// The cluster has no node with this index.
     #[error("the cluster has no node number {0}")]
     NoSuchNode(usize),
-    /// No daemon with that name.
+    /// The cluster has no daemon with this name.
     #[error("the cluster has no daemon {0:?}")]
     NoSuchDaemon(String),
     /// The cluster was removed already.

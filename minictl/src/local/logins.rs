@@ -1,7 +1,7 @@
 //! Makes the certificates of a cluster on this machine, and the logins of its daemons and its administrator.
 //!
-//! A login is a kubeconfig file with a certificate. Daemons normally get theirs from a running API server, with a join
-//! token. Here the files are written beforehand, so that all daemons can start at the same time.
+//! A login is a kubeconfig file with a certificate. Daemons normally get their logins from a running API server, with a
+//! join token. Here the files are written beforehand, so that all daemons can start at the same time.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -19,10 +19,10 @@ use minipod_store::members::Members;
 
 use super::error::LocalError;
 
-/// Validity of the certificates of the store's members.
+/// How long the certificates of the store's members are valid, in days.
 const MEMBER_DAYS: u32 = 3_650;
 
-/// The cluster's CA, which issues logins.
+/// The cluster's certificate authority (CA), which issues logins.
 pub struct Logins {
     dir: PathBuf,
     authority: Authority,
@@ -37,7 +37,7 @@ impl Logins {
     /// # Errors
     /// When a file cannot be written.
     pub fn create(dir: &Path, members: &Members, servers: Vec<String>) -> Result<Logins, LocalError> {
-        // A cluster that keeps its data has its keys already.
+        // A cluster that starts from saved data already has its keys.
         if !dir.join(CLUSTER_KEYS).exists() {
             certs::make(dir, members, MEMBER_DAYS).map_err(failed)?;
         }

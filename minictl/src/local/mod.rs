@@ -4,10 +4,10 @@
 //! - [`cluster`] starts the daemons in order, and waits until all nodes are ready. Its options are in [`options`].
 //! - [`claim`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number, so
 //!   they are unique on this machine.
-//! - [`network`] connects the nodes: one bridge, and one veth pair for each node. [`uplink`] lets them reach other
+//! - [`network`] connects the nodes: one bridge, and one veth pair for each node. [`uplink`] lets the nodes reach other
 //!   machines.
 //! - [`servers`] computes the flags of one or several API servers. [`logins`] makes the certificates of all daemons.
-//! - [`saved`] marks the data of a cluster that outlives its end.
+//! - [`saved`] marks a cluster's data as saved, so that the data stays when the cluster is removed.
 //! - [`process`] starts, stops and finds processes.
 //! - [`mod@remove`] removes the cluster. It uses only files and the kernel's state, so it also works after a crash and
 //!   from another process.

@@ -1,9 +1,10 @@
-//! The network between the nodes of a cluster on this machine. They are connected by a bridge, which has its own
+//! The network between the nodes of a cluster on this machine. The nodes are connected by a bridge, which has its own
 //! network namespace. Each node has a network namespace too, and a veth pair from there to the bridge. Another veth
 //! pair connects this machine to the bridge.
 //!
-//! The bridge is not in this machine's own namespace because of packet rules there. Docker loads br_netfilter, which
-//! sends packets on a bridge through the chain FORWARD, and Docker's rules drop packets that are not its own.
+//! The bridge is not in this machine's own namespace because the firewall rules there could drop its packets. Docker
+//! loads br_netfilter, which sends bridged packets through the iptables chain FORWARD, and Docker's rules there drop
+//! packets that do not belong to Docker.
 
 use std::process::Command;
 
@@ -11,13 +12,14 @@ use super::error::LocalError;
 use super::process;
 use super::slot::Slot;
 
-/// The bridge, in the namespace [`Slot::switch_netns`].
+/// The name of the bridge, in the namespace [`Slot::switch_netns`].
 const BRIDGE: &str = "switch";
-/// The end of this machine's veth pair at the bridge.
+/// The name of the bridge's end of the veth pair that connects this machine.
 const HOST: &str = "host";
 
-/// Creates the network with a namespace for each of the `machines`. This machine gets the address [`Slot::gateway`] in
-/// it, on which API servers without a namespace will listen.
+/// Creates the network, with `machines` network namespaces: one for each node, and one for each API server that runs
+/// apart. This machine gets the address [`Slot::gateway`] in the network. API servers without their own namespace
+/// listen on that address.
 pub(super) fn create(slot: &Slot, machines: usize) -> Result<(), LocalError> {
     let (switch, host) = (slot.switch_netns(), slot.host_link());
     ip(&["netns", "add", &switch])?;
@@ -38,14 +40,15 @@ fn add_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
     let address = format!("{}/24", slot.node_ip(index));
     ip(&["-n", &netns, "address", "add", &address, "dev", "eth0"])?;
     ip(&["-n", &netns, "link", "set", "lo", "up"])?;
-    // A real machine keeps its MAC address when it reboots. So does this one after `renew_machine`.
+    // A real machine keeps its MAC address when it reboots. A fixed MAC address gives the same behaviour after
+    // `renew_machine`.
     let mac = format!("02:00:00:00:{:02x}:{index:02x}", slot.number());
     ip(&["-n", &netns, "link", "set", "eth0", "address", &mac, "up"])?;
     ip(&["-n", &netns, "route", "add", "default", "via", &slot.gateway().to_string()])
 }
 
-/// Replaces a machine's network namespace with a new one. Its links, routes and packet rules are gone, as after a
-/// reboot.
+/// Replaces a machine's network namespace with a new one. The machine loses its links, routes and packet rules, as
+/// after a reboot.
 pub(super) fn renew_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
     ip(&["-n", &slot.switch_netns(), "link", "delete", &slot.switch_port(index)])?;
     ip(&["netns", "delete", &slot.netns(index)])?;
@@ -56,8 +59,8 @@ pub(super) fn renew_machine(slot: &Slot, index: usize) -> Result<(), LocalError>
 pub(super) fn remove(slot: &Slot) -> Vec<String> {
     let mut remains = Vec::new();
     // This deletes the links before the namespaces. Otherwise the kernel would remove the links some time after their
-    // namespace, and the next cluster with this number may need their names earlier. Links such as `mp1h0`, with a
-    // number at the end, are from clusters of earlier releases.
+    // namespace, and the next cluster with this number may need the links' names before then. Links such as `mp1h0`,
+    // with a number at the end, are from clusters of earlier releases.
     let (host, port) = (slot.host_link(), format!("{}h", slot.host_link()));
     for entry in std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -80,8 +83,8 @@ pub(super) fn remove(slot: &Slot) -> Vec<String> {
     remains
 }
 
-/// Whether a name is `prefix` and a number. For `mp1n` this is true for `mp1n0`, but not for `mp12n0`, which belongs to
-/// cluster 12.
+/// Whether a name consists of `prefix` followed by a number. For `mp1n` this is true for `mp1n0`, but not for `mp12n0`,
+/// which belongs to cluster 12.
 pub(super) fn is_numbered(name: &str, prefix: &str) -> bool {
     name.strip_prefix(prefix).is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_digit()))
 }

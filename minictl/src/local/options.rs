@@ -9,7 +9,7 @@ pub struct NodeOptions {
     pub name: String,
     /// Resources for pods, as the agent's `--allocatable`: `cpu=2,memory=1.25Gi`.
     pub allocatable: String,
-    /// More flags of the agent, such as `--label`.
+    /// Additional flags for the agent, such as `--label`.
     pub flags: Vec<String>,
     /// Environment variables of the agent, such as `FAILPOINTS`.
     pub environment: Vec<(String, String)>,
@@ -42,25 +42,28 @@ pub struct Options {
     pub bin_dir: PathBuf,
     /// The nodes to start, each with its own agent.
     pub nodes: Vec<NodeOptions>,
-    /// Number of API servers. Several of them share the etcd, or are the members of the embedded store.
+    /// Number of API servers. If there are several, they share one etcd, or each is a member of the embedded store.
     pub apiservers: usize,
-    /// Gives each API server a network namespace and an address of its own, as a node has. A test can then cut it off.
-    /// Only the servers' TLS ports can be reached from this machine then.
+    /// Whether each API server gets its own network namespace and address, as a node does. A test can then cut an API
+    /// server off from the network. Only the servers' TLS ports can be reached from this machine then.
     pub has_servers_apart: bool,
     /// Number of schedulers. They all work at the same time.
     pub schedulers: usize,
-    /// The store for the cluster's objects: etcd, or the API servers' own.
+    /// The store for the cluster's objects: etcd, or the store that is embedded in the API servers.
     pub store: Store,
-    /// More flags of every API server.
+    /// Additional flags for every API server.
     pub apiserver_flags: Vec<String>,
     /// Environment variables of all daemons.
     pub environment: Vec<(String, String)>,
-    /// Port of a registry on this machine, if there is one. The nodes pull missing images of `minipod.local` from it,
-    /// at this machine's address in their network and without TLS. The registry may start later than the cluster.
+    /// Port of a registry on this machine, if there is one. The nodes pull missing images of `minipod.local` from that
+    /// registry. They connect without TLS, to this machine's address in the nodes' network. The registry may start
+    /// later than the cluster.
     pub registry_port: Option<u16>,
-    /// Whether the nodes reach what this machine reaches. This changes the machine's own packet rules.
+    /// Whether the nodes can reach the networks that this machine reaches, such as the internet. This changes the
+    /// machine's own packet rules.
     pub has_uplink: bool,
-    /// Whether the store, images and volumes outlive the cluster's end. The cluster needs a name for that.
+    /// Whether the store, images and volumes stay on disk when the cluster is removed. The cluster needs a name for
+    /// that.
     pub keeps_data: bool,
 }
 
@@ -84,13 +87,15 @@ impl Options {
         }
     }
 
-    /// The number of an API server's network namespace, if it has one. The nodes have the first numbers.
+    /// The index of an API server's network namespace, if the server has one. The nodes' namespaces come first, then
+    /// those of the API servers.
     #[must_use]
     pub fn machine_of_server(&self, index: usize) -> Option<usize> {
         self.has_servers_apart.then_some(self.nodes.len() + index)
     }
 
-    /// The flags of `minictl up` that must not change while a cluster keeps its data.
+    /// The flags of `minictl up` that must not change while a cluster keeps its data, such as
+    /// `--store=embedded --apiservers=1 --node=a`.
     pub(super) fn shape(&self) -> String {
         let store = if self.store == Store::Etcd { "etcd" } else { "embedded" };
         let nodes: String = self.nodes.iter().map(|node| format!(" --node={}", node.name)).collect();

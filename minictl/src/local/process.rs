@@ -1,5 +1,6 @@
-//! Starts daemons, each with its own log, and finds them again. It identifies a process by its PID and start time
-//! together, because the kernel gives a PID to a new process some time after the old one has ended.
+//! Starts daemons, each with its own log, and finds their processes again. Also finds and runs other programs, and
+//! finds free ports. A process is identified by its PID and start time together, because the kernel gives a PID to a
+//! new process some time after the old one has ended.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::error::LocalError;
 
-/// Number of last log lines that an error shows.
+/// How many lines from the end of a daemon's log an error shows.
 const TAIL_LINES: usize = 15;
 
 /// The command and environment of a daemon.
@@ -29,15 +30,15 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// Gives a flag this value, in place of an earlier one. `None` removes the flag.
+    /// Sets the flag `--name` to `value`, and replaces any previous value. `None` removes the flag.
     pub fn set_flag(&mut self, name: &str, value: Option<&str>) {
         let prefix = format!("--{name}=");
         self.arguments.retain(|argument| !argument.starts_with(&prefix));
         self.arguments.extend(value.map(|value| format!("{prefix}{value}")));
     }
 
-    /// Starts the daemon, in its network namespace if it has one. It gets its own process group, so that Ctrl-C on the
-    /// terminal does not reach it: minictl ends the daemons in the right order.
+    /// Starts the daemon, in its network namespace if it has one. The daemon gets its own process group, so that Ctrl-C
+    /// on the terminal does not reach the daemon: minictl ends the daemons in the right order.
     pub(super) fn start(&self) -> Result<Daemon, LocalError> {
         let output =
             File::options().create(true).append(true).open(&self.log).map_err(LocalError::file("open", &self.log))?;
@@ -69,7 +70,7 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// The command of the daemon. Changes take effect when it is started again.
+    /// The command of the daemon. Changes take effect when the daemon is restarted.
     pub fn launch(&mut self) -> &mut Launch {
         &mut self.launch
     }
@@ -112,7 +113,8 @@ impl Daemon {
 
     /// Sends SIGTERM.
     pub fn terminate(&mut self) {
-        // The daemon's exit status was not collected yet, so no other process can have this PID.
+        // Until the daemon's exit status is collected, no other process can get this PID. So the signal cannot hit the
+        // wrong process.
         if self.ended().is_none() {
             signal(self.pid(), Signal::TERM);
         }
@@ -146,8 +148,9 @@ pub(super) fn signal(pid: u32, signal: Signal) {
     }
 }
 
-/// The program in `dir` that is the daemon `name`, and the first arguments for it. Without a file or link of that name,
-/// it is the program `minipod`.
+/// Finds the executable for the daemon `name` in `dir`. Returns its path, and the arguments that must come before the
+/// daemon's flags. If `dir` has no file or symbolic link called `name`, the executable is the combined program
+/// `minipod`, with `name` as its first argument.
 pub(crate) fn find_daemon(dir: &Path, name: &str) -> Result<(PathBuf, Vec<String>), LocalError> {
     let (own, shared) = (dir.join(name), dir.join("minipod"));
     match (own.is_file(), shared.is_file()) {
@@ -168,8 +171,8 @@ pub(crate) fn start_ticks(pid: u32) -> Option<u64> {
     fields.get(19)?.parse().ok()
 }
 
-/// All PIDs with their command lines. Blanks separate the arguments. The processes of containers are left out, because
-/// a cluster in a container has the same paths as one of this machine.
+/// All PIDs with their command lines. Spaces separate the arguments. Processes in other PID namespaces (containers) are
+/// left out, because a cluster in a container uses the same paths as a cluster on this machine.
 pub(super) fn all() -> Vec<(u32, String)> {
     let own_namespace = fs::read_link("/proc/self/ns/pid").ok();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -184,7 +187,8 @@ pub(super) fn all() -> Vec<(u32, String)> {
 
 /// A TCP port of 127.0.0.1 that is free now.
 pub(super) fn free_port() -> Result<u16, LocalError> {
-    /// Ports that this function has returned. They may still be free, so the kernel could offer them again.
+    /// Ports that this function has already returned. The caller may not have bound them yet, so the kernel could offer
+    /// them again.
     static RETURNED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     loop {
         let bound = std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
@@ -195,7 +199,7 @@ pub(super) fn free_port() -> Result<u16, LocalError> {
     }
 }
 
-/// Runs a command and waits for its end. An error names the command as `shown`, and has its error output.
+/// Runs a command and waits for its end. An error calls the command `shown`, and contains the command's standard error.
 pub(crate) fn run(command: &mut Command, shown: &str) -> Result<(), LocalError> {
     let failed = |message: String| LocalError::Command { command: shown.to_owned(), message };
     let output = command.stdin(Stdio::null()).output().map_err(|error| failed(error.to_string()))?;

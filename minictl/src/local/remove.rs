@@ -1,5 +1,5 @@
 //! Removes a cluster that runs on this machine: its processes, pods, network, cgroups, mounts and files. A [`Slot`] is
-//! the cluster's number with a lock file, and gives the names of all these parts.
+//! the cluster's number with a lock file, and provides the names of all these parts.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -15,11 +15,11 @@ use super::{network, process, uplink};
 
 /// How long a daemon may take to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
-/// Time limit for the end of killed processes, and for the removal of each cgroup after it.
+/// How long to wait until killed processes have ended. The removal of each node's cgroup has the same time limit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Removes everything of a cluster, in whatever state it is. Only saved data stays.
+/// Removes all parts of a cluster, whatever state the cluster is in. Only saved data stays.
 ///
 /// # Errors
 /// [`LocalError::Remains`] with all parts that could not be removed.
@@ -44,8 +44,8 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     if remains.is_empty() { Ok(()) } else { Err(LocalError::Remains(remains.join("\n"))) }
 }
 
-/// Takes from a node what a machine loses when it is switched off: processes, cgroups, mounts, the run directory, and
-/// the state of its network. The node's data directory stays. The caller has ended the agent.
+/// Removes the parts of a node that a machine loses when it is switched off: processes, cgroups, mounts, the run
+/// directory, and the state of its network. The node's data directory stays. The caller must have ended the agent.
 pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
     let (run, name) = (slot.node_run_dir(index), slot.node_cgroup(index));
     let own_cgroups = || cgroups(slot).into_iter().filter(|dir| dir.ends_with(&name)).collect();
@@ -102,7 +102,7 @@ pub fn remove_all(keeps_data: bool) -> Result<(), LocalError> {
     for number in [RUN, DATA].into_iter().flat_map(Slot::used) {
         if keeps_data { remove_one(number)? } else { delete_data(number)? }
     }
-    // Errors mean that a directory is missing, or has saved data.
+    // Errors are expected: a directory may be missing, and `DATA` may still contain saved data.
     let _ = (fs::remove_dir_all(RUN), fs::remove_dir(DATA));
     Ok(())
 }
@@ -171,8 +171,8 @@ fn remove_cgroups(roots: Vec<PathBuf>) -> Vec<String> {
     let try_remove = |dir: &Path| {
         fn remove(dir: &Path) {
             child_dirs(dir).iter().for_each(|child| remove(child));
-            // A cgroup stays busy for a moment after the end of its last process, so the caller repeats this until it
-            // works.
+            // A cgroup stays busy for a moment after the end of its last process, so the removal is repeated for up to
+            // `KILL_TIMEOUT`.
             let _ = fs::remove_dir(dir);
         }
         remove(dir);
@@ -195,7 +195,7 @@ fn unmount(roots: &[PathBuf]) -> Vec<String> {
     ours.into_iter().rev().filter_map(failed).collect()
 }
 
-/// Repeats `done` until it returns true. Returns false if it has not done so in time.
+/// Calls `done` repeatedly until it returns true. Returns false if that does not happen within `timeout`.
 fn wait(timeout: Duration, mut done: impl FnMut() -> bool) -> bool {
     let start = Instant::now();
     loop {

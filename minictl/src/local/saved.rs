@@ -1,5 +1,6 @@
-//! Marks the data of a cluster that outlives the cluster's end and a reboot. The mark is a file in the cluster's data
-//! directory. It reserves the cluster's number, because the stored nodes and pods have addresses with that number.
+//! Marks a cluster's data as saved: the data then survives the cluster's removal and a reboot. The mark is the file
+//! `saved.json` in the cluster's data directory. This file also reserves the cluster's number, because the addresses of
+//! the stored nodes and pods contain that number.
 
 use std::fs;
 
@@ -14,14 +15,14 @@ use super::slot::saved_file;
 pub(super) struct Saved {
     /// The cluster's name.
     pub(super) name: String,
-    /// The flags that made the cluster, see [`super::Options::shape`].
+    /// The flags with which the cluster was created, see [`super::Options::shape`].
     pub(super) shape: String,
     /// The API servers. The members of the store know each other by these addresses.
     pub(super) servers: Vec<ServerAddresses>,
 }
 
 impl Saved {
-    /// The mark of the cluster with this number, if it has one.
+    /// Reads the saved settings of the cluster with this number. `None` if the file is missing or unreadable.
     pub(super) fn read(number: u8) -> Option<Saved> {
         serde_json::from_slice(&fs::read(saved_file(number)).ok()?).ok()
     }

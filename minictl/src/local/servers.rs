@@ -14,11 +14,11 @@ use super::process;
 pub(super) struct ServerAddresses {
     /// The daemon's name: `apiserver`, or one of `apiserver-0`, `apiserver-1`, ….
     pub(super) name: String,
-    /// The plain port on 127.0.0.1, for root's processes of this machine.
+    /// The plain port on 127.0.0.1, which only processes of root on this machine may use.
     local_port: u16,
     /// The address of the secure port.
     secure: SocketAddr,
-    /// The address for the other members of the store.
+    /// The address at which the other members of the store reach this server.
     peer: SocketAddr,
 }
 
@@ -38,8 +38,8 @@ impl ServerAddresses {
     }
 }
 
-/// Names and addresses for `count` API servers, at least one. `host` gives the IP address of each. Their ports are free
-/// now.
+/// Names and addresses for `count` API servers, at least one. `host` returns the IP address for a server's index. The
+/// chosen ports are free at the time of the call.
 pub(super) fn choose_addresses(
     host: impl Fn(usize) -> Ipv4Addr,
     count: usize,

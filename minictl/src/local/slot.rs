@@ -1,7 +1,8 @@
 //! The number of a cluster on this machine, and the names, addresses and directories that follow from it.
 //!
-//! A cluster belongs to the process that has started it. This process holds a lock on the number, and removes the
-//! cluster when it ends. `minictl up` keeps its cluster instead: a kept cluster runs on and belongs to no process.
+//! A cluster belongs to the process that has started it. That process holds a lock on the number, and removes the
+//! cluster before it exits. `minictl up` keeps its cluster instead: a kept cluster continues to run and belongs to no
+//! process.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -18,18 +19,19 @@ pub(super) const SLOTS: u8 = 100;
 /// First and last user id on this machine for pods in user namespaces, the same as the agent's default. Each cluster
 /// gets an equal part of this range.
 const POD_USER_IDS: (u32, u32) = (0x7000_0000, 0x7ffd_ffff);
-/// Number of user ids for each of these pods.
+/// Number of user ids for each pod in a user namespace.
 const IDS_PER_POD: u32 = 65_536;
 /// Directory for locks, PIDs and sockets. Its path is short because a socket's path has at most 108 bytes (unix(7)).
 pub(super) const RUN: &str = "/run/mp";
-/// File in a cluster's directory with the addresses of its API servers. It exists only if the cluster is kept.
+/// The file in a cluster's run directory with the addresses of the cluster's API servers. The file exists only if the
+/// cluster is kept.
 const KEPT_FILE: &str = "kept";
-/// File in a cluster's directory with its name, if it has one.
+/// The file in a cluster's run directory with the cluster's name, if the cluster has one.
 const NAME_FILE: &str = "name";
 /// Directory for logs, the store, and the nodes' images and volumes.
 pub(super) const DATA: &str = "/var/lib/minipod-local";
 
-/// A cluster's number, and the lock on it. The lock ends when this value is dropped or the process ends.
+/// A cluster's number, and the lock on it. The lock is released when this value is dropped or the process ends.
 #[derive(Debug)]
 pub struct Slot {
     number: u8,
@@ -38,7 +40,7 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// Locks a number. `None` if another process holds it.
+    /// Locks a number. `None` if another process holds the lock, or is just removing the number's directory.
     pub(super) fn lock(number: u8) -> Result<Option<Slot>, LocalError> {
         let dir = Path::new(RUN).join(number.to_string());
         make_dir(&dir)?;
@@ -58,7 +60,7 @@ impl Slot {
         Ok(is_same.then_some(Slot { number, _lock: file }))
     }
 
-    /// All numbers that have a directory in [`RUN`] or in [`DATA`], in order.
+    /// The cluster numbers that have a directory in `top`, in ascending order. `top` is [`RUN`] or [`DATA`].
     pub(super) fn used(top: &str) -> Vec<u8> {
         let entries = fs::read_dir(top).into_iter().flatten().flatten();
         let mut numbers: Vec<u8> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
@@ -96,7 +98,7 @@ impl Slot {
         self.data().join(format!("n{index}"))
     }
 
-    /// The common beginning of the names of all nodes' cgroups.
+    /// The common prefix of the names of all nodes' cgroups, such as `mp1n` for cluster 1.
     #[must_use]
     pub fn cgroup_prefix(&self) -> String {
         format!("mp{}n", self.number)
@@ -132,7 +134,7 @@ impl Slot {
         format!("node{index}")
     }
 
-    /// The common beginning of the names of all nodes' network namespaces.
+    /// The common prefix of the names of all nodes' network namespaces, such as `mp1n` for cluster 1.
     #[must_use]
     pub fn netns_prefix(&self) -> String {
         format!("mp{}n", self.number)
@@ -172,7 +174,7 @@ impl Slot {
     /// ids.
     ///
     /// # Errors
-    /// When the cluster has more nodes than ranges.
+    /// When the cluster has too few user ids to give each of its `nodes` enough for one pod.
     pub fn node_pod_user_ids(&self, index: usize, nodes: usize) -> Result<String, LocalError> {
         let ids = pod_user_ids(self.number, index, nodes);
         let (first, last) = ids.ok_or(LocalError::TooManyNodes { nodes, most: ranges_per_cluster() })?;
@@ -195,7 +197,7 @@ impl Slot {
         file.and_then(write).map_err(LocalError::file("write", path))
     }
 
-    /// PIDs and start times of the daemons in the file.
+    /// The PID and start time (clock ticks since boot) of each daemon that `record_process` has recorded.
     pub(super) fn recorded_processes(&self) -> Vec<(u32, u64)> {
         let text = fs::read_to_string(self.processes_file()).unwrap_or_default();
         let pair = |line: &str| {
@@ -241,14 +243,14 @@ impl KnownCluster {
         !self.server.is_empty()
     }
 
-    /// Whether the cluster's data outlives its end.
+    /// Whether the cluster's data stays on disk when the cluster is removed.
     #[must_use]
     pub fn keeps_data(&self) -> bool {
         saved_file(self.number).exists()
     }
 }
 
-/// All clusters of this machine, by number. This includes those that have ended and keep their data.
+/// All clusters of this machine, sorted by number. This includes those that have ended and keep their data.
 #[must_use]
 pub fn clusters() -> Vec<KnownCluster> {
     let known = |number: u8| {
@@ -277,8 +279,8 @@ pub fn kept() -> Vec<KnownCluster> {
     clusters().into_iter().filter(KnownCluster::is_kept).collect()
 }
 
-/// Number of pods in user namespaces for which a cluster has user ids. Each node needs the ids of at least one pod, so
-/// a cluster cannot have more nodes than this.
+/// The number of user id ranges that a cluster has. One range has the `IDS_PER_POD` ids of one pod. Each node needs at
+/// least one range, so a cluster cannot have more nodes than this.
 fn ranges_per_cluster() -> u32 {
     let (first, last) = POD_USER_IDS;
     (last - first + 1) / IDS_PER_POD / u32::from(SLOTS)

@@ -1,7 +1,7 @@
-//! Lets the nodes of a cluster on this machine reach what the machine reaches, such as registries.
+//! Lets the nodes of a cluster on this machine reach the hosts that the machine itself can reach, such as registries.
 //!
-//! The machine forwards the nodes' packets under its own address (masquerade), and accepts only answers for them.
-//! Forwarding stays on after the cluster's end, because other programs may rely on it by then.
+//! The machine forwards the nodes' packets under its own address (masquerade), and forwards only replies back to the
+//! nodes. IP forwarding stays enabled after the cluster is removed, because other programs may rely on it by then.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,30 +12,35 @@ use super::process;
 use super::slot::Slot;
 
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
-/// The file in the cluster's run directory with the packet rules. It exists only if the cluster may have some.
+/// The file in the cluster's run directory with the packet rules. If the file is missing, the cluster has installed no
+/// rules.
 const RULES_FILE: &str = "uplink.nft";
 
 /// The destination of the nodes' DNS queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Nameservers {
-    /// To the nameservers of the machine's `/etc/resolv.conf`.
+    /// Queries go to the nameservers in the machine's `/etc/resolv.conf`.
     Same,
-    /// To this address. The machine's nameservers are on its loopback interface, which the nodes do not share.
+    /// Queries go to `address`, because the nodes cannot reach the machine's nameservers. Those have IPv6 addresses, or
+    /// are on the machine's loopback interface, which the nodes do not share.
     Instead {
         address: Ipv4Addr,
-        /// The other lines of the machine's `/etc/resolv.conf`.
+        /// The lines of the machine's `/etc/resolv.conf` that name no nameserver.
         options: String,
     },
 }
 
 impl Nameservers {
-    /// `gateway` is this machine's address in the nodes' network.
+    /// Chooses the nameservers from the machine's configuration. `gateway` is this machine's address in the nodes'
+    /// network.
     pub(super) fn of_machine(gateway: Ipv4Addr) -> Nameservers {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         Nameservers::choose(&read("/etc/resolv.conf"), &read("/run/systemd/resolve/resolv.conf"), gateway)
     }
 
-    /// `of_resolved` has the servers that systemd-resolved asks. Other local servers may also listen at `gateway`.
+    /// `own` is the text of `/etc/resolv.conf`. `of_resolved` is the text of the file that lists the upstream servers
+    /// of systemd-resolved. If neither names a reachable server, queries go to `gateway`, where a local DNS server may
+    /// listen too.
     fn choose(own: &str, of_resolved: &str, gateway: Ipv4Addr) -> Nameservers {
         let address = |line: &str| line.trim().strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok();
         let reachable = |text: &str| {
@@ -51,7 +56,7 @@ impl Nameservers {
         Nameservers::Instead { address: reachable(of_resolved).unwrap_or(gateway), options }
     }
 
-    /// The `resolv.conf` for pods, if the machine's own is of no use to them.
+    /// The `resolv.conf` for pods, if pods cannot use the machine's own file.
     pub(super) fn for_pods(&self) -> Option<String> {
         let Nameservers::Instead { address, options } = self else { return None };
         Some(format!("{options}nameserver {address}\n"))
@@ -86,7 +91,8 @@ pub(super) fn create(slot: &Slot, nodes: usize, nameservers: &Nameservers) -> Re
     }
     let Nameservers::Instead { address, .. } = nameservers else { return Ok(()) };
     (0..nodes).try_for_each(|index| {
-        // The agent reads the machine's /etc/resolv.conf, so its questions to 127.0.0.0/8 must go elsewhere.
+        // The agent reads the machine's /etc/resolv.conf, so its DNS queries go to 127.0.0.0/8. These rules redirect
+        // them to `address`.
         let script = "echo 1 >/proc/sys/net/ipv4/conf/eth0/route_localnet && exec \"$@\"";
         let rules = format!(
             "add table ip names; \
@@ -108,7 +114,7 @@ pub(super) fn remove(slot: &Slot) -> Result<(), LocalError> {
     for rule in accepting_rules(slot).iter().filter(|rule| chain.lines().any(|line| line == *rule)) {
         iptables(&rule.replacen("-A", "-D", 1))?;
     }
-    // The first command keeps the second one from failing if the table is missing.
+    // `add table` comes first, so that `delete table` does not fail if the table is missing.
     process::run(Command::new(nft).arg(format!("add table ip {0}; delete table ip {0}", table(slot))), "nft")
 }
 

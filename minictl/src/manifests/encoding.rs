@@ -9,8 +9,8 @@ use crate::error::CliError;
 /// The byte order mark (U+FEFF) in UTF-8.
 const MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Returns the text of a file without its byte order mark. A file without the mark counts as UTF-16 if one of its first
-/// two bytes is zero.
+/// Returns the text of a file without its byte order mark. A file without the mark counts as UTF-16 if exactly one of
+/// its first two bytes is zero.
 ///
 /// # Errors
 /// When some bytes are not text. The error names the line of the first such byte.
@@ -23,8 +23,8 @@ pub fn decode(bytes: &[u8]) -> Result<String, Problem> {
         _ => return utf8(bytes.strip_prefix(MARK).unwrap_or(bytes)).map(str::to_owned),
     };
     let order = if is_little_endian { u16::from_le_bytes } else { u16::from_be_bytes };
-    // An odd number of bytes means that the file was cut. The last byte becomes 0xd800, which is no character, so the
-    // decoder reports it.
+    // An odd number of bytes means that the file was cut. The last byte becomes 0xd800, which is an unpaired surrogate,
+    // so the decoder reports it.
     let units = units.chunks(2).map(|pair| <[u8; 2]>::try_from(pair).map_or(0xd800, order));
     let mut text = String::with_capacity(bytes.len() / 2);
     for letter in char::decode_utf16(units) {
@@ -51,7 +51,7 @@ pub fn read(path: &Path) -> Result<String, CliError> {
     decode_named(&path.display().to_string(), &bytes)
 }
 
-/// Same as [`decode`], but the error names the source.
+/// Same as [`decode`], but the error names `source`: the file, or `standard input`.
 ///
 /// # Errors
 /// When the bytes are not text.

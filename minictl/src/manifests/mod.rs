@@ -21,7 +21,7 @@ use crate::objects;
 const MAX_FILES: usize = 10_000;
 
 /// Reads the objects of all files, in order. A file can also be a directory, or `-` for standard input. `recursive`
-/// includes subdirectories. Objects without a namespace get that of the connection.
+/// includes subdirectories. Objects without a namespace get the connection's namespace. A custom resource is an error.
 pub fn read(connection: &Connection, files: &[String], recursive: bool) -> Result<Vec<Object>, CliError> {
     let objects = read_with_custom(connection, files, recursive)?;
     match objects.iter().find(|object| object.kind_of().is_none()) {
@@ -33,12 +33,14 @@ pub fn read(connection: &Connection, files: &[String], recursive: bool) -> Resul
     }
 }
 
-/// Same as [`read`], and also reads custom resources. They have no known kind, and get no namespace here.
+/// Same as [`read`], and also reads custom resources. minictl does not know their kinds, so this function gives them no
+/// default namespace.
 pub fn read_with_custom(connection: &Connection, files: &[String], recursive: bool) -> Result<Vec<Object>, CliError> {
     read_in_namespace(files, recursive, &connection.namespace, connection.has_namespace_flag)
 }
 
-/// Same as [`read_with_custom`], without a connection. `is_fixed`: an object with another namespace is an error.
+/// Same as [`read_with_custom`], without a connection. If `is_fixed` is set, an object that names another namespace
+/// than `namespace` is an error.
 pub fn read_in_namespace(
     files: &[String],
     recursive: bool,
@@ -65,7 +67,8 @@ pub fn read_in_namespace(
 /// Checks an object of one of Kubernetes' kinds against the official schema.
 fn check_fields(object: &Object) -> Vec<Problem> {
     let Some(mut document) = object.as_document().cloned() else { return Vec::new() };
-    // The server does not take the status from a manifest, so an export from a newer cluster may have more in it.
+    // The status is not checked, because the server ignores the status in a manifest. An export from a newer cluster
+    // may have status fields that the schema lacks.
     let mut json = document.to_json();
     objects::remove_field(&mut json, &["status"]);
     document.set_content(json);
@@ -73,8 +76,9 @@ fn check_fields(object: &Object) -> Vec<Problem> {
     minipod_kube_schema::rules::problems(None, &document)
 }
 
-/// Splits objects into groups, without changing their order. The objects of a group can be created in one call. Pods
-/// that follow each other form a group, because no pod needs another one to exist. Every other object is alone.
+/// Splits objects into groups, without changing their order. The objects of a group can be created in one call.
+/// Consecutive pods form a group, because no pod depends on the existence of another pod. Every other object is a group
+/// of its own.
 pub fn creation_groups(objects: Vec<Object>) -> Vec<Vec<Object>> {
     let is_pod = |object: &Object| object.as_pod().is_some();
     let mut groups: Vec<Vec<Object>> = Vec::new();
@@ -87,7 +91,7 @@ pub fn creation_groups(objects: Vec<Object>) -> Vec<Vec<Object>> {
     groups
 }
 
-/// Gives `namespace` to an object that has none. Fails if the object has another one and `is_fixed` is set.
+/// Gives `namespace` to an object that has none. Fails if the object has a different namespace and `is_fixed` is set.
 fn set_namespace(object: &mut Object, namespace: &str, is_fixed: bool) -> Result<(), Problem> {
     let Some(kind) = object.kind_of() else { return Ok(()) };
     let key = object.key();
@@ -104,7 +108,7 @@ fn set_namespace(object: &mut Object, namespace: &str, is_fixed: bool) -> Result
     Ok(())
 }
 
-/// The name and text of each file that a word of the command line means.
+/// The name and text of each file that `source` stands for. `source` is a file, a directory, or `-` for standard input.
 fn texts(source: &str, recursive: bool) -> Result<Vec<(String, String)>, CliError> {
     if source == "-" {
         let name = "standard input".to_owned();
@@ -134,7 +138,7 @@ fn directory(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError> {
         for entry in std::fs::read_dir(&directory).map_err(CliError::file("read directory", &directory))? {
             let entry = entry.map_err(CliError::file("read directory", &directory))?;
             let file = entry.path();
-            // This does not follow links to directories, because they could lead back here.
+            // This does not follow symbolic links to directories, because they could form a loop.
             if recursive && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 directories.push(file);
                 continue;
@@ -173,7 +177,7 @@ fn text(name: &str, path: &Path, input: impl Read) -> Result<String, CliError> {
     }
 }
 
-/// Warns about probable mistakes in a manifest that the server accepts.
+/// Warns about things in a manifest that the server accepts but that are probably mistakes.
 pub fn warn(object: &Object) {
     for problem in validate::warnings(object) {
         print_stderr!("warning: {}: {problem}", objects::name(object));

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The number of lines of a service's log that an error shows.
 const LOG_LINES: &str = "--lines=5";
 
-/// A daemon with a unit.
+/// A daemon that has a systemd unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Service {
     Agent,
@@ -51,7 +51,7 @@ impl Service {
         Path::new(SYSTEMD).is_dir() && systemctl(&["cat", &self.unit()]).is_ok()
     }
 
-    /// Fails unless minictl can start the service.
+    /// Fails unless minictl can start the service: minictl must run as root, and the unit must be installed.
     pub fn require(self) -> Result<(), CliError> {
         require_root()?;
         if self.is_installed() {
@@ -63,7 +63,7 @@ impl Service {
         ))
     }
 
-    /// Starts the service now and at each boot. A running one restarts, so that it reads its options again.
+    /// Starts the service now and at each boot. A running service restarts, so that it reads its options again.
     pub fn start(self) -> Result<(), CliError> {
         systemctl(&["enable", &self.unit()])?;
         systemctl(&["restart", &self.unit()])
@@ -72,12 +72,13 @@ impl Service {
     /// Stops the service, and keeps it from starting at a boot.
     pub fn stop(self) -> Result<(), CliError> {
         systemctl(&["disable", "--now", &self.unit()])?;
-        // This fails if the unit has not failed.
+        // `reset-failed` can return an error if the unit is not in the state "failed". That is harmless.
         let _ = systemctl(&["reset-failed", &self.unit()]);
         Ok(())
     }
 
-    /// Repeats `check` until it succeeds. Gives up early when the service's process keeps ending, and shows its log.
+    /// Repeats `check` until it succeeds. Gives up after `START_TIMEOUT`, or as soon as systemd has restarted the
+    /// service twice. The error then contains the end of the service's log.
     pub async fn wait<T>(self, mut check: impl AsyncFnMut() -> Result<T, String>) -> Result<T, CliError> {
         let begun = Instant::now();
         loop {
@@ -114,7 +115,7 @@ fn systemctl(arguments: &[&str]) -> Result<(), CliError> {
     Ok(local::run(Command::new("systemctl").args(arguments), &format!("systemctl {}", arguments.join(" ")))?)
 }
 
-/// The standard output of a command; empty if it does not start.
+/// The standard output of a command; empty if the command cannot be started.
 pub fn output(command: &mut Command) -> String {
     command.output().map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }

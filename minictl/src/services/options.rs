@@ -29,7 +29,8 @@ impl OptionsFile {
         }
     }
 
-    /// The value of a variable. The last line for it counts, and an empty value is none.
+    /// The value of a variable. If several lines set the variable, the last line counts. `None` if the variable is
+    /// missing or empty.
     pub fn get(&self, name: &str) -> Option<String> {
         let joined = self.text.replace("\r\n", "\n").replace("\\\n", "");
         let value = joined.lines().rev().find_map(|line| value_in(line, name))?;
@@ -42,7 +43,7 @@ impl OptionsFile {
         self.get("MINIPOD_FLAGS").unwrap_or_default().split_whitespace().map(str::to_owned).collect()
     }
 
-    /// The value of one of these flags, such as `--name`.
+    /// The value of a flag in `MINIPOD_FLAGS`, such as `--name`.
     pub fn flag(&self, name: &str) -> Option<String> {
         let mut words = self.flags().into_iter();
         let word = words.find(|word| word.split('=').next() == Some(name))?;
@@ -55,7 +56,7 @@ impl OptionsFile {
         self.text = others.chain([format!("{name}={value}").as_str()]).flat_map(|line| [line, "\n"]).collect();
     }
 
-    /// Writes the file. Only root can read it, because it may have a token.
+    /// Writes the file. Only root may read the file, because it may contain a token.
     pub fn save(&self) -> Result<(), CliError> {
         std::fs::create_dir_all(DIR).map_err(CliError::file("make directory", DIR))?;
         private_file::replace(&self.path, &self.path.with_added_extension("new"), self.text.as_bytes())

@@ -1,4 +1,4 @@
-//! The tables of `minictl get`. The crate `minipod-columns` has their columns and cells.
+//! The tables of `minictl get`. The crate `minipod-columns` defines their columns and cells.
 
 pub use minipod_columns::{Columns, budget_selector, claim_status, event_source, last_seen, node_status, row};
 use minipod_proto::Kind;
@@ -20,7 +20,7 @@ mod tests {
 
     const NOW: i64 = 1_790_000_000;
 
-    /// Objects as YAML, then the tables that `get` prints for them, narrow and wide.
+    /// The test cases. Each has objects as YAML, then the narrow and the wide table that `get` prints for them.
     const CASES: &str = include_str!("../../testdata/get.txt");
 
     #[test]

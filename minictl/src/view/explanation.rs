@@ -9,16 +9,17 @@ use serde_json::{Value, json};
 
 use super::table::Table;
 
-/// Up to this number of nodes, each gets a line. More nodes are grouped by reason.
+/// Up to this number of nodes, each node gets its own line. If there are more nodes, they are grouped by reason.
 const MAX_LISTED_NODES: usize = 8;
 /// Maximum number of nodes that are named as examples of a group.
 const MAX_EXAMPLES: usize = 3;
-/// Maximum number of names in a list of pods whose end would make room.
+/// Maximum number of pods that the text names when it says which pods would have to end so that the pod fits.
 const MAX_LISTED_PODS: usize = 4;
-/// Maximum number of nodes for which the text says how to make room.
+/// Maximum number of nodes for which the text says which pods would have to end.
 const MAX_REMEDIES: usize = 3;
 
-/// Explains where a pod fits, and why it does not. `wide`: a line for each node, however many there are.
+/// Explains on which nodes a pod fits, and why it does not fit on the other nodes. With `wide`, each node gets its own
+/// line, however many nodes there are.
 #[must_use]
 pub fn text(explanation: &Explanation, wide: bool) -> String {
     let mut out = String::new();
@@ -35,7 +36,7 @@ pub fn text(explanation: &Explanation, wide: bool) -> String {
         return out;
     }
     let fitting = explanation.nodes.iter().filter(|node| node.reason.is_empty()).count();
-    // If a node has room, but the pod waits for something else, "it fits" alone would contradict the lines above.
+    // If the pod fits on a node but waits for something else, "it fits" alone would contradict the lines above.
     let is_waiting = fitting > 0 && !(explanation.state.is_empty() && explanation.gates.is_empty());
     let prefix = if is_waiting { "apart from that " } else { "" };
     let _ = writeln!(out, "{prefix}it fits on {fitting} of {} nodes", explanation.nodes.len());
@@ -61,7 +62,7 @@ fn list_nodes(out: &mut String, nodes: &[NodeVerdict]) {
     });
 }
 
-/// A line for each kind of reason, the most frequent first.
+/// Adds a line for each kind of reason, the most frequent first.
 fn group_nodes(out: &mut String, nodes: &[NodeVerdict]) {
     let mut kinds: BTreeMap<&str, Vec<&NodeVerdict>> = BTreeMap::new();
     for node in nodes {
@@ -85,8 +86,8 @@ fn group_nodes(out: &mut String, nodes: &[NodeVerdict]) {
     let _ = writeln!(out, "  every node: -o wide");
 }
 
-/// How far the pod is from fitting on the node, for sorting. Each resource lacks some fraction of the request, and this
-/// is the largest such fraction, in billionths.
+/// How far the pod is from fitting on the node, for sorting. The result is the largest `(requested - free) / requested`
+/// of all resources that the node has too little of, in billionths.
 fn missing(node: &NodeVerdict) -> i128 {
     let share = |short: &minipod_proto::v1::node_verdict::Short| {
         (i128::from(short.requested) - i128::from(short.free)) * 1_000_000_000 / i128::from(short.requested.max(1))
@@ -165,8 +166,8 @@ fn value(explanation: &Explanation) -> Value {
         "gates": explanation.gates, "remediesTried": explanation.remedies_tried, "nodes": nodes.collect::<Vec<_>>()})
 }
 
-/// Shows on which nodes the pods would run. If some pods fit nowhere, it explains that for the first of them. `wide` is
-/// as in [`text()`].
+/// Shows on which nodes the pods would run. If some pods fit nowhere, explains why the first of these pods does not
+/// fit. `wide` is as in [`text()`].
 #[must_use]
 pub fn fit_text(fit: &FitResponse, wide: bool) -> String {
     let mut out = String::new();

@@ -6,7 +6,7 @@ use minipod_proto::v1::{Node, Pod, Taint, Time};
 use minipod_proto::{Kind, Resource};
 
 /// The prediction as lines of text; empty if nothing will happen. `all` has all nodes of the cluster, because pods move
-/// only while at least half of the nodes answer. It is empty if the nodes are unknown.
+/// only while at least half of the nodes answer. `all` is empty if the caller does not know the nodes.
 #[must_use]
 pub fn outlook(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
     let eviction = node_loss::eviction(pod, node)

@@ -1,4 +1,4 @@
-//! Says how far the update of a Deployment, a StatefulSet or a DaemonSet has come.
+//! Describes the progress of an update of a Deployment, a StatefulSet or a DaemonSet.
 
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
@@ -7,11 +7,11 @@ use serde_json::Value as Json;
 /// The state of an update.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// All pods have the present template and are available.
+    /// All pods are available, and all have the current template, except those that a partition holds back.
     Done,
-    /// What is missing.
+    /// The update is in progress. The text says what has not happened yet.
     Going(String),
-    /// Why waiting makes no sense, as the end of a sentence about the workload.
+    /// Waiting will not help. The text says why, as the end of a sentence about the workload, such as `is stuck: …`.
     Stuck(String),
 }
 

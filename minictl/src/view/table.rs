@@ -1,5 +1,5 @@
-//! Text tables. A column is as wide as its widest cell. Three blanks separate columns, and lines have no blanks at
-//! their end.
+//! Text tables. A column is as wide as its widest cell. Three spaces separate columns, and lines have no trailing
+//! spaces.
 
 use super::text;
 
@@ -30,7 +30,7 @@ impl Table {
         table
     }
 
-    /// Adds a row. Makes control characters in it visible.
+    /// Adds a row. Escapes the control characters in its cells.
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         let row: Vec<String> = cells.into_iter().map(|cell| text::line(&cell).into_owned()).collect();
         for (width, cell) in self.widths.iter_mut().zip(&row) {

@@ -38,13 +38,12 @@ fn is_dangerous(c: char) -> bool {
         || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}' | '\u{061c}')
 }
 
-/// Maximum length of a colour sequence, bytes without the final `m`. A longer one does not pass: its ESC becomes
-/// visible.
+/// Maximum length of a colour sequence in bytes, without the final `m`. The filter escapes the ESC of a longer
+/// sequence.
 const MAX_PARAMETERS: usize = 32;
 
 /// Filters a log for a terminal. Colours (SGR, `ESC [ … m`), line breaks, tabs and carriage returns pass, and all other
-/// control characters become visible. The log may arrive in pieces of any size. Bytes that are not UTF-8 pass
-/// unchanged, except ASCII control characters.
+/// control characters become visible. The log may arrive in pieces of any size. Invalid UTF-8 passes unchanged.
 #[derive(Debug, Default)]
 pub struct LogFilter {
     /// The beginning of a sequence that the next piece may complete.

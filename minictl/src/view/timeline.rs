@@ -1,7 +1,7 @@
 //! The stages of a pod's start, for `minictl timeline`.
 //!
-//! The first stages come from the pod and the API server. The stages on the node come from the node's record. If that
-//! is missing, the pod's status gives the ends of most of them.
+//! The first stages come from the pod and the API server. The stages on the node come from the node's record. If the
+//! node has no record, the pod's status provides the end times of most of these stages.
 
 use minipod_daemon::trace;
 use minipod_proto::Resource;
@@ -42,7 +42,8 @@ impl Row {
     }
 }
 
-/// The stages of a pod in their order, with those that are still ahead.
+/// The stages of a pod in their order, including the stages that have not begun yet. For a pod that has ended, those
+/// are left out.
 #[must_use]
 pub fn rows(pod: &Pod, recorded: &Timeline) -> Vec<Row> {
     let accepted = pod.meta().creation_timestamp;
@@ -75,13 +76,14 @@ fn bound(pod: &Pod, committed: Option<Time>) -> Row {
         let detail = scheduled.map(|condition| condition.message.clone()).unwrap_or_default();
         return Row { name: "bound", state: State::Running, began: committed, detail, ..Row::default() };
     };
-    // The pod has the time at which its binding was decided. For a pod that names its node, this is before the commit.
+    // The condition `PodScheduled` has the time at which the binding was decided. For a pod that was created with a
+    // `nodeName`, that time is before the commit of the pod, so the commit time is used instead.
     let at = scheduled.and_then(|condition| condition.last_transition_time);
     let at = at.map(|at| committed.filter(|committed| micros(*committed) > micros(at)).unwrap_or(at));
     Row { detail: format!("to {node}"), ..Row::done("bound", committed, at) }
 }
 
-/// The kind and the container of each stage on the node.
+/// The kind and the container's name of each stage on the node. The name is empty for a stage of the whole pod.
 fn node_stages(pod: &Pod) -> Vec<(Kind, &str)> {
     let spec = pod.spec();
     let init = || spec.init_containers.iter().map(|container| container.name.as_str());
@@ -156,7 +158,7 @@ fn row_of_status(pod: &Pod, kind: Kind, container: &str) -> Row {
         }
         Kind::Init => match &state.terminated {
             Some(ended) if ended.exit_code == 0 => done(ended.started_at, ended.finished_at),
-            // A sidecar goes on running after it has started.
+            // A sidecar keeps running, so its stage ends when it has started.
             _ if status.started == Some(true) && is_sidecar(pod, container) => done(None, started),
             _ => started.map(|at| running(Some(at))).unwrap_or_default(),
         },
@@ -174,7 +176,7 @@ fn is_sidecar(pod: &Pod, name: &str) -> bool {
     pod.spec().container(name).is_some_and(|container| container.restart_policy == "Always")
 }
 
-/// The reason in the pod's status why a stage goes on.
+/// Why a stage has not ended yet, according to the pod's status.
 fn waiting_reason(pod: &Pod, kind: Kind, container: &str) -> String {
     if kind == Kind::Ready {
         return pod.condition("Ready").map(|condition| condition.message.clone()).unwrap_or_default();
@@ -198,12 +200,12 @@ fn micros(time: Time) -> i64 {
     time.seconds.saturating_mul(1_000_000).saturating_add(i64::from(time.nanos) / 1000)
 }
 
-/// Milliseconds from one time to another, to a tenth.
+/// Milliseconds from one time to another, rounded to 0.1 ms.
 fn milliseconds(from: Option<Time>, to: Option<Time>) -> Option<f64> {
     Some((micros(to?).saturating_sub(micros(from?)) as f64 / 100.0).round() / 10.0)
 }
 
-/// The table of the stages, with a heading. A stage that goes on has taken the time until `now`.
+/// The table of the stages, with a heading. The duration of a running stage is the time from its beginning until `now`.
 #[must_use]
 pub fn table(pod: &Pod, rows: &[Row], now: Time) -> String {
     let accepted = pod.meta().creation_timestamp;
@@ -278,7 +280,7 @@ mod tests {
         pod
     }
 
-    /// The lines of the table after one second, with single blanks and without the heading and the header.
+    /// The lines of the table after one second, with single spaces and without the heading and the header.
     fn shown(pod: &Pod, recorded: &Timeline) -> Vec<String> {
         let table = table(pod, &rows(pod, recorded), at(1000).expect("a time"));
         table.lines().skip(2).map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()

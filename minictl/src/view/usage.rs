@@ -18,12 +18,12 @@ pub enum Order {
     Memory,
 }
 
-/// Says whether a line of the table shows a node, a pod or a container.
+/// What each line of the table shows: a node, a pod or a container.
 #[derive(Debug, Clone, Copy)]
 pub enum Layout {
-    /// A machine.
+    /// Each line shows a node.
     Nodes,
-    /// A pod, or a container of it.
+    /// Each line shows a pod, or one container of a pod.
     Pods {
         /// Whether the first column has the namespace.
         has_namespaces: bool,
@@ -32,7 +32,8 @@ pub enum Layout {
     },
 }
 
-/// The cells of a line, and the use that it is sorted by. A node that has not answered has no use.
+/// The cells of a line, and the resource usage by which the line is sorted. The usage is `None` for a node that has not
+/// answered.
 type Line = (Vec<String>, Option<Amounts>);
 
 /// The table of a report.
@@ -90,7 +91,7 @@ fn pod_lines(report: &UsageReport, has_namespaces: bool, has_containers: bool) -
     sums.into_iter().map(line).collect()
 }
 
-/// Both amounts are rounded up, so that 0 means none at all.
+/// The CPU usage in millicores. This function and `memory` round up, so that 0 means no usage at all.
 fn cpu(used: Amounts) -> String {
     format!("{}m", used.cpu_micros.div_ceil(1_000))
 }

@@ -8,12 +8,12 @@ use minipod_proto::{Phase, Resource};
 use super::pod_status::summary;
 use super::{age, columns, text};
 
-/// Number of newest events that are shown.
+/// Maximum number of events that are shown, the newest first.
 const EVENTS: usize = 10;
 
 /// Explains the state of a pod. `reasons` is the scheduler's present answer if the pod has no node, and otherwise the
-/// text of [`node_problems`]. Without an answer of the scheduler, the explanation has the message that the scheduler
-/// wrote into the pod last.
+/// text of [`node_problems`]. If the scheduler has not answered, the explanation uses the last message that the
+/// scheduler wrote into the pod's status.
 #[must_use]
 pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> String {
     let mut out = String::new();
@@ -41,7 +41,8 @@ pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> Str
     out
 }
 
-/// The first reason why a pod does not serve, as the end of a sentence about it. `None` if it is ready or has succeeded.
+/// The first reason why a pod does not serve, as the end of a sentence about the pod, such as `has no node: …`. `None`
+/// if the pod has succeeded, or is ready and not terminating.
 #[must_use]
 pub fn trouble(pod: &Pod) -> Option<String> {
     let status = pod.status();
@@ -139,7 +140,8 @@ fn containers(out: &mut String, pod: &Pod) {
     }
 }
 
-/// Whether the node cannot pull an image of the examples. No registry has these images unless the user has pushed them.
+/// Whether the node has failed to pull one of minipod's example images (`minipod.local/…`) for this container. No
+/// registry has these images unless the user has pushed them.
 fn lacks_example(pod: &Pod, container: &ContainerStatus) -> bool {
     let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
     let reason = waiting.map_or("", |waiting| waiting.reason.as_str());
@@ -173,7 +175,7 @@ fn container_problem(container: &ContainerStatus) -> Option<String> {
 
 /// Adds the conditions that are not True and have a reason or a message.
 fn conditions(out: &mut String, pod: &Pod, now: Time) {
-    // For a pod without a node, the function `scheduling` has already printed the condition PodScheduled.
+    // For a pod without a node, the function `scheduling` has already described the condition PodScheduled.
     let is_described = |kind: &str| kind == "PodScheduled" && pod.node_name().is_none();
     for condition in pod
         .status()

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use super::progress::{self, Progress};
 use super::{columns, why};
 
-/// Number of pods whose trouble is shown.
+/// Maximum number of pods whose problem is shown.
 const PODS: usize = 5;
 
 /// The lines of the explanation. `pods` are those that the object selects, and `events` those of the object.
@@ -67,7 +67,7 @@ pub fn lines(kind: Kind, object: &Json, pods: &[Pod], events: &[Event]) -> Vec<S
     let troubled: Vec<(&Pod, String)> = pods.iter().filter_map(|pod| Some((pod, why::trouble(pod)?))).collect();
     lines.extend(troubled.iter().take(PODS).map(|(pod, trouble)| format!("  pod {} {trouble}", pod.name())));
     lines.extend((troubled.len() > PODS).then(|| format!("  {} more pods are not ready", troubled.len() - PODS)));
-    // An event may be an hour old, so only the last one can still tell the truth.
+    // Events may be up to an hour old and out of date, so only the newest event is considered.
     let last = events.iter().max_by_key(|event| columns::last_seen(event).map(|time| time.unix_ms()));
     lines.extend(
         last.filter(|event| event.r#type == "Warning")

@@ -18,7 +18,7 @@ use super::table::Table;
 use super::{age, columns, text};
 use parts::{environment, environment_from, port, probe, toleration, volume};
 
-/// The column in which values begin.
+/// The width to which a field's label is padded, in characters, so that the values line up.
 const COLUMN: usize = 18;
 
 /// The text of a page, and the indentation of its next line.
@@ -94,7 +94,7 @@ impl Page {
     }
 }
 
-/// A pod with its events.
+/// Describes a pod with its events.
 #[must_use]
 pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
     let mut page = Page { out: String::new(), depth: 0 };
@@ -266,7 +266,7 @@ fn resources_line(resources: &Resources) -> String {
     if words.is_empty() { "<none>".to_owned() } else { words.join(", ") }
 }
 
-/// A node with the pods on it and its events.
+/// Describes a node with its pods and its events.
 #[must_use]
 pub fn node(node: &Node, pods: &[Pod], events: &[Event], now: Time) -> String {
     let mut page = Page { out: String::new(), depth: 0 };
@@ -302,7 +302,7 @@ pub fn node(node: &Node, pods: &[Pod], events: &[Event], now: Time) -> String {
     page.out
 }
 
-/// The node's resources, and the requests of the pods on it that have not ended.
+/// Adds a table with the node's resources, and the requests of the pods on it that have not ended.
 fn node_resources(page: &mut Page, node: &Node, pods: &[Pod]) {
     let mut used = Resources::default();
     let living: Vec<&Pod> = pods.iter().filter(|pod| !pod.is_terminal()).collect();
@@ -337,7 +337,7 @@ fn node_pods(page: &mut Page, pods: &[Pod], now: Time) {
     page.within("Pods", |page| page.table(&table));
 }
 
-/// A disruption budget with its events.
+/// Describes a disruption budget with its events.
 #[must_use]
 pub fn budget(budget: &PodDisruptionBudget, events: &[Event], now: Time) -> String {
     let mut page = Page { out: String::new(), depth: 0 };
@@ -368,7 +368,7 @@ pub fn budget(budget: &PodDisruptionBudget, events: &[Event], now: Time) -> Stri
     page.out
 }
 
-/// A volume claim with the pods that use it, and its events.
+/// Describes a volume claim with the pods that use it, and its events.
 #[must_use]
 pub fn claim(claim: &PersistentVolumeClaim, pods: &[Pod], events: &[Event], now: Time) -> String {
     let mut page = Page { out: String::new(), depth: 0 };
@@ -384,8 +384,8 @@ pub fn claim(claim: &PersistentVolumeClaim, pods: &[Pod], events: &[Event], now:
     page.out
 }
 
-/// An object of any other kind: its metadata, its content as YAML, and its events. For a Secret it shows only the sizes
-/// of the values.
+/// Describes an object of any other kind: its metadata, its content as YAML, and its events. For a Secret it shows only
+/// the sizes of the values. For a role or a binding it shows a table instead of YAML.
 #[must_use]
 pub fn other(object: &Object, events: &[Event], now: Time) -> String {
     let mut page = Page { out: String::new(), depth: 0 };

@@ -46,7 +46,7 @@ pub fn volume(volume: &Volume) -> String {
     if volume.projected.is_some() { "projected" } else { "downward API" }.to_owned()
 }
 
-/// A port as `80/TCP`, with its name and the node's port if it has them.
+/// A port as `80/TCP`, with its name and `hostPort` if it has them: `http 80/TCP (node's 8080)`.
 pub fn port(port: &ContainerPort) -> String {
     let mut text = format!("{}/{}", port.container_port, port.protocol);
     if !port.name.is_empty() {
@@ -83,8 +83,8 @@ pub fn probe(probe: &Probe) -> String {
     )
 }
 
-/// The name of the ConfigMap or Secret whose entries become environment variables, and a description with its kind and
-/// the variables' prefix.
+/// The name of the ConfigMap or Secret whose entries become environment variables, and a description such as
+/// `ConfigMap with the prefix APP_`.
 pub fn environment_from(source: &EnvFromSource) -> (String, String) {
     let map = source.config_map_ref.as_ref().map(|map| (map.name.clone(), "ConfigMap", map.optional));
     let secret = source.secret_ref.as_ref().map(|secret| (secret.name.clone(), "Secret", secret.optional));
