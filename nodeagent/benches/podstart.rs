@@ -1,5 +1,5 @@
 //! Measures a node's part of a pod's start: from the arrival of the pod in the agent's session until the agent reports
-//! that all containers run.
+//! that all containers run. Also measures how long it takes to end the pod.
 //!
 //! `cargo bench -p minipod-nodeagent --bench podstart -- [PODS]` starts and ends pods one after the other, with a real
 //! agent, supervisor and kernel. Each pod has one init container and two app containers. The benchmark prints the

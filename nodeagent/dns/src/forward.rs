@@ -1,4 +1,5 @@
-//! Passes questions to the machine's nameservers, and keeps their answers for a few seconds.
+//! Forwards DNS queries to the machine's nameservers, and caches their answers for a few seconds. Also reads and writes
+//! DNS messages on TCP connections.
 
 use std::{
     collections::HashMap,
@@ -14,23 +15,27 @@ use tokio::{
     net::{TcpStream, UdpSocket},
 };
 
-/// How long one nameserver may take. The C library gives up after 5 s.
+/// How long to wait for one nameserver. The resolver of the client's C library gives up after 5 s.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The longest time for which an answer is kept. It is short, so the answers can keep their TTLs.
+/// The longest time for which an answer is cached, in seconds. The time is so short that the TTLs in a cached answer
+/// need no adjustment.
 const KEPT_S: u32 = 5;
+/// Maximum number of cached answers. A full cache is cleared.
 const KEPT_ANSWERS: usize = 1_000;
-/// Largest message over UDP.
+/// The maximum size of a message over UDP.
 pub(crate) const DATAGRAM_BYTES: usize = 4_096;
 
 /// An answer, and when it expires.
 type Kept = (Vec<u8>, Instant);
 
-/// The answers that came over UDP, by their question without its id.
+/// Forwards queries, and caches the answers that came over UDP. The cache key is the query without its id (the first
+/// two bytes).
 #[derive(Default)]
 pub(crate) struct Forwarder(Mutex<HashMap<Vec<u8>, Kept>>);
 
 impl Forwarder {
-    /// The answer of the first nameserver that has one. `question` is a valid message.
+    /// Returns a cached answer, or asks the nameservers in order until one answers with `NoError` or `NXDomain`. `None`
+    /// if none does. `question` must be a valid DNS message.
     pub async fn ask(
         &self,
         question: &[u8],
@@ -69,7 +74,7 @@ async fn exchange(server: SocketAddr, question: &[u8], is_tcp: bool) -> io::Resu
         send(&mut stream, question).await?;
         return receive(&mut stream).await;
     }
-    // Each question gets a random port, which makes answers hard to forge.
+    // Each query gets a random source port, which makes answers hard to forge.
     let any: SocketAddr =
         if server.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
     let socket = UdpSocket::bind(any).await?;
@@ -84,7 +89,7 @@ async fn exchange(server: SocketAddr, question: &[u8], is_tcp: bool) -> io::Resu
     }
 }
 
-/// Writes a message to a TCP connection, after its length.
+/// Writes a message to a TCP connection, preceded by its length in two bytes.
 pub(crate) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), message].concat()).await

@@ -1,4 +1,4 @@
-//! Receives questions over UDP and TCP, and answers them.
+//! Receives DNS queries over UDP and TCP, and answers them.
 
 use std::{
     io,
@@ -25,24 +25,26 @@ use crate::{
     zone::{self, Zone},
 };
 
-/// How long a client may keep a record, in seconds.
+/// How long a client may cache a record, in seconds.
 const TTL_S: u32 = 5;
-/// Maximum number of questions that wait for another nameserver, and of TCP connections. Each needs a file descriptor.
+/// The limit for queries that wait for an upstream nameserver, and also the limit for TCP connections. Each such query
+/// or connection needs a file descriptor.
 const AT_ONCE: usize = 256;
-/// A TCP connection ends when it is silent for this long.
+/// The server closes a TCP connection that is idle for this long.
 const IDLE: Duration = Duration::from_secs(10);
 
 /// The settings of the server.
 pub struct Settings {
     /// The address for UDP and TCP.
     pub address: SocketAddr,
-    /// The file with a complete `NetworkRules` message.
+    /// The file in which the agent stores the Services, as a `NetworkRules` message. The server ignores a message
+    /// without `is_complete`.
     pub services: PathBuf,
-    /// Finds the nameservers for all other names.
+    /// Returns the upstream nameservers, which get the queries for names outside the cluster.
     pub upstream: Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>,
 }
 
-/// The inode of a file, and the time of its last change.
+/// Identifies a version of a file: its inode number, and the seconds and nanoseconds of its modification time.
 type Version = (u64, i64, i64);
 
 /// The server.
@@ -66,7 +68,7 @@ impl Server {
         Ok(Arc::new(Server { settings, udp, tcp, zone, forwarder, forwards }))
     }
 
-    /// Answers for ever.
+    /// Answers queries. Never returns.
     pub async fn run(self: Arc<Self>) {
         let (mut buffer, connections) = (vec![0; DATAGRAM_BYTES], Arc::new(Semaphore::new(AT_ONCE)));
         loop {
@@ -94,7 +96,8 @@ impl Server {
         }
     }
 
-    /// The records of a name. The outer `None` says that the server has no Services yet.
+    /// The records of a name. Reloads the file of Services first if it has changed. `None`: the server has not loaded
+    /// the Services yet. `Some(None)`: the cluster has no such name.
     fn find(&self, name: &str) -> Option<Option<Vec<RData>>> {
         let (path, mut known) = (&self.settings.services, self.zone.lock().unwrap_or_else(PoisonError::into_inner));
         if let Ok(version) = std::fs::metadata(path).map(|file| (file.ino(), file.mtime(), file.mtime_nsec()))
@@ -112,7 +115,7 @@ impl Server {
         self.forwarder.ask(question, is_tcp, &self.settings.upstream).await
     }
 
-    /// The answer to a message; `None` if it is no question.
+    /// The answer to a message; `None` if the message is not a valid query, or if the answer cannot be encoded.
     async fn answer(&self, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
         let request = Message::from_vec(bytes).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
         let query = request.queries.first()?;
@@ -127,7 +130,8 @@ impl Server {
                 ResponseCode::NoError
             }
             (Some(None), true) => ResponseCode::NXDomain,
-            // A client would believe for some time that the name does not exist.
+            // The Services are not loaded yet. `NXDomain` would be wrong here, because a client would cache that the
+            // name does not exist.
             (None, true) => ResponseCode::ServFail,
             (_, false) => match self.forward(bytes, is_tcp).await {
                 Some(forwarded) => return Some(forwarded),
@@ -142,7 +146,8 @@ impl Server {
         }
     }
 
-    /// The records of the asked type. An external name comes with its own records, because clients do not ask again.
+    /// Selects the records of the requested type. For a CNAME (a Service of type ExternalName) it adds the records of
+    /// the target, because clients do not look up the target themselves.
     async fn select(&self, query: &Query, records: Vec<RData>) -> Vec<Record> {
         let of_type = |name: &Name, records: Vec<RData>| -> Vec<Record> {
             let is_asked = |it: &RData| [query.query_type, RecordType::CNAME].contains(&it.record_type());
@@ -219,7 +224,7 @@ mod tests {
             endpoints: (1..=endpoints).map(endpoint).collect(),
             ..ServiceRoute::default()
         };
-        // The second server stands for the machine's nameserver. It knows one reverse name.
+        // The server `outside` plays the machine's nameserver. It knows one reverse name.
         write("outside", vec![service("far", "192.0.2.1", 0)]);
         let outside = start(dir.path().join("outside"), Vec::new()).await;
         let server = start(dir.path().join("own"), vec![outside.udp.local_addr().expect("an address")]).await;

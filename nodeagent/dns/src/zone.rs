@@ -7,7 +7,7 @@
 //! | `_PORT._tcp.SERVICE.NAMESPACE.svc` | SRV |
 //! | `10-42-0-5.NAMESPACE.pod` | that address |
 //!
-//! Cluster IPs and the endpoints of headless Services also have reverse names.
+//! Cluster IPs and the endpoints of headless Services also have PTR records for reverse lookups.
 
 use std::{collections::HashMap, net::Ipv4Addr};
 
@@ -26,7 +26,7 @@ fn full(name: &str) -> Option<Name> {
     Name::from_ascii(format!("{}.", name.trim_end_matches('.'))).ok()
 }
 
-/// Whether only the cluster can answer for a name.
+/// Whether a name is in the cluster's domain. The server never forwards queries for such names.
 pub(crate) fn is_ours(name: &str) -> bool {
     name.strip_suffix(CLUSTER_DOMAIN).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
@@ -70,7 +70,8 @@ impl Zone {
         self.add(format!("{d}.{c}.{b}.{a}.in-addr.arpa"), full(name).map(|name| RData::PTR(PTR(name))));
     }
 
-    /// Adds the SRV records that lead to `host`, which has these `numbers` for the Service's ports.
+    /// Adds the SRV records that point to `host`. `own` is the Service's DNS name. `numbers` has the port number on
+    /// `host` for each of the Service's ports, in order.
     fn add_ports(&mut self, service: &ServiceRoute, own: &str, host: &str, numbers: impl Iterator<Item = u32>) {
         for (port, number) in service.ports.iter().zip(numbers).filter(|(_, number)| *number > 0) {
             let record = full(host)
@@ -84,7 +85,7 @@ impl Zone {
         }
     }
 
-    /// All records of a name; `None` if the zone lacks it.
+    /// All records of a name; `None` if the zone has no such name.
     pub fn find(&self, name: &str) -> Option<Vec<RData>> {
         let of_pod = || {
             let (address, namespace) = name.strip_suffix(CLUSTER_DOMAIN)?.strip_suffix(".pod.")?.split_once('.')?;

@@ -1,9 +1,10 @@
-//! Decides which pods may use an image that was pulled with a pod's credentials (KEP-2535). A pod that shows the same
-//! credentials may use it. For any other pod the agent asks the registry. All pods may use an image that was loaded
-//! from a file, or that the registry gave without credentials or for the node's own.
+//! Decides which pods may use an image that was pulled with a pod's credentials (KEP-2535). A pod that has the same
+//! credentials may use the image. For any other pod the agent asks the registry. All pods may use an image that was
+//! loaded from a file, or that was pulled without credentials or with the node's own credentials.
 //!
 //! Layers need the same protection. Images share layers, and a pull skips a layer that is already on the node. But any
-//! image can list any layer, so an image must not give a pod a private layer of another image.
+//! image can list any layer, so a pod must not be able to get a private layer through another image that lists this
+//! layer.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -25,9 +26,10 @@ pub struct Access(BTreeMap<String, Grant>);
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Grant {
+    /// Whether all pods may use the image.
     everybody: bool,
     /// Hashes of the credentials that the registry accepted. Some credentials change every few hours, so only the
-    /// newest hashes are kept. If a pod shows forgotten credentials, the agent asks the registry again.
+    /// newest hashes are kept. If a pod has credentials whose hash was dropped, the agent asks the registry again.
     #[serde(rename = "proofs")]
     credential_hashes: RecentSet<String>,
     /// True if the pull skipped layers that only pods with the credentials in `credential_hashes` may use. The
@@ -37,7 +39,8 @@ struct Grant {
     is_partial: bool,
 }
 
-/// The pods that may use a layer which is already on the node, as part of an image of a certain repository.
+/// Which pods may use a layer that is already on the node, when a pull reuses the layer for an image from a certain
+/// repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LayerAccess {
     /// Only pods with the same credentials as the pod that pulls the image.
@@ -80,7 +83,8 @@ impl Access {
     }
 
     /// Decides whether a pull may reuse a layer of `image`. The pull fetches another image, from `repository` and with
-    /// `pod_credentials`. Returns the pods that may use the layer there. `None`: the pull has to fetch the layer.
+    /// `pod_credentials`. Returns which pods may use the layer as part of that other image. `None`: the pull has to
+    /// fetch the layer.
     pub(super) fn layer_access(
         &self,
         image: &Digest,
@@ -99,7 +103,8 @@ impl Access {
         })
     }
 
-    /// Whether the repository's permission is enough for a pod with these credentials to use the image.
+    /// Whether a pod with these credentials may use the image once the registry has accepted the credentials. That is
+    /// not enough if the repository has not sent all layers (`is_partial`): then the pod must already have permission.
     pub(super) fn repository_may_grant(
         &self,
         image: &Digest,
@@ -118,8 +123,8 @@ impl Access {
         }
     }
 
-    /// Records that the registry gave the image for these credentials, or with `None` to all pods. Returns whether the
-    /// permission is new.
+    /// Records that the registry has accepted these credentials for the image. With `None`, records that all pods may
+    /// use the image. Returns whether the permission is new.
     pub fn grant(&mut self, image: &Digest, repository: &str, pod_credentials: Option<&PodCredentials>) -> bool {
         let grant = self.0.entry(repository.to_owned()).or_default();
         match pod_credentials {
@@ -165,7 +170,8 @@ fn credentials_hash(image: &Digest, PodCredentials { registry, credentials }: &P
     let Credentials { user, password } = credentials;
     let mut hash = Sha256::new();
     for part in [image.as_str(), registry, user, password] {
-        // Each part is hashed with its length, so that different parts never give the same hash.
+        // Each part is hashed with its length, so that moving the border between two parts (`ab`, `c` and `a`, `bc`)
+        // changes the hash.
         hash.update((part.len() as u64).to_be_bytes());
         hash.update(part);
     }

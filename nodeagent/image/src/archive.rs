@@ -32,7 +32,7 @@ const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/b
 pub(super) enum Archive {
     /// A directory with an oci-layout.
     Dir(PathBuf),
-    /// A tar file, and the offset and size of the files in it.
+    /// A tar file, and the offset and size in bytes of each file in it, by the file's name.
     Tar(PathBuf, HashMap<String, (u64, u64)>),
 }
 
@@ -91,7 +91,7 @@ impl Archive {
                 links.push((name.to_owned(), resolve_link_target(name, &String::from_utf8_lossy(&entry.link))));
             }
         }
-        // Docker before version 25 saves a repeated layer once, and a symlink for each repetition.
+        // Docker before version 25 saves a repeated layer once, and writes a symlink for each repetition.
         for (name, target) in links {
             if let Some(extent) = files.get(&target).copied() {
                 files.insert(name, extent);
@@ -184,7 +184,7 @@ pub(super) fn mismatch(what: &str, expected: &Digest, actual: &Digest) -> ImageE
 
 // ----------------------------------------------------------------------------------------------------------- images
 
-/// The images in the archive, and their layers.
+/// Reads which images and layers the archive contains, and decides on the images' names.
 pub(super) fn plan(archive: &Archive, options: &LoadOptions, limits: &Limits) -> Result<Vec<PlannedImage>, ImageError> {
     let given_name = match &options.pulled {
         Some(reference) => Some(reference.to_string()),
@@ -374,11 +374,11 @@ fn is_for_this_machine(platform: &Platform) -> bool {
     platform.os == "linux" && platform.architecture == architecture()
 }
 
-/// How well an entry of an index fits this machine; the lowest value fits best. `None`: the entry is for other
-/// machines.
+/// How well an entry of an index fits this machine; the lowest value fits best. The value is a rank, and the name of
+/// the CPU variant to break ties. `None`: the entry is for other machines.
 fn platform_rank(entry: &Descriptor) -> Option<(u8, &str)> {
     match &entry.platform {
-        // The image's own config says which platform it is for.
+        // The entry names no platform. Only the image's config will show whether the image fits.
         None => Some((1, "")),
         Some(platform) if !is_for_this_machine(platform) => None,
         Some(platform) => Some(match platform.variant.as_str() {
@@ -401,7 +401,7 @@ fn image_names(entry: &Descriptor) -> Result<Vec<String>, ImageError> {
 /// The content of a manifest or an index.
 #[derive(Debug)]
 pub(super) enum ManifestContent {
-    /// An index: its manifest for this machine.
+    /// An index, reduced to the entry that fits this machine best.
     Index(Descriptor),
     /// The manifest of one image.
     Image { config: Descriptor, layers: Vec<Descriptor> },
@@ -472,8 +472,8 @@ struct Config {
 
 /// Reads an image's config.
 ///
-/// With `requires_native_arch`, an image for another architecture is an error. Callers set it when they chose the
-/// manifest from an index that gives no platform for it, so that only the config can show a wrong choice.
+/// With `requires_native_arch`, an image for another architecture is an error. Callers set this flag when they chose
+/// the manifest from an index entry without a platform. Only the config can then reveal a wrong choice.
 ///
 /// Otherwise any architecture is accepted: some builders write the architecture of their own machine, and the kernel
 /// may be able to run foreign programs (binfmt_misc).

@@ -1,9 +1,9 @@
 //! Reads the certificates that the node's operator has installed for registries: one directory for each registry, as
 //! for docker and podman.
 //!
-//! In `DIR/HOST[:PORT]/`, each `*.crt` contains certificate authorities that the agent trusts beside the system's, or
-//! the registry's own certificate. `NAME.cert` and `NAME.key` are the certificate that the node shows to the registry,
-//! and its key. The agent reads these files for each pull, so a change needs no restart.
+//! In `DIR/HOST[:PORT]/`, each `*.crt` contains certificate authorities that the agent trusts in addition to the
+//! system's, or the registry's own certificate. `NAME.cert` and `NAME.key` are the node's client certificate for the
+//! registry, and its key. The agent reads these files for each pull, so a change needs no restart.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 pub struct Certs {
     /// Trusted certificates, each accepted as an authority and as the registry's own certificate.
     pub trusted: Vec<CertificateDer<'static>>,
-    /// The certificate that the node shows to the registry, with the chain to its authority, and the key.
+    /// The node's client certificate for the registry, with the chain to its authority, and the private key.
     pub identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
 }
 
@@ -53,13 +53,13 @@ pub enum CertsError {
     },
 }
 
-/// Reads the operator's certificates for the registry `host[:port]`. `None` if it has no directory.
+/// Reads the operator's certificates for the registry `host[:port]`. `None` if the registry has no directory in `dir`.
 ///
 /// # Errors
 /// See [`CertsError`].
 pub fn read(dir: &Path, host: &str) -> Result<Option<Certs>, CertsError> {
-    // Host names come from pods and from redirections, so they are untrusted. A name such as `..` must not lead out of
-    // `dir`.
+    // Host names come from pods and from redirections, so they are untrusted. A name such as `..` must not be able to
+    // lead out of `dir`.
     if matches!(host, "" | "." | "..") || host.contains(['/', '\0']) {
         return Ok(None);
     }

@@ -1,21 +1,22 @@
 //! Garbage collection: decides which images the agent removes from a full disk. Pure functions.
 //!
 //! The rules are the kubelet's. When disk usage reaches the high threshold, the agent removes the least recently used
-//! images until usage is down to the low threshold. Images that a pod uses, and images that were used or loaded a short
-//! time ago, stay.
+//! images until usage is down to the low threshold. The agent keeps images that a pod uses, and images that were used
+//! or loaded a short time ago.
 
 use super::Digest;
 
 /// The configured thresholds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
-    /// The agent begins to remove images when this share of the disk is used, percent. 100: never.
+    /// The agent begins to remove images when this percentage of the disk is used. 100 turns this off.
     pub high_percent: u64,
-    /// The agent stops when the used share is down to this, percent.
+    /// The agent stops removing images when disk usage is down to this percentage.
     pub low_percent: u64,
-    /// An image that was used within this time stays, milliseconds.
+    /// The agent does not remove an image for disk space if it was used within this many milliseconds.
     pub min_age_ms: u64,
-    /// An image that was unused for longer than this is removed even if the disk has room, milliseconds. 0: no limit.
+    /// An image that was unused for more than this many milliseconds is removed even if the disk has enough free space.
+    /// 0: no limit.
     pub max_age_ms: u64,
 }
 
@@ -34,9 +35,9 @@ pub struct Candidate {
     pub named: bool,
 }
 
-/// The images to remove, in order. `total` and `free` are bytes of the disk. The image store knows of no uses before
-/// `known_since_ms`. With `has_disk_pressure` the thresholds do not count: the result has every image that was unused
-/// for at least `min_age_ms`.
+/// The images to remove, in order. `total` and `free` are bytes of the disk. `known_since_ms` is the time when the
+/// image store began to record the use of images. With `has_disk_pressure` the thresholds do not count: the result has
+/// every image that was unused for at least `min_age_ms`.
 #[must_use]
 pub fn plan(
     policy: &Policy,
@@ -102,7 +103,7 @@ mod tests {
         // images.
         for (free, pressed, want) in [
             (151, false, &[][..]),
-            // 150 free means 85 % used, so 50 more bytes have to go to reach 80 %.
+            // 150 free means 85 % used, so 50 more bytes must be freed to reach 80 %.
             (150, false, &[2, 3]),
             (165, true, &[2, 3, 1]),
             (160, false, &[]),

@@ -1,13 +1,13 @@
 //! Corrects the attributes of directories that a layer only implies.
 //!
-//! A layer may contain `tmp/x` without an entry for `tmp/`. Then it does not say which mode and owner /tmp has. The
-//! unpacked layer still needs a directory for the file, and overlayfs would show that directory's attributes instead of
-//! the right ones from a layer below.
+//! A layer may contain `tmp/x` without an entry for `tmp/`. Then the layer does not say which mode and owner /tmp has.
+//! The unpacked layer still needs a directory for the file, and overlayfs would show that directory's attributes
+//! instead of the right ones from a layer below.
 //!
 //! So each unpacked layer has a list of its implied directories (the file `implied`). If an image would show wrong
-//! attributes, the store adds a generated layer on top. It contains only the affected directories, with the attributes
-//! from the uppermost layer that has an entry for them. The image's own layers stay unchanged, so that other images can
-//! share them.
+//! attributes, the store adds a generated layer on top. The generated layer contains only the affected directories,
+//! with the attributes from the uppermost layer that has an entry for them. The image's own layers stay unchanged, so
+//! that other images can share them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -83,7 +83,8 @@ impl LayerStack {
                 next = Some(parent(path));
             }
         }
-        // For each directory: the layers that have it, and the one whose attributes are right. Parents come first.
+        // For each directory: the indexes of the layers that have it, and the index of the layer with the right
+        // attributes. The loop visits a parent before its children.
         let mut seen: BTreeMap<&[u8], (Vec<usize>, usize)> = BTreeMap::new();
         let mut wrong_dirs: Vec<&[u8]> = Vec::new();
         let all: Vec<usize> = (0..self.layers.len()).collect();
@@ -118,8 +119,8 @@ impl LayerStack {
         Ok((!corrected.is_empty()).then_some(CorrectedDirs(corrected)))
     }
 
-    /// Those of `layers` whose directory `path` is visible. A directory with overlayfs' mark "opaque" hides the layers
-    /// below it, and so does a file that is not a directory.
+    /// Selects from `layers` the layers that contribute to the directory `path`. A directory with overlayfs' mark
+    /// "opaque" hides the layers below it, and so does a file that is not a directory.
     fn layers_with(&self, layers: &[usize], path: &[u8]) -> std::io::Result<Vec<usize>> {
         let mut layers_with_dir = Vec::new();
         for layer in layers {
@@ -153,8 +154,9 @@ fn parent(path: &[u8]) -> &[u8] {
 }
 
 impl CorrectedDirs {
-    /// Makes the directories in an empty directory. The returned digest covers their paths and attributes. It never
-    /// equals a real layer's diff id, because no tar begins with the text that is hashed first.
+    /// Creates the corrected directories in the empty directory `into`. The returned digest covers their paths and
+    /// attributes. The digest never equals a real layer's diff id, because no tar begins with the text that is hashed
+    /// first.
     pub(super) fn create_in(&self, into: &Path) -> Result<Digest, ImageError> {
         self.create_below(into).map_err(io_error("make directories in", into))
     }

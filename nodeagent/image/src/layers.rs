@@ -2,8 +2,8 @@
 //! id is the digest of the layer's uncompressed tar.
 //!
 //! A load (from an archive) or a pull (from a registry) *pins* the layers that it needs: it raises their reference
-//! counts. A layer is removed when no image has it and it is not pinned. Loads and pulls first pin a layer and then
-//! check whether it exists, so that an existing layer cannot disappear in between.
+//! counts. A layer is removed when no image has it and it is not pinned. Loads and pulls pin a layer before they check
+//! whether it exists, so that the layer cannot disappear after the check.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{File, Permissions};
@@ -92,7 +92,7 @@ impl Layers {
     /// Moves an unpacked layer, which the caller has pinned, to its final place. The layer is not flushed yet.
     pub(super) fn move_in(&self, from: &Path, diff: &Digest) -> Result<(), ImageError> {
         let layer_dir = self.layer_dir(diff);
-        // Locked before the rename, so that a load which finds the layer also finds it in `unflushed`.
+        // Take the lock before the rename, so that a load which finds the layer also finds it in `unflushed`.
         let mut unflushed = self.unflushed();
         match std::fs::rename(from, &layer_dir) {
             // Another load has already moved in the same layer.
@@ -106,7 +106,8 @@ impl Layers {
     }
 
     /// Makes sure that these layers, which the caller has pinned, survive a power cut. Linux cannot flush a directory
-    /// tree, so this flushes the whole file system. It does nothing if another load has already flushed the layers.
+    /// tree, so this flushes the whole file system. Does nothing if the layers are already flushed, or if `durable` is
+    /// off.
     pub(super) fn flush(&self, layers: &[Digest]) -> Result<(), ImageError> {
         if !self.durable || !self.has_unflushed(layers) {
             return Ok(());
@@ -125,8 +126,8 @@ impl Layers {
         layers.iter().any(|layer| unflushed.contains(layer))
     }
 
-    /// Moves the unused ones of `layers` to the directory `to`. A layer is unused if it is not pinned and no image has
-    /// it. Each layer moves in one rename, so that a crash leaves no incomplete layer under its digest.
+    /// Moves each unused layer in `layers` to the directory `to`. A layer is unused if it is not pinned and no image
+    /// has it. Each layer moves in one rename, so that a crash leaves no incomplete layer under its digest.
     pub(super) fn move_out(
         &self,
         layers: &[Digest],
@@ -174,8 +175,8 @@ impl Layers {
             }
             let mut to_remove = path.clone();
             if !name.starts_with(TEMPORARY_PREFIX) {
-                // Renamed first: if the agent ends during the removal, the next start finds the temporary name and
-                // continues.
+                // Rename the layer first. If the agent ends during the removal, it finds the temporary name at its next
+                // startup and finishes the removal.
                 to_remove = self.dir.join(format!("{TEMPORARY_PREFIX}{name}"));
                 std::fs::rename(&path, &to_remove).map_err(io_error("move out", &path))?;
             }
@@ -193,7 +194,8 @@ impl Layers {
     }
 }
 
-/// Flushes the names in a directory but not the content of the files, so that it does not wait for other writers' data.
+/// Flushes the names in a directory but not the content of the files, so that the call does not wait for the data of
+/// other writers.
 pub(super) fn flush_dir(dir: &Path) -> Result<(), ImageError> {
     File::open(dir).and_then(|open| open.sync_all()).map_err(io_error("flush", dir))
 }

@@ -28,7 +28,7 @@ pub(super) struct Layout {
     pub(super) dir: PathBuf,
     /// The image's layers that this pull has pinned: the store does not remove them before the pull ends.
     pinned: Vec<Digest>,
-    /// Those of `pinned` that are on the node and need not be fetched.
+    /// The layers in `pinned` that are already on the node and need not be fetched.
     pub(super) reused: ReusedLayers,
 }
 
@@ -47,8 +47,9 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Whether a layer is on the node, and the pulling pod may use it in an image of the repository. The layer then
-    /// stays until this value is dropped, even if all images that have it are removed.
+    /// Pins a layer, and records it in `reused` if the pull need not fetch it. That is the case if the layer is on the
+    /// node and the pulling pod may use it in an image of `repository`. Returns whether the layer is reused. A pinned
+    /// layer stays until this value is dropped, even if all images that have the layer are removed.
     pub(super) fn reuse_layer(
         &mut self,
         layer: &Digest,

@@ -13,8 +13,8 @@
 //! This crate starts no task that lives as long as the process. It has three kinds of short tasks:
 //!
 //! - A blocking task of tokio loads an archive.
-//! - After a failed pull, a task waits ten minutes for the next attempt, and then deletes the fetched data.
-//! - A thread removes the layers that no image has after a failed pull.
+//! - After a failed pull, a task keeps the fetched data for ten minutes, for the next attempt, and then deletes it.
+//! - After a failed pull, a thread removes the layers that belong to no image.
 //!
 //! # Files
 //!

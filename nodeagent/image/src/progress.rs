@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The progress of a pull. Other tasks can read it while the pull runs.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// For each missing layer: the bytes that have arrived, and its size. This includes layers that another pull is
-    /// fetching.
+    /// For each missing layer: the bytes that have arrived, and the layer's size in bytes. This includes layers that
+    /// another pull is fetching.
     layers: Mutex<Vec<(Arc<AtomicU64>, u64)>>,
 }
 
@@ -16,7 +16,7 @@ pub struct Progress {
 pub struct Fetched {
     /// Bytes that have arrived.
     pub bytes: u64,
-    /// Bytes of all missing layers. 0 until the manifest is known, and if no layer is missing.
+    /// Bytes of all missing layers. This is 0 while the manifest is not known yet, and also if no layer is missing.
     pub of_bytes: u64,
 }
 

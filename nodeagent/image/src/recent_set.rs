@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// At most a hundred different values, the newest last. It limits the size of lists in an image's record that could
+/// A set of at most 100 values, the newest last. This type limits the size of lists in an image's record that could
 /// grow for ever.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -33,7 +33,7 @@ impl<T: PartialEq + Clone> RecentSet<T> {
         self.0.contains(value)
     }
 
-    /// Adds the values of another set. They count as older than all own values.
+    /// Adds the values of another set. They count as older than all values of this set.
     pub fn add_older(&mut self, older: &Self) {
         let others: Vec<T> = older.0.iter().filter(|value| !self.contains(value)).cloned().collect();
         self.0.splice(..0, others);

@@ -1,4 +1,4 @@
-//! The record that the store keeps of each image.
+//! The record that the store keeps of each image, and the types in it: digests and the image's config.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -136,7 +136,7 @@ pub struct ImageRecord {
 
 impl ImageRecord {
     /// The image as `repository@digest`, which Kubernetes reports as `imageID`. `reference` is the image's name in the
-    /// pod. `None` when no registry has given the image under that name.
+    /// pod. `None` if the image was not pulled under that name.
     #[must_use]
     pub fn pulled_as(&self, reference: &str) -> Option<String> {
         let reference = Reference::parse(reference).ok()?;

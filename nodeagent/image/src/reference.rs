@@ -1,4 +1,5 @@
-//! Reads image references by the rules of `distribution/reference`: `docker.io` and `library/` may be left out.
+//! Reads image references by the rules of Docker's Go library `distribution/reference`: `docker.io` and `library/` may
+//! be left out.
 
 use std::fmt;
 use std::net::Ipv6Addr;

@@ -1,8 +1,8 @@
 //! Writes images as an archive: an OCI layout in one tar, with a `manifest.json` so that docker can load it too.
 //!
-//! The store keeps layers unpacked, so it has to make their tars again. These contain the same files with their owners,
-//! modes, links and attributes, and times in whole seconds. But they are not byte for byte the layers that the image
-//! came with, so they have other digests. An image that is saved, loaded and saved again keeps its digests.
+//! The store keeps layers unpacked, so it has to make their tars again. The new tars contain the same files with their
+//! owners, modes, links and attributes, and times in whole seconds. But they are not byte for byte the layers that the
+//! image came with, so they have other digests. An image that is saved, loaded and saved again keeps its digests.
 //!
 //! Every layer is read twice: once for its digest and size, and once for the archive. So the archive needs no temporary
 //! copy.
@@ -31,7 +31,8 @@ use super::{Digest, ImageError, ImageRecord, Reference};
 const BLOCK: usize = 512;
 const OPAQUE: &[u8] = b".wh..wh..opq";
 const WHITEOUT: &[u8] = b".wh.";
-/// Bytes that a tar header has for a path or a link's target. A longer one goes into a pax record before the header.
+/// Bytes that a tar header has for a path or a link's target. A longer path or target goes into a pax record before the
+/// header.
 const HEADER_PATH_BYTES: usize = 100;
 
 /// One image to save.
@@ -49,7 +50,7 @@ pub(super) struct ImageToSave<'a> {
 pub(super) fn names_for(record: &ImageRecord, reference: &str) -> BTreeSet<String> {
     let requested = if Digest::parse(reference).is_some() { None } else { Reference::parse(reference).ok() };
     let is_requested = |name: &&String| {
-        // After a pull by digest the image has a name with that digest. An archive can contain only tags.
+        // After a pull by digest the image has a name with that digest. An archive can contain only names with tags.
         let own = Reference::parse(name).ok().filter(|own| own.digest.is_none());
         own.is_some_and(|own| {
             requested.as_ref().is_none_or(|requested| {
@@ -251,7 +252,7 @@ fn write_layer(top: &Path, out: &mut impl Write) -> Result<(), ImageError> {
             let entries =
                 path.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(io_error("read", &path))?;
             let mut names: Vec<_> = entries.into_iter().map(|entry| entry.file_name()).collect();
-            // Reversed, because paths are taken from the end.
+            // Sorted in reverse, because the loop pops paths from the end of the stack.
             names.sort_by(|a, b| b.cmp(a));
             stack.extend(names.into_iter().map(|child| (path.join(&child), join(&name, child.as_bytes()))));
         }

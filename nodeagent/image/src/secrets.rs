@@ -38,7 +38,7 @@ pub fn credentials<'a>(
 /// The credentials in a Secret's data.
 ///
 /// # Errors
-/// A description of the problem. It does not quote the data, which contains passwords.
+/// A description of the problem. The description does not quote the data, which contains passwords.
 pub fn read(data: &BTreeMap<String, Vec<u8>>) -> Result<Keyring, String> {
     match (data.get(CONFIG), data.get(OLD_CONFIG)) {
         (Some(text), _) => Registries::docker_config(text).map_err(|error| format!("{CONFIG}: {error}")),

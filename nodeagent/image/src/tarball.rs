@@ -1,8 +1,8 @@
 //! Reads tar streams entry by entry, with headers in the old, ustar, GNU and pax formats.
 //!
-//! The tar crate parses single headers. Its iterator is not used, for two reasons. It splits pax records at newlines
-//! instead of by their length, but a binary `security.capability` may contain a newline. And it reads headers of any
-//! size into memory.
+//! The tar crate parses single headers. The crate's iterator is not used, for two reasons. The iterator splits pax
+//! records at newlines instead of by their length, but a binary `security.capability` may contain a newline. And it
+//! reads headers of any size into memory.
 //!
 //! *Extended headers* (pax, GNU) come before an entry's own header, and carry values that do not fit into it, such as a
 //! long path.
@@ -86,7 +86,8 @@ impl<R: Read> Tar<R> {
             } else if kind.is_gnu_longlink() {
                 extra.link = Some(until_nul(self.header_content(size, &mut header_budget)?));
             } else if kind.is_pax_global_extensions() {
-                // Comments for the whole archive, such as git's commit. They are skipped, but count towards the limit.
+                // A global header has comments for the whole archive, such as git's commit id. They are skipped, but
+                // count towards the limit.
                 self.begin_extended_header(size, &mut header_budget)?;
             } else {
                 return self.entry(&header, extra, size).map(Some);
@@ -101,7 +102,7 @@ impl<R: Read> Tar<R> {
         }
         let path = extra.path.unwrap_or_else(|| header.path_bytes().into_owned());
         if kind.is_file() && path.ends_with(b"/") {
-            // The oldest archives write a directory like this.
+            // The oldest tar format stores a directory as a regular file whose name ends with a slash.
             kind = EntryType::Directory;
         }
         let size = if has_content(kind) { extra.size.unwrap_or(size) } else { 0 };
@@ -179,7 +180,7 @@ impl<R: Read> Tar<R> {
 }
 
 impl<R: Read + Seek> Tar<R> {
-    /// Reads a stream that can seek. It is faster if only the headers are needed.
+    /// Reads a stream that can seek. This is faster than `new` if only the headers are needed.
     pub(super) fn seekable(inner: R, max_header: u64) -> Self {
         Self { skip: skip_seeking, ..Self::new(inner, max_header) }
     }
@@ -254,7 +255,7 @@ fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     std::str::from_utf8(text).ok().filter(|t| !t.starts_with('+'))?.parse().ok()
 }
 
-/// Reads a time: `[-]seconds[.fraction]`.
+/// Parses `[-]seconds[.fraction]` into seconds and nanoseconds.
 fn time(text: &[u8]) -> Option<(i64, u32)> {
     let text = std::str::from_utf8(text).ok()?;
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -270,7 +271,7 @@ fn time(text: &[u8]) -> Option<(i64, u32)> {
 }
 
 /// The number in a header's `field`. `parsed` is the tar crate's result for it. The crate refuses a blank field, but
-/// here it is zero, as in other tar readers.
+/// here a blank field means zero, as in other tar readers.
 fn number_of<T: Default>(
     header: &Header,
     parsed: io::Result<T>,
@@ -292,6 +293,7 @@ fn has_content(kind: EntryType) -> bool {
 
 fn checksum(block: &[u8; BLOCK]) -> u32 {
     let sum = |bytes: &[u8]| bytes.iter().map(|b| u32::from(*b)).sum::<u32>();
+    // Bytes 148 to 155 are the checksum field itself, which counts as eight spaces.
     sum(&block[..148]) + 8 * u32::from(b' ') + sum(&block[156..])
 }
 
@@ -324,13 +326,13 @@ fn skip_seeking<R: Read + Seek>(reader: &mut R, bytes: u64) -> io::Result<()> {
     if bytes == 0 {
         return Ok(());
     }
-    // Seeking beyond the end is not an error, so the last byte is read.
+    // Seeking beyond the end is not an error, so this reads the last byte to detect a truncated archive.
     let step = i64::try_from(bytes - 1).map_err(io::Error::other)?;
     reader.seek(SeekFrom::Current(step))?;
     reader.read_exact(&mut [0])
 }
 
-/// Converts a reader's error. It may wrap an [`ImageError`] of a reader below this one.
+/// Converts an I/O error. If the error wraps an [`ImageError`] of an underlying reader, returns that inner error.
 pub(super) fn from_io(error: io::Error) -> ImageError {
     match error.downcast::<ImageError>() {
         Ok(image_error) => image_error,

@@ -21,7 +21,7 @@ use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, 
 /// Maximum number of symlinks that are followed on the way to one file, as in the kernel.
 const MAX_LINKS: u64 = 40;
 
-/// Owner, permissions, time and attributes of a file.
+/// Owner, permissions, modification time and extended attributes of a file.
 #[derive(Debug)]
 pub(super) struct Meta<'a> {
     pub(super) uid: u32,
@@ -51,7 +51,7 @@ impl Attributes {
         Meta { uid: self.uid, gid: self.gid, mode: self.mode, mtime, xattrs }
     }
 
-    /// Whether both are equal, apart from the time.
+    /// Whether `self` and `other` are equal, apart from the modification time.
     pub(super) fn equals_except_mtime(&self, other: &Self) -> bool {
         *self == Self { mtime: self.mtime, ..other.clone() }
     }
@@ -63,7 +63,7 @@ impl Attributes {
 }
 
 /// Whether an extended attribute belongs to the image. The others belong to the host: security labels of another
-/// machine, and the marks of overlayfs, which a layer must not forge.
+/// machine, and the marks of overlayfs, which a layer must not be able to forge.
 pub(super) fn is_image_xattr(xattr: &[u8]) -> bool {
     xattr == b"security.capability" || xattr.starts_with(b"user.")
 }
@@ -103,8 +103,8 @@ impl Dir {
         Ok(Self(open_within(&self.0, path, how)?))
     }
 
-    /// Like [`Dir::open`], but makes missing directories (mode 0755, owned by root). Also returns how many it made.
-    /// These are always the last ones of the path.
+    /// Like [`Dir::open`], but makes missing directories (mode 0755, owned by root). Also returns how many directories
+    /// it made. They are always the last components of the path.
     pub(super) fn open_or_make(&self, path: &[u8]) -> io::Result<(Self, u64)> {
         match self.open(path) {
             // The path may contain a whiteout, which is not a directory.
@@ -124,20 +124,20 @@ impl Dir {
                 dir.open(name)?
             };
             if found == EntryKind::Whiteout {
-                // This layer deleted the directory of the layers below and makes a new one, so nothing of the old one
-                // may show.
+                // This layer deleted the directory of the layers below and makes a new one, so the content of the old
+                // directory must stay hidden.
                 dir.make_opaque()?;
             }
         }
         Ok((dir, created_dirs))
     }
 
-    /// Resolves the symlinks in a path. Each leads to the same place as in a container that has this directory as its
-    /// root, so none leads out of it. Names that do not exist stay as they are written. Also returns how many names
-    /// were looked up. Fails with `ELOOP` after too many symlinks.
+    /// Resolves the symlinks in a path. Each symlink leads to the same place as in a container that has this directory
+    /// as its root, so no symlink leads out of this directory. Names that do not exist stay as they are written. Also
+    /// returns how many names were looked up. Fails with `ELOOP` after too many symlinks.
     pub(super) fn resolve_links(&self, path: &[u8]) -> io::Result<(Vec<u8>, u64)> {
         use std::os::unix::ffi::OsStrExt as _;
-        // Reversed, because names are taken from the end.
+        // The names are in reverse order, because the loop pops them from the end.
         let names = |path: &[u8]| path.split(|byte| *byte == b'/').rev().map(<[u8]>::to_vec).collect::<Vec<_>>();
         let (mut remaining, mut resolved, mut links, mut lookups) = (names(path), Vec::new(), 0, 0);
         while let Some(name) = remaining.pop() {
@@ -283,13 +283,13 @@ impl Dir {
         }
     }
 
-    /// Sets the owner, permissions and attributes of this directory. The time is set later, because new files in the
-    /// directory change it.
+    /// Sets the owner, permissions and attributes of this directory. The caller sets the modification time later,
+    /// because each new file in the directory changes that time.
     pub(super) fn set_meta(&self, meta: &Meta<'_>) -> io::Result<()> {
         set_meta(&File::from(self.0.try_clone()?), meta)
     }
 
-    /// Sets the time of this directory.
+    /// Sets the modification and access time of this directory.
     pub(super) fn set_mtime(&self, mtime: TimeSpec) -> io::Result<()> {
         Ok(futimens(&self.0, &mtime, &mtime)?)
     }

@@ -1,8 +1,8 @@
 //! Unpacks a layer into a directory that overlayfs can use as a lower directory.
 //!
 //! Nothing in a layer is trusted. The agent refuses entries and links that lead out of the layer's directory, and
-//! leaves out devices. It limits sizes and numbers before it uses them. While it unpacks, it computes the digests of
-//! the compressed bytes (the *blob*) and of the tar (the *diff id*). So both cover exactly the bytes that were
+//! leaves out devices. The agent checks sizes and counts against limits. While it unpacks, it computes the digests of
+//! the compressed bytes (the *blob*) and of the tar (the *diff id*). So both digests cover exactly the bytes that were
 //! unpacked.
 //!
 //! Two kinds of entries delete files of the layers below: the *whiteout* `.wh.NAME` hides NAME, and `.wh..wh..opq`
@@ -33,8 +33,8 @@ const OPAQUE: &[u8] = b".wh..wh..opq";
 /// overlayfs.
 const AUFS: &[u8] = b".wh..wh.";
 const READ_BUFFER_BYTES: usize = 128 << 10;
-/// Resolving the symlinks in one path may take this many look-ups of names. Each further look-up counts against the
-/// limit for entries, because a path through many links takes as much time as many entries.
+/// Resolving the symlinks in one path may take this many look-ups of names. Each additional look-up counts against the
+/// limit for entries, because a path through many symlinks takes as much time as many entries.
 const FREE_LOOKUPS: u64 = 16;
 
 /// The limits for the layers of one archive, and how much these layers have used of them so far.
@@ -42,7 +42,7 @@ const FREE_LOOKUPS: u64 = 16;
 pub(super) struct Budget<'a> {
     limits: &'a Limits,
     bytes: u64,
-    /// Compressed bytes of the layers before this one.
+    /// Compressed bytes of the layers that are already unpacked.
     packed_bytes: u64,
     entries: u64,
 }
@@ -93,8 +93,8 @@ pub(super) fn unpack(
     let mut writer = Writer { top, layer: label, bytes: 0, dir_times, implied, free_directory_bytes, lookups: 0 };
     while let Some(entry) = tar.next()? {
         tar.count_entries(label, 1)?;
-        // Implied directories and look-ups are counted after the work is done. That is safe, because one path causes a
-        // few thousand at most.
+        // Implied directories and look-ups are counted after the work is done. That is safe, because one path causes at
+        // most a few thousand of them.
         let implied = writer.write(&entry, &mut tar)?;
         tar.count_entries(label, implied + std::mem::take(&mut writer.lookups))?;
     }
@@ -231,8 +231,8 @@ struct Writer<'a> {
     top: Dir,
     layer: &'a str,
     bytes: u64,
-    /// Times of directories. They are set at the end, because each new file in a directory changes its time. At most
-    /// one for each entry.
+    /// Paths and modification times of directories. The times are set at the end, because each new file in a directory
+    /// changes the directory's time. Each tar entry adds at most one element.
     dir_times: Vec<(Vec<u8>, TimeSpec)>,
     /// Directories that were made only because a path goes through them. Some of them may have been removed again.
     implied: BTreeSet<Vec<u8>>,
@@ -251,8 +251,8 @@ impl Writer<'_> {
         ImageError::Refused { layer: self.layer.to_owned(), entry, reason: reason.into() }
     }
 
-    /// Converts an error of the kernel. If a file or link blocks the entry's path, the entry is refused. Other errors
-    /// are reported as I/O errors.
+    /// Converts an error of the kernel. If a file or symlink blocks the entry's path, the entry is refused. Other
+    /// errors are reported as I/O errors.
     fn failed(&self, entry: &Entry, operation: &'static str) -> impl FnOnce(io::Error) -> ImageError + use<> {
         let refused = self.refuse(entry, "a file or a circle of links lies on its way");
         let path = Path::new(OsStr::from_bytes(&entry.path)).to_owned();
@@ -294,8 +294,8 @@ impl Writer<'_> {
         Ok(implied)
     }
 
-    /// Resolves the links in a path, as they work in a container with this layer. Some packages have files below /lib
-    /// although /lib is a link to /usr/lib, and some builders put these paths into a layer unchanged.
+    /// Resolves the symlinks in a path, as a container with this layer would resolve them. Some packages have files
+    /// below /lib although /lib is a symlink to /usr/lib, and some builders put these paths into a layer unchanged.
     fn resolve_links(&mut self, entry: &Entry, path: &[u8]) -> Result<Vec<u8>, ImageError> {
         let (resolved, lookups) = self.top.resolve_links(path).map_err(self.failed(entry, "follow the links to"))?;
         self.lookups += lookups.saturating_sub(FREE_LOOKUPS);
@@ -351,8 +351,8 @@ impl Writer<'_> {
             let subdir = subdir.map_err(failed)?;
             subdir.set_meta(&meta).map_err(self.failed(entry, "set metadata of"))?;
             if found == EntryKind::Whiteout {
-                // This layer deleted the directory of the layers below and made a new one, so nothing of the old one
-                // may show.
+                // This layer deleted the directory of the layers below and made a new one, so the content of the old
+                // directory must stay hidden.
                 subdir.make_opaque().map_err(self.failed(entry, "mark as opaque"))?;
             }
             let path = join(parent, name);
@@ -459,7 +459,7 @@ impl Writer<'_> {
     }
 }
 
-/// Whether a path leads through a link, or through something else that is not a directory.
+/// Whether an error says that a path leads through a symlink, or through something else that is not a directory.
 fn is_blocked(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| code == Errno::ELOOP as i32 || code == Errno::ENOTDIR as i32)
 }

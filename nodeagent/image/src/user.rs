@@ -23,8 +23,8 @@ pub(super) fn resolve(text: &str, passwd: &str, group: &str) -> Result<ResolvedU
         None => (text, None),
     };
     let user = if user.is_empty() { "0" } else { user };
-    // The fields are name:password:uid:gid:comment:home:shell. In files that were written by hand the last ones may be
-    // missing.
+    // The fields are name:password:uid:gid:comment:home:shell. In files that were written by hand the last fields may
+    // be missing.
     let lines = || passwd.lines().map(|line| line.split(':').collect::<Vec<_>>()).filter(|fields| fields.len() >= 4);
     let by_name = lines().find(|fields| fields[0] == user);
     let found = by_name.or_else(|| {

@@ -16,7 +16,7 @@ use super::tree::{Dir, EntryKind};
 const MAX_LINKS: usize = 40;
 /// Maximum number of names in a path. Each name is looked up in every layer.
 const MAX_NAMES: usize = 32;
-/// Maximum number of bytes that are read of a file.
+/// Maximum number of bytes that are read from a file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The layers of an image, the uppermost first.

@@ -1,4 +1,5 @@
-//! Decompresses zstd streams (RFC 8878): frames one after the other, some of them skippable.
+//! Decompresses zstd streams (RFC 8878): a stream is a sequence of frames. *Skippable* frames contain metadata, which
+//! the decoder ignores.
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
@@ -12,7 +13,7 @@ const SKIPPABLE_MAGIC: [u8; 3] = [0x2a, 0x4d, 0x18];
 /// use at most 32 MiB.
 const MAX_WINDOW_BYTES: u64 = 64 << 20;
 
-/// Whether content begins like something that a [`Decoder`] can read.
+/// Whether `head` begins with the magic number of a zstd frame, so that a [`Decoder`] can read it.
 pub(super) fn is_begin(head: &[u8]) -> bool {
     head.starts_with(&FRAME_MAGIC) || matches!(head, [0x50..=0x5f, rest @ ..] if rest.starts_with(&SKIPPABLE_MAGIC))
 }

@@ -19,26 +19,27 @@ use super::lines::Entry;
 /// Number of bytes that are read at once. A line that the pod's supervisor (podshim) writes has at most 16 KiB of text.
 /// If a whole block has no line end, it counts as a line.
 const BLOCK_BYTES: usize = 64 << 10;
-/// Enough for the time, the stream and the tag at the beginning of a line.
+/// The number of bytes that is enough for the time, the stream and the tag at the beginning of a line.
 const HEAD_BYTES: usize = 64;
 /// Maximum number of times that the log's files are listed again because a rotation has changed them, and the pause
 /// before each repetition.
 const MAX_LISTINGS: u32 = 1_000;
 const PAUSE: Duration = Duration::from_millis(1);
-/// How often the reader looks for the newest file before it accepts that there is none. During a rotation the file is
-/// missing for only some microseconds.
+/// How many times the reader looks for the newest file, or for its stored line number, before it accepts that there is
+/// none. During a rotation either is missing for only some microseconds.
 const MAX_ABSENT: u32 = 10;
 
 /// A log that is being read. It can consist of several files, because of rotation.
 pub(super) struct LogFile {
     path: PathBuf,
     file: Option<File>,
-    /// All bytes before this position have been read. It is always the beginning of a line. An incomplete line at the
-    /// end stays unread, because the supervisor removes it again if the disk is full.
+    /// All bytes before this position have been read. The position is always the beginning of a line. An incomplete
+    /// line at the end stays unread, because the supervisor removes it again if the disk is full.
     position: u64,
-    /// Begin with this many last lines. Only used to choose the first file.
+    /// Reading begins this many lines before the end of the log. Only `open` uses this, to choose the first file and
+    /// the position in it.
     tail_lines: Option<u64>,
-    /// Lines that rotation removed before they were read, since the caller last set this to 0.
+    /// The number of lines that rotation removed before they were read, since the caller last set this to 0.
     pub(super) missed_lines: u64,
     buffer: Vec<u8>,
 }
@@ -103,7 +104,8 @@ impl LogFile {
         }
     }
 
-    /// Opens the first file to read: the oldest one, or the one in which the last `tail_lines` lines begin.
+    /// Opens the first file to read: the oldest one, or the one in which the last `tail_lines` lines begin. Returns
+    /// false if the log has no file yet.
     fn open(&mut self) -> Result<bool, LogError> {
         let mut first: Option<(File, u64)> = None;
         let mut remaining_lines = self.tail_lines;
@@ -163,10 +165,10 @@ pub(super) fn exists(path: &Path) -> bool {
 
 /// The log's files as they are at one moment, the newest first.
 ///
-/// A rotation may run at the same time. It renames each file to the next number, beginning with the oldest, and then
-/// creates a new one. This function opens the files by increasing number, so it misses none. But it has to skip a file
-/// that it sees twice, and a single number without a file. If the first file is no longer the newest one at the end,
-/// the function starts again.
+/// A rotation may run at the same time. The rotation renames each file to the next number, beginning with the oldest,
+/// and then creates a new file. This function opens the files by increasing number, so it misses none. But it may see a
+/// file twice, or find one number without a file, and has to skip both. If the first file that it opened is no longer
+/// the newest file afterwards, the function starts again.
 fn open_files(path: &Path) -> io::Result<Vec<(File, FileId)>> {
     let mut absent = 0;
     for _ in 0..MAX_LISTINGS {
@@ -195,7 +197,7 @@ fn open_files(path: &Path) -> io::Result<Vec<(File, FileId)>> {
             Ok(_) => {}
             Err(_) => absent += 1,
         }
-        // There is no log, or the full disk had no room for a new file.
+        // There is no log, or the supervisor could not create a new file because the disk is full.
         if absent == MAX_ABSENT {
             return Ok(files);
         }
@@ -204,7 +206,7 @@ fn open_files(path: &Path) -> io::Result<Vec<(File, FileId)>> {
     Err(io::Error::other("it is rotated faster than it can be looked at"))
 }
 
-/// The file that was created after this one.
+/// The log file that was created after `current`.
 fn successor(path: &Path, current: &File) -> io::Result<Option<File>> {
     let mut files = open_files(path)?;
     let metadata = current.metadata()?;
@@ -227,7 +229,7 @@ fn lines_between(current: &File, next: &File) -> u64 {
         if let Some(before) = line_count::get(next, line_count::BEFORE) {
             return before.saturating_sub(read);
         }
-        // The supervisor has just created the file, and stores the number next.
+        // The supervisor has just created the file, and is about to store the line number.
         std::thread::sleep(PAUSE);
     }
     0

@@ -42,7 +42,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Selects the part of a log that the user wants.
 #[derive(Debug, Clone, Default)]
 pub struct LogOptions {
-    /// Wait for new lines until the container's run is over.
+    /// Whether to wait for new lines until the container's run is over.
     pub follow: bool,
     /// Only this many lines from the end of the log as it is now.
     pub tail_lines: Option<u64>,
@@ -50,7 +50,7 @@ pub struct LogOptions {
     pub since: Option<SystemTime>,
     /// End after this many bytes, even within a line.
     pub limit_bytes: Option<u64>,
-    /// Begin each line with its time.
+    /// Whether to begin each line with its time.
     pub timestamps: bool,
 }
 
@@ -130,7 +130,7 @@ async fn read(
             Drained::AtEnd => {}
         }
         // Some lines stay incomplete for hours, for example when a program draws a progress bar. So incomplete lines
-        // are sent after a while. A line that is complete soon is sent whole.
+        // are sent after a while. A line that is completed before then is sent whole.
         if last_check.elapsed() >= CHECK_INTERVAL {
             last_check = Instant::now();
             if reading.release_old_pieces() {
@@ -174,7 +174,7 @@ impl Changes {
 
     async fn wait(&self) {
         let Ok(mut ready) = self.0.readable().await else { return std::future::pending().await };
-        // A report only wakes the reader. Its content is read to make room for more reports.
+        // A report only wakes the reader. The reports are read and discarded, to empty the kernel's queue.
         let mut reports = [0; 4096];
         let _ = ready.try_io(|fd| Ok(nix::unistd::read(fd.get_ref(), &mut reports)?));
     }
@@ -183,11 +183,12 @@ impl Changes {
 enum Drained {
     /// There is nothing more to read now.
     AtEnd,
-    /// The limit is reached, or the caller has dropped the stream.
+    /// `limit_bytes` is reached, the caller has dropped the stream, or the runtime is shutting down.
     Finished,
 }
 
-/// Runs a [`Reader`] on a thread that may block, and sends its chunks. `reader` is `None` while that thread has it.
+/// Runs a [`Reader`] on a thread that may block, and sends its chunks. The field `reader` is `None` while that thread
+/// owns the reader.
 struct AsyncReader {
     reader: Option<Reader>,
 }

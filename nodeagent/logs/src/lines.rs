@@ -9,7 +9,8 @@ use minipod_proto::v1::MicroTime;
 
 use super::{CHUNK_BYTES, LogOptions};
 
-/// The pieces of a line are collected until the last one is there. A line that is longer than this is sent in parts.
+/// The pieces of a line are collected until the last piece arrives. A line that is longer than this many bytes is sent
+/// in parts.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// The parts of `<time> <stream> <tag> <text>`.
@@ -129,12 +130,13 @@ impl Lines {
         std::mem::replace(&mut self.out, rest)
     }
 
-    /// Whether the limit was reached and all output was taken.
+    /// Whether `limit_bytes` was reached and all output was taken.
     pub(super) fn is_finished(&self) -> bool {
         self.left_bytes == Some(0) && self.out.is_empty()
     }
 
-    /// Sends the pieces of lines that were already incomplete at the last call. Returns false if there are none.
+    /// Moves the pieces of a line to the output if the line was already incomplete at the previous call. Returns false
+    /// if there is no such line.
     pub(super) fn release_old_pieces(&mut self) -> bool {
         let mut any = false;
         for stream in [0, 1] {

@@ -49,7 +49,7 @@ impl Changes {
     }
 
     /// Waits for a change that may have removed a route to another node, or after which the agent may be able to add a
-    /// missing one. Cancel safe.
+    /// missing route. Cancel safe.
     ///
     /// # Errors
     /// When the socket fails.
@@ -72,8 +72,8 @@ impl Changes {
                         return Ok(());
                     }
                 }
-                // There were more changes than the socket's buffer holds, so the kernel dropped some. One of these may
-                // concern the routes.
+                // There were more changes than the socket's buffer holds, so the kernel dropped some. A dropped change
+                // may concern the routes.
                 Err(error) if error.raw_os_error() == Some(Errno::ENOBUFS as i32) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
@@ -91,8 +91,8 @@ fn receive(socket: &OwnedFd, datagram: &mut [u8]) -> nix::Result<usize> {
     recv(socket.as_raw_fd(), datagram, MsgFlags::empty())
 }
 
-/// Whether a change may concern the routes to other nodes. Two frequent kinds of changes do not: those of pods' links,
-/// and new routes that the agent itself has made.
+/// Whether a change may concern the routes to other nodes. Two frequent kinds of changes are irrelevant: changes of
+/// pods' links, and new routes that the agent itself has made.
 fn concerns_routes(message: &RouteNetlinkMessage) -> bool {
     let is_ours = |route: &RouteMessage| route.header.protocol == ROUTE_PROTOCOL;
     match message {

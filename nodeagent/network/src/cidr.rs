@@ -93,8 +93,8 @@ fn host_bits(prefix: u8) -> u32 {
 }
 
 /// The MAC address of a pod or the bridge: `0a:58` and the four bytes of its IPv4 address. The same IPv4 address always
-/// has the same MAC address, so ARP caches stay right when it moves to another pod. `0a` marks a locally administered
-/// address.
+/// has the same MAC address, so ARP caches stay right when the IPv4 address moves to another pod. `0a` marks a locally
+/// administered address.
 #[must_use]
 pub fn mac_of(ip: Ipv4Addr) -> [u8; 6] {
     let [a, b, c, d] = ip.octets();

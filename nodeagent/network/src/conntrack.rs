@@ -3,7 +3,7 @@
 //!
 //! A UDP connection has no end: a program that keeps sending from the same port would still reach the old pod, or
 //! nothing. An SCTP connection has an end, but its programs often use a fixed port on both sides. So the kernel would
-//! take a new connection for the old one, and send it to the old pod.
+//! mistake a new connection for the old one, and send its packets to the old pod.
 //!
 //! The constants are those of linux/netfilter/nfnetlink_conntrack.h.
 
@@ -41,7 +41,7 @@ const ANSWER_BYTES: usize = 64 << 10;
 pub(super) struct Connection {
     /// The sender's address.
     pub(super) from: Ipv4Addr,
-    /// The address that it has sent to.
+    /// The destination address.
     pub(super) to: Ipv4Addr,
     /// [`UDP`] or [`SCTP`].
     pub(super) protocol: u8,

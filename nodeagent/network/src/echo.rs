@@ -19,17 +19,17 @@ use super::routes::NodeRoute;
 
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REPLY: u8 = 0;
-/// The data of the agent's requests. It distinguishes them from requests of other programs.
+/// The data of the agent's requests. This data distinguishes them from requests of other programs.
 const MARK: &[u8; 7] = b"minipod";
 /// Number of requests to each node. The first packet may be lost while the kernel looks for the node's MAC address.
 const ATTEMPTS: u32 = 3;
 
-/// How long the agent waits for answers, over all tries. Nodes of a cluster are near each other, so an answer takes a
-/// few milliseconds.
+/// How long the agent waits for answers, for all `ATTEMPTS` together. Nodes of a cluster are near each other, so an
+/// answer takes a few milliseconds.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Probes each node at its address in the pod network, the gateway of its pods. A node that does not answer there is
-/// probed at its ordinary address too. `from` is this node's address in the pod network.
+/// Probes each node at its address in the pod network, which is the gateway address of its pods. A node that does not
+/// answer there is probed at its ordinary address too. `from` is this node's address in the pod network.
 ///
 /// # Errors
 /// As [`answering_addresses`].

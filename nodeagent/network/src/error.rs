@@ -21,7 +21,7 @@ pub enum NetError {
     /// A file operation on the records of addresses and ports failed.
     #[error(transparent)]
     Io(#[from] FileError),
-    /// The text is not a usable CIDR, for this reason.
+    /// A text is not a usable CIDR. The fields are the text and the reason.
     #[error("pod CIDR {0:?}: {1}")]
     BadCidr(String, &'static str),
     /// No address is left for another pod.
@@ -46,7 +46,7 @@ pub enum NetError {
     Unreachable {
         /// The number of these nodes.
         nodes: usize,
-        /// The first of these nodes, each with its pod CIDR, its address and the reason.
+        /// The first few of these nodes, each with its pod CIDR, its address and the reason.
         which: String,
     },
     /// The name of the bridge is not valid for a link.

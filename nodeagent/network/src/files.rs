@@ -8,7 +8,8 @@ use std::net::IpAddr;
 const MAX_LABEL_BYTES: usize = 63;
 /// Limit of the UTS namespace (uname(2): 65 with the final NUL).
 const MAX_UTS_BYTES: usize = 64;
-/// How much of a resolv.conf counts: the limits of the C libraries (resolv.conf(5)) and of Kubernetes.
+/// This constant and the next two limit the entries of a resolv.conf. They are the limits of the C libraries
+/// (resolv.conf(5)) and of Kubernetes.
 const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_BYTES: usize = 2048;
@@ -58,8 +59,8 @@ pub fn hostnames(input: &HostnameInput<'_>) -> Result<Hostnames, String> {
         return Ok(Hostnames { hostname: name.to_owned(), domain: String::new(), uts: name.to_owned() });
     }
     let hostname = match input.hostname {
-        // A pod's name may be longer than a host name and may have dots. After the cut the name must not end in a
-        // hyphen or a dot.
+        // A pod's name may be longer than a host name and may have dots. The truncated name must not end in a hyphen or
+        // a dot.
         "" => cut(input.pod_name, MAX_LABEL_BYTES).trim_end_matches(['-', '.']).to_owned(),
         explicit => explicit.to_owned(),
     };
@@ -137,7 +138,8 @@ fn add_aliases(text: &mut String, aliases: &[HostAlias]) {
 /// spec.dnsPolicy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DnsPolicy {
-    /// The cluster's DNS, for pods with their own network. Without a cluster DNS: the node's.
+    /// The cluster's DNS, for pods with their own network. Other pods use the node's DNS, and so do all pods if the
+    /// cluster has no DNS server.
     #[default]
     ClusterFirst,
     /// The cluster's DNS for pods in the node's network too.
@@ -169,10 +171,10 @@ pub struct DnsInput<'a> {
     pub policy: DnsPolicy,
     /// Whether the pod is in the node's network.
     pub host_network: bool,
-    /// The node's resolv.conf.
+    /// The content of the node's resolv.conf.
     pub node_file: &'a str,
-    /// If the node runs a local resolver such as systemd-resolved: the resolv.conf with that resolver's upstream
-    /// nameservers. Otherwise empty.
+    /// The content of the resolv.conf with the upstream nameservers of the node's local resolver, such as
+    /// systemd-resolved. Empty if the node has no local resolver.
     pub upstream_file: &'a str,
     /// The cluster's DNS servers; empty if there are none.
     pub cluster_dns: &'a [IpAddr],
@@ -329,7 +331,7 @@ impl DnsSettings {
     }
 }
 
-/// Keeps the first of equal entries, in order.
+/// Removes duplicates. Keeps the first occurrence of each entry, and the order.
 fn dedup(entries: &mut Vec<String>) {
     let mut seen = std::collections::HashSet::new();
     entries.retain(|entry| seen.insert(entry.clone()));

@@ -1,5 +1,5 @@
 //! Makes the packet rules of the pod network with `nft`, and lets the kernel forward packets of pods. If this fails
-//! when the agent starts, the agent only logs a warning, because many pods need no other machine. But a pod
+//! when the agent starts, the agent only logs a warning, because many pods never connect to another machine. But a pod
 //! that requests a `hostPort` does not start without the rule for it.
 
 use std::fs;
@@ -17,11 +17,13 @@ const IPV6: &str = "/proc/net/if_inet6";
 /// The directories of `nft` and `iptables`. The `PATH` that a minimal init process sets may lack them.
 const PROGRAM_DIRS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 
-/// The nameserver in the pods' resolv.conf. No interface has this link-local address: a rule leads it to [`DNS_PORT`].
+/// The nameserver in the pods' resolv.conf. No interface has this link-local address: a NAT rule redirects its queries
+/// to [`DNS_PORT`].
 pub const NAMESERVER: Ipv4Addr = Ipv4Addr::new(169, 254, 76, 53);
-/// The port of the node's DNS server, at the bridge's address. A program of the machine may have port 53 there.
+/// The port of the node's DNS server, at the bridge's address. The port is not 53, because another program of the
+/// machine may listen on port 53 there.
 pub const DNS_PORT: u16 = 7653;
-/// The ends of the names of the tables for Services and NetworkPolicies.
+/// The suffixes of the names of the nftables tables for Services and NetworkPolicies.
 pub(super) const SERVICES: &str = "_services";
 pub(super) const POLICIES: &str = "_policies";
 
@@ -78,7 +80,8 @@ pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a table of the agent exists. A firewall service that reloads its rules first deletes the rules of all programs.
+/// Whether a table of the agent exists. The table can vanish, because a firewall service deletes the rules of all
+/// programs when it reloads its own.
 ///
 /// # Errors
 /// An error of nft.
@@ -110,8 +113,8 @@ fn accept_in_forward_chain(bridge: &str) -> io::Result<()> {
     edit_forward_chain("-A", bridge, |chain| if chain.drops_by_default() { chain.missing(bridge) } else { Vec::new() })
 }
 
-/// Lets the DNS queries of pods through the machine's own INPUT chain if that drops by default, as with ufw. Without
-/// `is_wanted` it removes these rules.
+/// Lets the DNS queries of pods through the machine's own INPUT chain if that chain drops packets by default, as with
+/// ufw. If `is_wanted` is false, removes these rules instead.
 fn accept_dns(bridge: &str, is_wanted: bool) -> io::Result<()> {
     let Some(iptables) = find_program("iptables") else { return Ok(()) };
     let iptables = |words: &str| run(&iptables, &format!("-w 5 {words}").split(' ').collect::<Vec<_>>(), "");
@@ -184,7 +187,8 @@ pub(super) fn disable(bridge: &str) {
     }
 }
 
-/// The commands for nft that remove a table, which need not exist.
+/// The commands for nft that remove a table. The first command creates the table if it is missing, so that the deletion
+/// cannot fail.
 pub(super) fn delete_table(table: &str) -> String {
     format!("table ip {table}\ndelete table ip {table}\n")
 }
@@ -206,10 +210,10 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// its own link, and the machine's link may have a smaller one, as in many clouds. Larger packets would be lost without
 /// notice (RFC 2923).
 ///
-/// Chain `neighbours`: keeps the kernel from telling a pod to reach its neighbour directly. Answers would then miss the
-/// rules of Services.
+/// Chain `neighbours`: drops the ICMP redirects with which the kernel would tell a pod to reach another pod of the node
+/// directly. Answers would then bypass the rules of Services.
 ///
-/// Chains `dns_*`: pass the queries of pods to the node's DNS server, and keep other machines from it.
+/// Chains `dns_*`: pass the queries of pods to the node's DNS server, and block other machines from using that server.
 ///
 /// Chain `tunnel`: accepts packets to the tunnel's port only from nodes. Any other sender could send packets into the
 /// pod network under a false address.
@@ -332,7 +336,8 @@ fn port_rule(forward: &PortForward) -> String {
     format!("        {address}{protocol} dport {} dnat to {pod_ip}:{}\n", mapping.host_port, mapping.port)
 }
 
-/// The name of the agent's table. nft allows fewer characters in this name than the kernel allows in the bridge's.
+/// The name of the agent's table. A bridge's name may contain characters that nft does not allow in a table's name, so
+/// these become `_`.
 pub(super) fn table_name(bridge: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     format!("minipod_{}", bridge.chars().map(plain).collect::<String>())

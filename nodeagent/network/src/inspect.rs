@@ -1,4 +1,4 @@
-//! Reads what the kernel and the disk have of the pod network, for `minictl check`. Nothing here changes anything.
+//! Reads the actual state of the pod network from the kernel and the disk, for `minictl check`. Changes nothing.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -9,12 +9,12 @@ use minipod_podshim::file_error::file_error;
 use super::netlink::Netlink;
 use super::{Cidr, NetError, Netns, links};
 
-/// The things of the pod network that belong to one pod.
+/// The resources of the pod network that belong to one pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Attachment {
-    /// The names of its veths on the node.
+    /// The names of the pod's veths on the node.
     pub veths: Vec<String>,
-    /// The addresses that the address book has reserved for it.
+    /// The addresses that are reserved for the pod in the address book (see `ipam.rs`).
     pub reserved: Vec<Ipv4Addr>,
 }
 
@@ -33,7 +33,7 @@ pub(super) fn reserved(data_dir: &Path) -> Result<Vec<(String, Ipv4Addr)>, NetEr
     Ok(all)
 }
 
-/// The addresses for pods of `cidr` that the namespace has. The bridge's address is none of them.
+/// The namespace's addresses that are pod addresses of `cidr`. The bridge's address does not count as a pod address.
 pub(super) fn addresses(netns: &Netns, cidr: Cidr) -> io::Result<Vec<Ipv4Addr>> {
     let answers = Netlink::open_in(netns)?.dump(links::all_addresses())?;
     let all = answers.iter().filter_map(links::own_address).map(|(ip, _)| ip);

@@ -1,10 +1,10 @@
 //! Assigns IP addresses to pods (IPAM). The *address book* is the directory `<data-dir>/ipam/<range>/`, with one small
 //! file per assigned address.
 //!
-//! The address is the file's name, and the pod's uid is its content. The agent writes the file under another name and
-//! then links it to its own name, which fails if the address is taken. So no file is ever incomplete, even if another
-//! process uses the same directory. The agent does not flush the files to disk: after a power cut no pod of this node
-//! runs, and an empty or unreadable file means a free address.
+//! The address is the file's name, and the pod's uid is its content. The agent writes the file under a temporary name
+//! and then hard-links it to the final name, which fails if the address is taken. So no file is ever incomplete, even
+//! if another process uses the same directory. The agent does not flush the files to disk: after a power cut no pod of
+//! this node runs, and an empty or unreadable file means a free address.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
@@ -18,6 +18,7 @@ use super::{Cidr, NetError};
 
 /// Longest uid that is accepted. Those of Kubernetes have 36 bytes.
 const MAX_UID_BYTES: usize = 128;
+/// The prefix of a file's temporary name. The pod's uid follows.
 const DRAFT: &str = ".draft-";
 
 /// The addresses in this node's pod CIDR.
@@ -83,7 +84,7 @@ impl Ipam {
         Ok(())
     }
 
-    /// Frees the addresses of all pods that are not in `live`; returns those pods.
+    /// Frees the addresses of all pods that are not in `live`; returns the uids of those pods.
     pub(super) fn reconcile(&mut self, live: &HashSet<String>) -> Result<Vec<String>, NetError> {
         let stale: Vec<String> = self.by_uid.keys().filter(|uid| !live.contains(*uid)).cloned().collect();
         for uid in &stale {

@@ -7,13 +7,14 @@
 //! - [`ServiceRules`] makes the packet rules for Services and NetworkPolicies.
 //! - [`Changes`] reports that somebody has changed the node's links, addresses or routes.
 //! - [`files`] makes a pod's `hosts`, `hostname` and `resolv.conf`.
-//! - [`remove_from_machine`] takes the network of a stopped agent away.
+//! - [`remove_from_machine`] removes the network of a stopped agent.
 //! - [`Netns`] runs code in another network namespace.
 //!
 //! # Tasks
 //!
 //! Each [`Network`] has one thread, `veth-reaper`. It removes the veth pairs of ended pods that the kernel has not
-//! removed. Everything else runs only when the agent calls it, also the regular repairs and the probes of other nodes.
+//! removed. Everything else runs only when the agent calls it. That includes the regular repairs and the probes of
+//! other nodes.
 //!
 //! # Namespaces
 //!

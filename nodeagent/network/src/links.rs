@@ -22,7 +22,7 @@ use crate::netns::Netns;
 
 /// Marks the agent's routes in the node's routing table.
 pub(super) const ROUTE_PROTOCOL: RouteProtocol = RouteProtocol::Other(109);
-/// The VXLAN network identifier of the agent's packets ("mp").
+/// The VXLAN network identifier of the agent's packets (the ASCII codes of "mp").
 const TUNNEL_ID: u64 = 0x6d70;
 
 /// The settings of a new veth pair.
@@ -34,8 +34,8 @@ pub(super) struct VethPair<'a> {
     pub(super) mtu: Option<u32>,
 }
 
-/// Makes a veth pair: one end in the pod's namespace, the other one on the bridge. The pod's end cannot be set up in
-/// the same request: the kernel (`veth_open`) refuses that with ENOTCONN until the pair is complete.
+/// Makes a veth pair: one end in the pod's namespace, the other one on the bridge. The pod's end cannot be brought up
+/// in the same request: the kernel (`veth_open`) refuses that with ENOTCONN until the pair is complete.
 pub(super) fn create_pair(pair: &VethPair<'_>, netns: &Netns) -> RouteNetlinkMessage {
     let mut peer = LinkMessage::default();
     peer.attributes = vec![
@@ -116,7 +116,7 @@ pub(super) fn set_hairpin(name: &str) -> RouteNetlinkMessage {
     RouteNetlinkMessage::NewLink(link)
 }
 
-/// Sets a link up.
+/// Brings a link up.
 pub(super) fn set_up(index: u32) -> RouteNetlinkMessage {
     let mut link = up(LinkMessage::default());
     link.header.index = index;
@@ -142,7 +142,7 @@ pub(super) fn delete_link(index: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::DelLink(link)
 }
 
-/// Gives a link an address.
+/// The message that describes an address of a link. The caller wraps it in a request.
 pub(super) fn address(index: u32, ip: Ipv4Addr, prefix: u8) -> AddressMessage {
     let mut message = AddressMessage::default();
     message.header.family = AddressFamily::Inet;
@@ -300,9 +300,9 @@ pub(super) enum NodePath {
 pub(super) struct Hop {
     /// The link's index.
     pub(super) link: u32,
-    /// The packets go to a router first.
+    /// Whether the packets go to a router first.
     pub(super) via_router: bool,
-    /// The address is this machine's own.
+    /// Whether the address is one of this machine's own.
     pub(super) is_local: bool,
     /// The source address of these packets.
     pub(super) source: Option<Ipv4Addr>,
@@ -339,7 +339,7 @@ pub(super) struct Link {
     pub(super) is_bridge: bool,
     /// The MTU, in bytes.
     pub(super) mtu: u32,
-    /// Other machines on the link can be found by their address (ARP), as on Ethernet.
+    /// Whether other machines on the link can be found by their address (ARP), as on Ethernet.
     pub(super) has_neighbours: bool,
     /// The UDP port of a VXLAN device.
     pub(super) tunnel_port: Option<u16>,

@@ -73,7 +73,7 @@ impl Netlink {
         Ok(results.into_iter().flatten().collect())
     }
 
-    /// Sends one request. Returns only whether it succeeded.
+    /// Sends one request. Returns only success or the kernel's error.
     pub(super) fn call(&mut self, message: RouteNetlinkMessage, flags: u16) -> io::Result<()> {
         self.batch(vec![(message, flags)])?.pop().unwrap_or(Ok(()))
     }

@@ -1,4 +1,4 @@
-//! Network namespaces, and work inside them.
+//! Opens network namespaces, and runs code inside them.
 
 use std::fs::File;
 use std::io;
@@ -31,7 +31,7 @@ impl Netns {
         Ok(Self(File::open(path)?.into()))
     }
 
-    /// Whether both are the same namespace.
+    /// Whether `self` and `other` are the same namespace.
     ///
     /// # Errors
     /// When the kernel cannot read the file's attributes.
@@ -41,8 +41,8 @@ impl Netns {
         Ok((own.st_dev, own.st_ino) == (its.st_dev, its.st_ino))
     }
 
-    /// Runs `work` in the namespace, on a new thread that ends afterwards. So a thread with other work is never in the
-    /// wrong namespace.
+    /// Runs `work` in the namespace, on a new thread that ends afterwards. So no thread that also does other work ever
+    /// changes its namespace.
     ///
     /// # Errors
     /// When the thread cannot be started or cannot enter the namespace.

@@ -30,9 +30,9 @@ use super::{ApiForward, Attachment, Cidr, NetError, Netns, conntrack, echo, fire
 const POD_IFNAME: &str = "eth0";
 /// Interface index of `lo`, the same in every network namespace.
 const LOOPBACK: u32 = 1;
-/// The alias of each of the agent's veths begins with this. The pod's uid follows.
+/// The prefix of the alias of each of the agent's veths. The pod's uid follows the prefix.
 const ALIAS: &str = "minipod:";
-/// Number of names that are tried for a pod's veth. Each name has a hash of 48 bits, so the first one is almost always
+/// Number of names that are tried for a pod's veth. Each name has a hash of 48 bits, so the first name is almost always
 /// free.
 const MAX_VETH_NAMES: u32 = 8;
 /// The kernel removes a veth with its pod's network namespace, within some 30 ms. The agent removes a veth that still
@@ -100,9 +100,10 @@ pub struct PodNetwork {
 /// The result of a probe of the other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProbeOutcome {
-    /// The set of nodes that need the tunnel has changed. [`Network::restore_routes`] changes the routes accordingly.
+    /// Whether the set of nodes that need the tunnel has changed. [`Network::restore_routes`] changes the routes
+    /// accordingly.
     pub has_new_paths: bool,
-    /// The path to some nodes is still undecided, so the next probe should come soon.
+    /// Whether the path to some nodes is still undecided. If so, the next probe should come soon.
     pub is_undecided: bool,
 }
 
@@ -133,8 +134,8 @@ struct State {
     cluster: Option<Cidr>,
     api: Option<ApiForward>,
     node_ip: Option<IpAddr>,
-    /// The other nodes, from the last [`Network::set_routes`]; `None`: there was none since this agent started. Until
-    /// then the existing routes stay.
+    /// The other nodes, from the last [`Network::set_routes`]; `None` until the first call after this agent started.
+    /// Until that call, the existing routes stay.
     nodes: Option<Vec<NodeRoute>>,
     /// The nodes that the packet rules let send into the tunnel.
     peers: Vec<Ipv4Addr>,
@@ -150,7 +151,7 @@ struct State {
 
 impl Network {
     /// Makes the bridge with its address, turns on forwarding and masquerade, and reads the records of addresses and
-    /// ports. Without forwarding or masquerade it only logs a warning, because many pods need neither.
+    /// ports. If forwarding or masquerade cannot be turned on, it only logs a warning, because many pods need neither.
     ///
     /// # Errors
     /// When the bridge cannot be made or the records cannot be read.
@@ -235,8 +236,9 @@ impl Network {
         self.shared.lock().ipam.get(uid)
     }
 
-    /// Frees the pod's address and ports. Call it when the pod's network namespace is gone or about to go: the kernel
-    /// removes the veth with it. A background thread removes a veth that still exists half a second later.
+    /// Frees the pod's address and ports. Call it when the pod's network namespace is deleted or about to be deleted:
+    /// the kernel removes the veth together with the namespace. A background thread removes a veth that still exists
+    /// half a second later.
     ///
     /// # Errors
     /// When the records of addresses and ports cannot be written, or an error of nft.
@@ -250,11 +252,12 @@ impl Network {
         Ok(())
     }
 
-    /// Frees the addresses and ports of all pods that are not `live`, and removes their veths. Returns the uids of
-    /// those that had an address or a veth. A pod must be in `live` from before its `attach` until after its `detach`.
+    /// Frees the addresses and ports of all pods that are not `live`, and removes their veths. Returns the uids of the
+    /// removed pods that had an address or a veth. A pod must be in `live` from before its `attach` until after its
+    /// `detach`.
     ///
-    /// `live` is called under the lock, while no pod can be attached. So a new pod is in the result, or it has no
-    /// address yet.
+    /// `live` is called under the lock, while no pod can be attached. So a new pod is either in the set that `live`
+    /// returns, or has no address yet.
     ///
     /// # Errors
     /// When the address book or the links cannot be read.
@@ -281,8 +284,8 @@ impl Network {
         Ok(dead)
     }
 
-    /// The veths and reserved addresses that the kernel and the disk have, by the pod's uid. This does not use the
-    /// agent's memory of them, and takes no lock.
+    /// Reads the veths from the kernel and the reserved addresses from the disk, and groups them by the pod's uid. This
+    /// does not use the agent's in-memory state, and takes no lock.
     ///
     /// # Errors
     /// When the links or the address book cannot be read.
@@ -345,7 +348,7 @@ impl Network {
         self.shared.lock().node_ip = node_ip;
     }
 
-    /// Makes exactly these routes to the pods of other nodes. If one fails, the others are made all the same.
+    /// Makes exactly these routes to the pods of other nodes. If one route fails, the others are still made.
     ///
     /// # Errors
     /// [`NetError::Unreachable`] when the pods of some nodes cannot be reached; it names these nodes. Otherwise an
@@ -358,7 +361,7 @@ impl Network {
         self.shared.update_routes(&mut state, false)
     }
 
-    /// Makes missing routes again. The kernel removes routes together with their link.
+    /// Recreates missing routes. The kernel removes routes together with their link.
     ///
     /// # Errors
     /// As [`Network::set_routes`].
@@ -387,7 +390,7 @@ impl Network {
         Ok(ProbeOutcome { has_new_paths, is_undecided: probed_nodes.is_undecided() })
     }
 
-    /// Whether the pods of other nodes can be reached.
+    /// Whether the pods of other nodes can be reached, according to the probes so far.
     #[must_use]
     pub fn reachability(&self) -> Reachability {
         let state = self.shared.lock();
@@ -484,7 +487,7 @@ impl Shared {
     }
 
     /// Makes exactly these port forwards for the pod. It holds the lock while `nft` runs, so that older rules never
-    /// replace newer ones. Other threads seldom wait for this, because few pods have a `hostPort`.
+    /// replace newer ones. Other threads seldom have to wait for that, because few pods have a `hostPort`.
     fn set_forwards(&self, uid: &str, forwards: Vec<PortForward>) -> Result<(), NetError> {
         let mut state = self.lock();
         let none = forwards.is_empty();
@@ -502,8 +505,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes the routes to the other nodes. The packet rules come first, so that only nodes can send into the tunnel at
-    /// any moment.
+    /// Makes the routes to the other nodes. The packet rules come first, so that there is no moment in which hosts
+    /// other than nodes can send into the tunnel.
     fn update_routes(&self, state: &mut State, rules_may_be_gone: bool) -> Result<(), NetError> {
         let plan = match &state.nodes {
             Some(nodes) => {
@@ -520,8 +523,8 @@ impl Shared {
         plan.map_or(Ok(()), |plan| routes::apply(&mut state.netlink, &self.config, plan))
     }
 
-    /// Returns the name of the pod's veth on the node and its index in the pod. Makes a new veth if there is none, or
-    /// only an incomplete one.
+    /// Connects the pod to the bridge with a veth pair. Returns the name of the node's end, and the interface index of
+    /// the pod's end. Reuses an existing pair if it is complete and belongs to the pod's present sandbox.
     fn connect(
         &self,
         host: &mut Netlink,
@@ -611,7 +614,7 @@ impl Shared {
                     if let Err(error) = remove_veths(&mut state.netlink, &uid) {
                         tracing::warn!(uid, %error, "a veth stays behind until the next reconcile");
                     }
-                    // A removal takes some 20 ms. Other threads can take the lock between two of them.
+                    // A removal takes some 20 ms. Other threads can take the lock between two removals.
                     drop(state);
                     self.lock()
                 }
@@ -627,6 +630,7 @@ pub(super) fn delete_connections(is_meant: impl Fn(&conntrack::Connection) -> bo
     }
 }
 
+/// The prefix of the names of the pods' veths on the node.
 const VETH: &str = "mp";
 
 /// The `n`th candidate for the name of a pod's veth. It has 14 bytes; the kernel allows 15.
@@ -650,8 +654,9 @@ fn remove_veths(netlink: &mut Netlink, uid: &str) -> Result<(), NetError> {
     Ok(())
 }
 
-/// Configures a pod's interfaces: sets `lo` and `eth0` up, and adds the address and the routes. The only neighbour is the
-/// gateway. So packets to the other pods of the node pass the node's rules too, which Services and NetworkPolicies need.
+/// Configures a pod's interfaces: brings `lo` and `eth0` up, and adds the address and the routes. The gateway is the
+/// only address that the pod reaches directly. So packets to the other pods of the node pass the node's rules too,
+/// which Services and NetworkPolicies need.
 fn configure_inside(
     inside: &mut Netlink,
     index: u32,
@@ -717,7 +722,7 @@ fn ensure_bridge(netlink: &mut Netlink, config: &NetConfig) -> Result<u32, NetEr
     Ok(link.index)
 }
 
-/// Marks a veth as the pod's by its alias, and keeps IPv6 addresses from it.
+/// Marks a veth as the pod's by its alias, and keeps the kernel from giving the veth an IPv6 address.
 fn mark(netlink: &mut Netlink, name: &str, alias: &str) -> Result<(), NetError> {
     netlink.call(links::set_alias(name, alias), 0).map_err(|e| netlink_error("mark veth", name, e))?;
     let quiet = ignore_missing_ipv6(netlink.call(links::set_no_link_local(name), 0));

@@ -16,9 +16,9 @@ use super::routes::{MAX_NAMED_NODES, NodeRoute, Tunnel};
 /// The direct path counts as broken after this many failed probes in a row. A node that has just joined or is starting
 /// needs some seconds before its pod network answers.
 const MAX_FAILURES: u32 = 3;
-/// The tunnel may fail this many times as often as the direct path before it counts as broken. It works only while both
-/// nodes use it, and they choose their paths independently. So each node must stay in the tunnel long enough for the
-/// other node to switch too.
+/// The tunnel may fail this many times as often as the direct path before it counts as broken. The tunnel works only
+/// while both nodes use it, and the nodes choose their paths independently. So each node must keep using the tunnel
+/// long enough for the other node to switch too.
 const TUNNEL_FACTOR: u32 = 3;
 /// Maximum number of nodes that the agent probes at the same time.
 const PROBES_AT_A_TIME: usize = 64;
@@ -51,16 +51,16 @@ pub enum Reachability {
 /// The path to another node, and the results of its probes so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct NodeState {
-    /// Packets to the node's pods go through the tunnel, even if the two nodes share a link.
+    /// Whether packets to the node's pods go through the tunnel, even if the two nodes share a link.
     uses_tunnel: bool,
     /// Whether a probe has succeeded on the present path. Such a path must reach its limit of failed probes twice
-    /// before the agent leaves it, because the node may only be restarting.
+    /// before the agent switches to the other path, because the node may only be restarting.
     has_worked: bool,
     /// Failed probes since the last answer over the pod network or the last change of the path.
     failures: u32,
     /// Number of all probes of this node.
     probes: u32,
-    /// Result of the last probes; `None`: not known yet.
+    /// Whether the node's pods are reachable, according to the last probes; `None`: not known yet.
     is_reachable: Option<bool>,
 }
 
@@ -117,7 +117,7 @@ impl ProbedNodes {
         }
     }
 
-    /// The nodes of the next probe. All nodes take turns.
+    /// Chooses the nodes for the next round of probes, round-robin.
     pub(super) fn next_to_probe(&mut self) -> Vec<NodeRoute> {
         let count = self.known.len();
         let begin = self.next % count.max(1);
@@ -152,7 +152,7 @@ impl ProbedNodes {
         })
     }
 
-    /// Sums up the results of all nodes.
+    /// Combines the results of all nodes.
     pub(super) fn reachability(&self, tunnel: Tunnel) -> Reachability {
         let unreachable: Vec<&NodeRoute> =
             self.known.values().filter(|(_, state)| state.is_reachable == Some(false)).map(|(node, _)| node).collect();

@@ -3,12 +3,13 @@
 //! A node on the same link (network segment) is the gateway of its own pods: packets go there unchanged. Packets to any
 //! other node go through the *tunnel*, a VXLAN device (RFC 7348) that wraps them in UDP.
 //!
-//! The routes are the tunnel's only state. It needs no forwarding table, because each route names the receiving node
-//! (the device's mode `external`). It needs no ARP entries, because it carries IPv4 packets without Ethernet headers
-//! (VXLAN's generic protocol extension).
+//! The routes are the tunnel's only state. The tunnel needs no forwarding table, because each route names the receiving
+//! node (the device's mode `external`). It needs no ARP entries, because it carries IPv4 packets without Ethernet
+//! headers (VXLAN's generic protocol extension).
 //!
-//! Two nodes do not tell each other which path they use. So each must expect packets of the other through the tunnel,
-//! even if it sends its own directly: it needs the device, and a packet rule that accepts these packets.
+//! Two nodes do not tell each other which path they use. So each node must expect the other node's packets through the
+//! tunnel, even if it sends its own packets directly. For that it needs the tunnel device, and a packet rule that
+//! accepts these packets.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
@@ -55,8 +56,8 @@ pub(super) struct Plan {
     /// Nodes whose pods cannot be reached, and the reason.
     unreachable: Vec<(NodeRoute, String)>,
     /// The smallest MTU of all links to other nodes, in bytes; `None`: there is no tunnel. The tunnel device exists
-    /// even if this node sends all packets directly: another node may need a router to reach this one, and then it
-    /// sends through the tunnel.
+    /// even if this node sends all packets directly: another node may need a router to reach this one, and then that
+    /// node sends through the tunnel.
     link_mtu: Option<u32>,
 }
 
@@ -88,7 +89,7 @@ fn nodes_in(paths: &BTreeMap<Cidr, NodePath>) -> Vec<Ipv4Addr> {
     paths.values().map(|(NodePath::Direct(node) | NodePath::Tunnel { to: node, .. })| *node).collect()
 }
 
-/// The properties of this node that decide on its routes.
+/// The properties of this node that determine its routes.
 struct LocalNode {
     tunnel: Tunnel,
     /// This node's pod CIDR.
@@ -96,8 +97,8 @@ struct LocalNode {
     links: HashMap<u32, Link>,
     /// The machine's addresses, each with the subnet of its link.
     addresses: HashMap<Ipv4Addr, Cidr>,
-    /// The address that other nodes use for this node. `None`: it is not known yet, or this machine does not have it
-    /// because a router translates it (NAT).
+    /// The address that other nodes use for this node. `None` if that address is not known yet, is an IPv6 or loopback
+    /// address, or is not on this machine because a router translates it (NAT).
     ip: Option<Ipv4Addr>,
     /// Nodes that share a link with this one but need the tunnel, because the network drops packets of pods.
     tunnelled: BTreeSet<Ipv4Addr>,
@@ -189,7 +190,8 @@ fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, 
     plan
 }
 
-/// Makes the planned routes and removes the agent's other routes. If one fails, the others are made all the same.
+/// Makes the planned routes and removes the agent's other routes. Also creates or removes the tunnel device. If one
+/// route cannot be made, the others are still made.
 ///
 /// # Errors
 /// [`NetError::Unreachable`] when the pods of some nodes cannot be reached. Otherwise an error of netlink.
@@ -278,14 +280,15 @@ fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<
 }
 
 /// Turns off the reverse path filter of the tunnel device. Packets from a node on the same link may come through the
-/// tunnel although the answers go directly. The filter drops such packets on a device without an address, also in its
-/// loose mode (2), which systemd sets for new links.
+/// tunnel although the answers go directly. On a device without an address, the filter drops such packets even in loose
+/// mode (`rp_filter=2`), which systemd sets for new links.
 fn disable_reverse_path_filter(tunnel: &str) -> std::io::Result<()> {
     std::fs::write(format!("/proc/sys/net/ipv4/conf/{tunnel}/rp_filter"), "0")
 }
 
-/// The tunnel device, if it has the configured port. The port of a device cannot change, so this removes a device with
-/// another port. The kernel removes its routes with it, and the agent then makes them again like all missing routes.
+/// The tunnel device, if it has the configured port. The port of a device cannot change, so this function removes a
+/// device that has a different port. The kernel removes the device's routes too, and the agent then recreates them like
+/// all missing routes.
 ///
 /// # Errors
 /// An error of netlink.

@@ -1,11 +1,12 @@
 //! The process that holds a pod's namespaces (the infra container).
 //!
-//! It waits, and reaps child processes. If the pod shares one PID namespace, this process is the first one in it, and
-//! the orphaned processes of all containers become its children. TERM and INT end it. The first process of a PID
-//! namespace gets no signals with their default action, so it waits for these two explicitly.
+//! This process only waits, and reaps child processes. If the pod shares one PID namespace, this process is the first
+//! one in it, and the orphaned processes of all containers become its children. SIGTERM and SIGINT end this process.
+//! The kernel does not apply a signal's default action to the first process of a PID namespace, so this process waits
+//! for these two signals explicitly.
 //!
-//! A node runs one of these per pod, so it must be small. It uses no standard library and needs one page for code and
-//! one for the stack.
+//! A node runs one such process per pod, so the program must be small. It uses no standard library and needs one page
+//! for code and one for the stack.
 //!
 //! With any argument, such as `--version`, it prints a description and exits.
 #![no_std]
@@ -13,14 +14,15 @@
 
 use core::arch::{asm, naked_asm};
 
-/// The text that it prints if it has an argument.
+/// The text that the program prints if it gets an argument.
 const ABOUT: &str = concat!(
     "minipod-pause ",
     env!("CARGO_PKG_VERSION"),
     ": holds the namespaces of a pod; minipod-podshim starts it without arguments\n"
 );
 
-// clippy compiles this crate without the flag that `.cargo/rustc` adds, and so with an unwinder.
+// clippy compiles this crate without the flag that `.cargo/rustc` adds, and so with panics that unwind. Unwinding needs
+// the standard library.
 #[cfg(clippy)]
 extern crate std;
 

@@ -24,7 +24,7 @@ fn main() {
             pss_kb.push(pss);
         }
         // On an idle node, the first pod must wait for an RCU grace period of the kernel. This pause makes every pod
-        // wait for one, so that all measurements are equal.
+        // wait for one, so that all measurements are comparable.
         std::thread::sleep(Duration::from_millis(30));
     }
     let names = ["spawn", "sandbox", "init", "two_containers", "start", "stop"];
@@ -57,8 +57,9 @@ fn cpu_s(pid: u32) -> f64 {
     ticks / 100.0
 }
 
-/// Starts a supervisor, a sandbox, an init container until its end, and two containers. Returns the times in
-/// milliseconds and the memory.
+/// Starts a supervisor and a sandbox, runs an init container to its end, and starts two containers. Then stops the pod.
+/// Returns the times in milliseconds, in the order of `names` in `main`. Also returns the memory (PSS) of the
+/// supervisor and the infra container in kB, which is measured only with `at_rest` and is 0 otherwise.
 fn one_pod(at_rest: bool) -> ([f64; 6], u64) {
     let began = Instant::now();
     let mut pod = Pod::spawn();

@@ -1,8 +1,9 @@
 //! The message with which the agent assigns a pod to a *spare*. A supervisor is the process that runs the containers of
 //! one pod, and a spare is a supervisor that the agent has started in advance.
 //!
-//! The message contains the supervisor's command line for the pod, and three file descriptors: the pod's socket, its
-//! lock and the file for error messages. It needs no length field, because the socket keeps message boundaries.
+//! The message contains the supervisor's command line for the pod, and three file descriptors: the pod's socket, the
+//! pod's lock file and the file for error messages. The message needs no length field, because the socket keeps message
+//! boundaries.
 
 /// The first argument of a spare supervisor.
 pub const SPARE: &str = "--spare";

@@ -17,14 +17,14 @@ use crate::registries::Credentials;
 use crate::registry::{Registry, RegistryError, Retries, is_transient};
 use crate::{Digest, ImageError, Reference};
 
-/// The lowest average speed at which a registry may send a blob. Without such a limit it could send one byte now and
-/// then for years.
+/// The lowest average speed at which a registry may send a blob. Without such a limit a registry could send one byte
+/// now and then for years.
 const MIN_BYTES_PER_S: u64 = 16 << 10;
 /// When an answer breaks off after at least this many bytes, the agent asks for the rest at once. After fewer bytes it
 /// pauses first, and gives up after several such answers.
 const MIN_PROGRESS_BYTES: u64 = 64 << 10;
 
-/// A registry or mirror, and the credentials to show it.
+/// A registry or mirror, and the credentials that the agent sends to it.
 pub(super) struct PullAttempt<'a> {
     pub(super) client: Registry,
     /// The name for errors and credentials: `host[:port]`, and a mirror's path.
@@ -60,7 +60,8 @@ impl PullAttempt<'_> {
         self.image.digest.as_ref().map_or_else(tag, Digest::to_string)
     }
 
-    /// The digest of the image under its tag. The registry sends it, or the agent computes it from the manifest.
+    /// Asks the registry which manifest digest the image's reference stands for. If the registry does not send the
+    /// digest, the agent fetches the manifest (at most `limit` bytes) and computes the digest.
     pub(super) async fn digest(&self, limit: u64) -> Result<Digest, PullError> {
         let failed = |error| self.error("look up the manifest", error);
         let digest_header = match self.client.digest(&self.manifest_reference()).await {
@@ -79,7 +80,7 @@ impl PullAttempt<'_> {
         }
     }
 
-    /// Fetches a config.
+    /// Fetches a small blob, such as an image's config, into memory. `limit` is its maximum size in bytes.
     pub(super) async fn small_blob(&self, blob: &Descriptor, limit: u64) -> Result<Vec<u8>, PullError> {
         if blob.size > limit {
             return Err(ImageError::TooBig { limit, unit: "bytes", detail: format!("config {}", blob.digest) }.into());
@@ -147,7 +148,7 @@ impl PullAttempt<'_> {
     }
 
     /// Requests the rest of a blob once, and appends the answer to `partial`. The error inside `Ok` says why the answer
-    /// ended. It matters only if the blob is still incomplete.
+    /// ended. That error matters only if the blob is still incomplete.
     async fn answer(
         &self,
         blob: &Descriptor,

@@ -24,8 +24,9 @@ impl<'a> PullAttempts<'a> {
         self.remaining.pop_front()
     }
 
-    /// Records a failed attempt. If the registry refused it or found nothing, other credentials may still succeed.
-    /// After any other error they would not help, so the registry's remaining attempts are dropped.
+    /// Records a failed attempt. If the registry refused the credentials or did not find the image, other credentials
+    /// may still succeed. After any other error, other credentials would not help, so the registry's remaining attempts
+    /// are dropped.
     pub(super) fn failed(&mut self, attempt: &PullAttempt<'_>, error: PullError) {
         let (registry, image) = (&attempt.registry, self.image);
         let refused = matches!(error, PullError::Unauthorized { .. });

@@ -2,7 +2,7 @@
 //!
 //! A blob that several pulls need at the same time is fetched once. When a pull fails, its blobs are kept for a while,
 //! complete or not, so that the next attempt continues the download. Otherwise a large image would never arrive over an
-//! unstable line.
+//! unstable connection.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -51,13 +51,14 @@ pub(super) struct Blob {
     dir: PathBuf,
     /// Set when the blob is complete and matches its digest.
     pub(super) fetched: OnceCell<()>,
-    /// The beginning of a blob that is not complete yet.
+    /// The part that has been downloaded so far, while the blob is incomplete.
     pub(super) partial: tokio::sync::Mutex<Option<PartialBlob<File>>>,
     /// Bytes that have arrived.
     pub(super) received_bytes: Arc<AtomicU64>,
 }
 
-/// The beginning of a blob. It stays valid when a write is cancelled, so that another pull can continue it.
+/// The part of a blob that has been downloaded so far. Its hash and length stay correct when a write is cancelled, so
+/// that another pull can continue the download.
 #[derive(Debug)]
 pub(super) struct PartialBlob<W> {
     pub(super) into: W,
@@ -153,8 +154,8 @@ impl Blobs {
         !self.take_retained(|_, _| true).is_empty()
     }
 
-    /// Takes the matching blobs out of `retained`. The caller drops them after the lock is released, because that
-    /// deletes their files.
+    /// Takes the matching blobs out of `retained`. The caller drops them after the lock is released, because dropping a
+    /// blob can delete its file.
     fn take_retained(&self, predicate: impl Fn(&Arc<Blob>, Instant) -> bool) -> Vec<(Arc<Blob>, Instant)> {
         self.retained().extract_if(.., |(blob, until)| predicate(blob, *until)).collect()
     }

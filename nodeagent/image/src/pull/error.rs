@@ -39,7 +39,7 @@ pub enum PullError {
         #[source]
         source: RegistryError,
     },
-    /// The registry failed, and its mirrors before it.
+    /// The pull failed at all mirrors, and then at the registry itself.
     #[error("{}; its mirrors have failed before: {mirrors}", with_causes(own))]
     Mirrored {
         /// The error of the registry itself.

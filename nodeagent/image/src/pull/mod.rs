@@ -39,10 +39,10 @@ use super::{Digest, ImageError, ImageRecord, ImageStore, LoadOptions, Reference}
 /// Maximum number of layers of one image that a pull fetches at the same time. Other container tools have the same
 /// limit.
 const LAYERS_AT_A_TIME: usize = 3;
-/// Maximum number of layers that the node fetches from one registry at the same time, for all pulls together. Further
-/// layers wait in order. Without this limit, a node that starts thirty pods on a slow line would divide it among all of
-/// them: the first pod would start as late as the last, or all pulls would time out. Each registry has its own limit,
-/// so that one that hangs does not delay the others.
+/// Maximum number of layers that the node fetches from one registry at the same time, for all pulls together.
+/// Additional layers wait in a queue. Without this limit, a node that starts thirty pods on a slow connection would
+/// divide the bandwidth among all of them: the first pod would start as late as the last, or all pulls would time out.
+/// Each registry has its own limit, so that a registry that hangs does not delay the others.
 const LAYERS_PER_REGISTRY: usize = 2 * LAYERS_AT_A_TIME;
 const MAX_INDEX_DEPTH: usize = 3;
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -50,7 +50,7 @@ const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 /// The media type of the placeholder `{}` that an artifact has in place of a config (OCI image specification,
 /// "Guidelines for Artifact Usage").
 const EMPTY_CONFIG: &str = "application/vnd.oci.empty.v1+json";
-/// The end of an encrypted layer's media type.
+/// The suffix of an encrypted layer's media type.
 const ENCRYPTED: &str = "+encrypted";
 
 /// Pulls images into a store.
@@ -75,7 +75,7 @@ struct Manifest {
 }
 
 impl Puller {
-    /// Makes a puller for that store.
+    /// Creates a puller that pulls images into `store`.
     #[must_use]
     pub fn new(store: Arc<ImageStore>, registries: Registries) -> Self {
         // An error means that the process has already chosen its TLS provider.
@@ -102,7 +102,8 @@ impl Puller {
         Err(attempts.error())
     }
 
-    /// The digest that the registry has for a tag now. It tells whether a pull would change anything.
+    /// The digest that the registry has for a tag now. The caller can tell from the digest whether a pull would change
+    /// anything. For a reference that contains a digest, returns that digest without a request.
     ///
     /// # Errors
     /// As [`Puller::pull`].
@@ -114,9 +115,10 @@ impl Puller {
         }
     }
 
-    /// Whether `reference` still stands for the image `local_image` in the registry, and the registry accepts the
-    /// credentials for it. If so, records that pods with the accepted credentials may use the image. A reference with a
-    /// digest cannot change its meaning, so the agent asks the registry about it only if `must_ask`.
+    /// Asks the registry whether `reference` still stands for the image `local_image`, and whether it accepts the
+    /// credentials for that image. If so, records that pods with the accepted credentials may use the image, and
+    /// returns true. A reference with a digest cannot change its meaning, so the agent asks the registry about such a
+    /// reference only if `must_ask` is set.
     ///
     /// # Errors
     /// As [`Puller::pull`].
@@ -158,7 +160,7 @@ impl Puller {
         Err(attempts.error())
     }
 
-    /// The credentials of `keys` that the agent would show for an image of that repository.
+    /// The credentials of `keys` that the agent would send to a registry or its mirrors for an image of `repository`.
     #[must_use]
     pub fn credentials_for(&self, repository: &str, keys: &Keyring) -> Vec<PodCredentials> {
         let (own, path) = repository.split_once('/').unwrap_or((repository, ""));
@@ -170,7 +172,8 @@ impl Puller {
         self.blobs.drop_kept()
     }
 
-    /// A registry's mirrors, then the registry itself. The second value says whether it is a mirror.
+    /// The addresses of the mirrors of the registry `own`, then the address of the registry itself. The bool is true
+    /// for a mirror.
     fn addresses(&self, own: &str) -> impl Iterator<Item = (Address, bool)> {
         let mirrors = self.registries.mirrors.get(own).into_iter().flatten().cloned();
         mirrors.map(|mirror| (mirror, true)).chain([(Address::of_host(own), false)])
@@ -350,7 +353,8 @@ impl Puller {
     }
 }
 
-/// Fetches a layer's blob when the registry has a free slot. If another pull is fetching the blob, waits for that one.
+/// Fetches a layer's blob when the registry has a free slot. If another pull is fetching the blob, waits for that
+/// download. Then hard-links the blob into the layout.
 async fn fetch_layer(
     attempt: &PullAttempt<'_>,
     layer: &Descriptor,
@@ -371,7 +375,7 @@ async fn fetch_layer(
     Ok(())
 }
 
-/// The credentials of `keys` for a repository of that registry.
+/// The credentials in `keys` for the repository `path` of `registry`.
 fn pod_credentials_for(registry: &str, path: &str, keys: &Keyring) -> Vec<PodCredentials> {
     let found = keys.for_repository(&format!("{registry}/{path}")).into_iter().cloned();
     found.map(|credentials| PodCredentials { registry: registry.to_owned(), credentials }).collect()

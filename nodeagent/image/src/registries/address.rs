@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use crate::reference;
 
 /// `[http://|https://]HOST[:PORT][/PATH]`. The distribution specification has URLs of the form
-/// `/v2/NAME/manifests/TAG`. PATH is the beginning of NAME. A `v2` in PATH marks where the API begins on the host: with
+/// `/v2/NAME/manifests/TAG`. PATH is a prefix of NAME. A `v2` in PATH marks where the API begins on the host: with
 /// `/api/docker/v2/cache` the URLs are `/api/docker/v2/cache/NAME/manifests/TAG`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
@@ -13,14 +13,14 @@ pub struct Address {
     pub host: String,
     /// Whether the registry speaks TLS. `None` if the address has no scheme.
     pub tls: Option<bool>,
-    /// The path before `/v2/`, without slashes at its ends. Usually empty.
+    /// The path before `/v2/`, without leading or trailing slashes. Usually empty.
     pub api: String,
-    /// The beginning of all image names on this host, without slashes at its ends.
+    /// The prefix of all image names on this host, without leading or trailing slashes.
     pub prefix: String,
 }
 
 impl Address {
-    /// The address of a registry from the name of an image.
+    /// The address of the registry `host`, which is `host[:port]` as in an image's name.
     #[must_use]
     pub fn of_host(host: &str) -> Self {
         Self { host: host.to_owned(), tls: None, api: String::new(), prefix: String::new() }
@@ -95,7 +95,8 @@ impl Address {
         Ok(Self { host, tls: address.tls, ..Self::of_host("") })
     }
 
-    /// `host[:port][/prefix]`. An image's path follows it. Used in errors and to find credentials.
+    /// `host[:port][/prefix]`. This is the part of an image's name before the image's path. The agent uses it in errors
+    /// and to find credentials.
     #[must_use]
     pub fn name(&self) -> String {
         joined(&self.host, &self.prefix)

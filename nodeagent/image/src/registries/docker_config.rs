@@ -30,7 +30,7 @@ struct Entry {
 /// credential helper.
 ///
 /// # Errors
-/// A description of the problem. It does not quote the text, which contains passwords.
+/// A description of the problem. The description does not quote `text`, which contains passwords.
 pub(super) fn read(text: &[u8]) -> Result<Keyring, String> {
     let bad =
         |error: serde_json::Error| format!("not a docker config: line {}, column {}", error.line(), error.column());
@@ -60,8 +60,8 @@ pub(super) fn read(text: &[u8]) -> Result<Keyring, String> {
             _ if token.is_some() => None,
             _ => return Err(incomplete(&registry)),
         };
-        // An entry with a token may also have the real password, which is worth a second try, or an empty one, which is
-        // not.
+        // An entry with a token may also have a password. The agent tries that password after the token, unless the
+        // password is empty.
         let pair = pair.filter(|(_, password)| token.is_none() || !password.is_empty());
         found.extend(token.map(|token| (registry.clone(), Credentials::of_identity_token(token))));
         found.extend(pair.map(|(user, password)| (registry, Credentials { user, password })));

@@ -52,22 +52,22 @@ pub struct Registries {
     /// `host[:port]` of registries that the agent contacts without TLS.
     pub plain_http: Vec<String>,
     /// Whether the agent may fall back to plain HTTP for an image such as `localhost:5000/app`, whose name has a
-    /// loopback host. It does not apply to mirrors.
+    /// loopback host. This setting does not apply to mirrors.
     pub plain_http_on_loopback: bool,
     /// By registry: the mirrors to try before it, in order.
     pub mirrors: BTreeMap<String, Vec<Address>>,
     /// The node's own credentials.
     pub credentials: Keyring,
-    /// The file with these credentials. The agent reads it again for each pull, because tokens of some registries are
-    /// valid for half a day only.
+    /// The file with the node's own credentials. The agent reads the file again for each pull, because tokens of some
+    /// registries are valid for half a day only.
     pub credentials_file: Option<PathBuf>,
     /// How long a registry may send nothing.
     pub idle_timeout: Duration,
-    /// The folder with a directory of certificates for each registry, see `certs.rs`.
+    /// The directory that has a subdirectory of certificates for each registry, see `certs.rs`.
     pub certs_dir: PathBuf,
 }
 
-/// The default folder for certificates of registries.
+/// The default directory for certificates of registries.
 pub const DEFAULT_CERTS_DIR: &str = "/etc/minipod/certs.d";
 
 impl Default for Registries {
@@ -79,7 +79,8 @@ impl Default for Registries {
 }
 
 impl Registries {
-    /// The node's current credentials. If their file cannot be read, those from the agent's start.
+    /// The node's current credentials. If their file cannot be read, returns the credentials that the agent read at
+    /// startup.
     pub(super) fn node_credentials(&self) -> Cow<'_, Keyring> {
         match self.credentials_file.as_deref().map(Self::read_credentials) {
             None => Cow::Borrowed(&self.credentials),
@@ -104,7 +105,7 @@ impl Registries {
     /// `kubernetes.io/dockerconfigjson` use too.
     ///
     /// # Errors
-    /// A description of the problem. It does not quote the text, which contains passwords.
+    /// A description of the problem. The description does not quote `text`, which contains passwords.
     pub fn docker_config(text: &[u8]) -> Result<Keyring, String> {
         docker_config::read(text)
     }

@@ -1,4 +1,4 @@
-//! Reads a registry's answers. It limits their size and makes error texts fit to be shown.
+//! Reads a registry's answers. Limits their size, and cleans up error texts so that they can be shown to users.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,9 +7,9 @@ use reqwest::{Response, StatusCode};
 
 use super::error::RegistryError;
 
-/// Bytes of an error's text that are read at most. Registries send a few hundred bytes of JSON.
+/// Maximum number of bytes that are read from the body of an error answer. Registries send a few hundred bytes of JSON.
 const MAX_REFUSAL_BYTES: usize = 4 << 10;
-/// Characters of an error's text that are shown at most.
+/// Maximum number of characters of an error's text that are shown.
 const MAX_SHOWN_CHARS: usize = 200;
 
 /// The whole body of an answer; an error if it has more than `limit` bytes.

@@ -24,7 +24,7 @@ pub(crate) struct Clients {
     pub(super) redirected: Client,
     /// How long a registry may send nothing.
     pub(super) idle_timeout: Duration,
-    /// The folder in which the operator has a directory of certificates for each registry.
+    /// The directory in which the operator has a subdirectory of certificates for each registry.
     pub(super) certs_dir: PathBuf,
 }
 
@@ -55,7 +55,8 @@ fn build_with_system_roots(client: impl Fn() -> ClientBuilder) -> Result<Client,
     client().build().or_else(|_| client().tls_certs_only([]).build())
 }
 
-/// The client follows no redirection: `Registry::send` does, after checking the target.
+/// The settings of all clients. A client does not follow redirections itself. `Registry::send` follows them, after it
+/// has checked the target.
 fn client_builder(idle_timeout: Duration) -> ClientBuilder {
     Client::builder()
         .redirect(Policy::none())
@@ -64,8 +65,8 @@ fn client_builder(idle_timeout: Duration) -> ClientBuilder {
         .user_agent(concat!("minipod/", env!("CARGO_PKG_VERSION")))
 }
 
-/// Resolves host names, but leaves out the addresses of [`is_local_address`], so that a registry cannot redirect the
-/// agent to them.
+/// Resolves host names, but leaves out the addresses for which [`is_local_address`] is true, so that a registry cannot
+/// redirect the agent to them.
 #[derive(Debug)]
 struct RemoteOnlyResolver;
 

@@ -83,7 +83,8 @@ pub struct Untrusted {
     pub host: String,
     /// The problem with its certificate.
     pub why: String,
-    /// The directory for certificates that the node is to trust, if another certificate there would help.
+    /// The directory for the certificates that the node trusts for this registry. `None` if adding a certificate there
+    /// would not solve the problem.
     pub certs_dir: Option<PathBuf>,
 }
 
@@ -122,7 +123,7 @@ impl Untrusted {
 pub struct ConnectionClosed {
     /// `host[:port]` of the registry.
     pub host: String,
-    /// The directory for the certificate that the node shows to the registry.
+    /// The directory for the node's client certificate for this registry.
     pub certs_dir: PathBuf,
     /// The connection's error.
     pub source: reqwest::Error,

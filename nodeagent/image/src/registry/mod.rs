@@ -2,9 +2,9 @@
 //! token authentication).
 //!
 //! A pod can name any registry, so the agent trusts none of them. Every answer except a layer has a limit in bytes and
-//! in time. A registry may ask for credentials once per request. The agent checks the target of each redirection: it
-//! must speak TLS, and must not have a loopback or link-local address, such as a cloud's metadata. Hosts that the
-//! node's operator has configured are exempt from this check.
+//! in time. A registry may ask for credentials once per request. The agent checks the target of each redirection: the
+//! target must speak TLS, and must not have a loopback or link-local address, such as that of a cloud's metadata
+//! service. Hosts that the node's operator has configured are exempt from this check.
 //!
 //! The *idle timeout* is how long a registry may send nothing. The other time limits are derived from it.
 
@@ -36,7 +36,7 @@ use super::registries::{Address, Credentials, Registries};
 const MAX_REDIRECTS: usize = 10;
 /// Maximum size of the answer to a token request. Real answers have a few kilobytes.
 const MAX_TOKEN_BYTES: u64 = 1 << 20;
-/// Time limit for a complete answer that is not a layer, in idle timeouts.
+/// Time limit for a complete answer that is not a layer, as a multiple of the idle timeout.
 const SMALL_ANSWER_TIMEOUTS: u32 = 4;
 /// The first pause before a retry is the idle timeout divided by this: 250 ms for 30 s.
 const FIRST_PAUSE_DIVISOR: u32 = 120;
@@ -70,8 +70,8 @@ pub(super) struct RequestedImage<'a> {
     pub(super) mirror_of: Option<&'a str>,
 }
 
-/// One registry, for one pull. It is not shared between pulls, because a token from one pod's Secret must not serve
-/// another pod (KEP-2535).
+/// The client for one registry during one pull. It is not shared between pulls, because a token from one pod's Secret
+/// must not serve another pod (KEP-2535).
 #[derive(Debug)]
 pub(super) struct Registry {
     clients: Arc<Clients>,
@@ -109,7 +109,7 @@ impl Registry {
     ) -> Result<Self, RegistryError> {
         let plain_http = registries.plain_http.clone();
         let has_tls = address.tls.unwrap_or_else(|| !plain_http.contains(&address.host));
-        // Docker Hub's API is on another host than its name in images says.
+        // Docker Hub's API is on a different host than `docker.io`, the name that images use.
         let server = if address.host == "docker.io" { "registry-1.docker.io" } else { address.host.as_str() };
         let (scheme, slash) = (if has_tls { "https" } else { "http" }, if address.api.is_empty() { "" } else { "/" });
         let base = Url::parse(&format!("{scheme}://{server}/{}{slash}v2/", address.api));
@@ -228,8 +228,8 @@ impl Registry {
         }
     }
 
-    /// Sends a request, and once more with credentials if the registry asks for them. If that is refused too, the
-    /// request fails.
+    /// Sends a request. If the registry asks for credentials, sends the request once more with credentials. Fails if
+    /// the registry refuses the second request too.
     async fn request_once(&self, method: &Method, resource: &str, from: u64) -> Result<Response, RegistryError> {
         let url = self.url(resource)?;
         let cached = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -475,7 +475,7 @@ mod tests {
 
     /// These tests send no request. They check only which URLs the agent would contact, and how.
     fn registry(address: &str, mirrored: Option<&str>, registries: &Registries) -> Registry {
-        // An error means that another test has installed it already.
+        // An error means that another test has installed the TLS provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let clients = Arc::new(Clients::new(Duration::from_secs(1), "/nonexistent".into()).expect("clients"));
         let address = Address::parse(address).expect("an address");
@@ -538,7 +538,7 @@ mod tests {
             ("[::1]:5000", None, &default, true),
             ("localhost:5000", None, &strict, false),
             ("localhost:5000", Some("r.example"), &default, false),
-            // HTTPS would use port 443 here, and HTTP another one.
+            // HTTPS would use port 443 here, and HTTP port 80.
             ("localhost", None, &default, false),
             ("10.0.0.1:5000", None, &default, false),
         ] {

@@ -23,9 +23,9 @@ pub(crate) struct Retries {
 }
 
 impl Retries {
-    /// Counts a failure, and returns how long to wait before the next request. `None`: a retry would not help. `first`
-    /// is the first pause. A failed connection is repeated only if the registry `has_answered` during this pull,
-    /// because otherwise the registry's name is probably wrong.
+    /// Counts a failure, and returns how long to wait before the next request. `None`: give up, because a retry would
+    /// not help or a limit is reached. `first` is the first pause. A failed connection is retried only if the registry
+    /// has already answered during this pull (`has_answered`). If it has not, the registry's name is probably wrong.
     pub(super) fn pause(&mut self, error: &RegistryError, has_answered: bool, first: Duration) -> Option<Duration> {
         self.failed += 1;
         let requested_pause = match error {

@@ -55,7 +55,8 @@ impl ServerCertVerifier for WithPinned {
     ) -> Result<ServerCertVerified, Error> {
         let verified = self.authorities.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         match verified {
-            // Only the host name is left to check. The verifier checks the dates before the issuer, so they are valid.
+            // Only the host name is left to check. The verifier checks the dates before the issuer, so the dates are
+            // known to be valid here.
             Err(error) if lacks_an_issuer(&error) && self.pinned.iter().any(|pinned| pinned == end_entity) => {
                 verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
                 Ok(ServerCertVerified::assertion())
@@ -92,7 +93,7 @@ fn lacks_an_issuer(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer)) || is_authority(error)
 }
 
-/// Whether the server's certificate is marked as an authority's.
+/// Whether the error says that the server's certificate is marked as a CA certificate (`CA:TRUE`).
 pub(super) fn is_authority(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return false };
     matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
@@ -118,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_certificate_of_the_operators_is_trusted_for_its_name_and_time() {
-        // An error means that another test has installed it already.
+        // An error means that another test has installed the TLS provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let year =
             |year: u64| UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600 + 86_400 * 30));

@@ -61,7 +61,7 @@ fn record_origin(record: &mut ImageRecord, options: &LoadOptions) {
 impl ImageStore {
     /// Loads an archive: a tar with an oci-layout, a docker-archive or a plain root file system, perhaps compressed
     /// with gzip or zstd; or a directory with an oci-layout. Blocks. If the store already has the image, the image only
-    /// gets further names and permissions.
+    /// gets additional names and permissions.
     ///
     /// # Errors
     /// See [`ImageError`]. The store is then unchanged, unless the disk failed while the store wrote the images'
@@ -134,8 +134,8 @@ impl ImageStore {
         }
         // A record must never name a layer that a power cut could still damage.
         self.layers.flush(load.pinned)?;
-        // Only now do the images become visible: all images of the archive, or some of them if the agent crashes
-        // between two renames.
+        // Only now do the images become visible: all images of the archive, or only some of them if the agent crashes
+        // between the writes of two records.
         let _records_guard = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
         loaded.into_iter().map(|record| self.publish(record)).collect()
     }
@@ -177,7 +177,7 @@ impl ImageStore {
 
     fn load_layer(&self, load: &mut Load<'_, '_>, layer: &PlannedLayer) -> Result<(Digest, u64), ImageError> {
         let unpack_lock = layer.diff.as_ref().map(|diff| self.pin(load, diff));
-        // Several loads may need the layer. The first one that gets the lock unpacks it for all.
+        // Several loads may need the layer. The first load that gets the lock unpacks the layer for all of them.
         let mut blobs =
             unpack_lock.as_ref().map(|unpack_lock| unpack_lock.lock().unwrap_or_else(PoisonError::into_inner));
         if let (Some(diff), Some(blobs)) = (&layer.diff, &blobs)
@@ -217,8 +217,8 @@ impl ImageStore {
     fn can_reuse(&self, load: &Load<'_, '_>, layer: &PlannedLayer, diff: &Digest, blobs: &HashSet<Digest>) -> bool {
         let LoadOptions { pulled, pod_credentials, .. } = load.options;
         let repository = pulled.as_ref().map_or("", |reference| reference.repository.as_str());
-        // The pull has fetched the layer's blob and compared it with its digest. An earlier load has unpacked a blob
-        // with the same digest, and the result was this layer. So unpacking the blob again would give the same layer.
+        // The pull has fetched the layer's blob and compared it with its digest. If an earlier load has unpacked a blob
+        // with the same digest into this layer, unpacking the blob again would give the same layer.
         let has_fetched_same_blob = || pulled.is_some() && layer.blob.as_ref().is_some_and(|blob| blobs.contains(blob));
         load.usable_layers.contains(diff)
             || has_fetched_same_blob()
@@ -254,7 +254,7 @@ impl ImageStore {
                 let mut access = other.access.clone();
                 if access.is_empty() {
                     // An old record without permissions allows all pods. The merge below would lose that meaning, so it
-                    // becomes an explicit permission for all pods in each repository.
+                    // is first turned into an explicit permission for all pods in each repository.
                     for name in other.repositories() {
                         access.grant(&record.id, &name, None);
                     }
@@ -277,8 +277,8 @@ impl ImageStore {
             }
         }
         record.names.sort();
-        // The new record is written first. After a crash between the writes two images have the name, and look-ups
-        // choose the one that was loaded last.
+        // The new record is written first. After a crash between the writes two images have the same name, and look-ups
+        // choose the image that was loaded last.
         self.write_record(&record)?;
         self.note_used(&HashSet::from([record.id.clone()]));
         for other in changed {
@@ -331,7 +331,8 @@ impl ImageStore {
     }
 }
 
-/// Makes the directories of an empty layer: its own, and `fs` for its files.
+/// Creates an empty layer in `work_dir`. Returns the layer's directory, and its subdirectory `fs` for the layer's
+/// files.
 fn new_layer(work_dir: &Path) -> Result<(PathBuf, PathBuf), ImageError> {
     let dir = work_dir.join("layer");
     // The directory still exists if another load was faster and had already moved in the same layer.

@@ -21,11 +21,11 @@ use super::save::{self, ImageToSave};
 use super::view::View;
 use super::{Digest, ImageError, ImageRecord, Reference, ResolvedUser, user};
 
-/// Maximum number of archives that the store unpacks at the same time, each in a thread of its own. Further archives
+/// Maximum number of archives that the store unpacks at the same time, each in a thread of its own. Additional archives
 /// wait without a thread. The limit is larger than one, so that a small image need not wait for a large one.
 const LOADS_AT_A_TIME: usize = 4;
 
-/// Limits for an archive that is loaded, against decompression bombs.
+/// Limits for loading an archive. They protect against decompression bombs. Each field is a maximum.
 #[derive(Debug, Clone)]
 pub struct Limits {
     /// Bytes of the archive as it arrives.
@@ -36,13 +36,14 @@ pub struct Limits {
     pub entries: u64,
     /// Unpacked bytes per compressed byte of an archive's layers. Checked only after `ratio_free_bytes` unpacked bytes.
     pub ratio: u64,
-    /// Up to this many unpacked bytes any ratio is allowed. gzip and zstd compress zeros by more than `ratio`, and good
-    /// images contain large files of zeros: the login logs lastlog and faillog grow with the largest user id.
+    /// Up to this many unpacked bytes any ratio is allowed. gzip and zstd compress zeros by more than `ratio`, and
+    /// legitimate images contain large files of zeros: the login logs lastlog and faillog grow with the largest user
+    /// id.
     pub ratio_free_bytes: u64,
     /// Bytes of one manifest, config or index, and of all headers of one tar entry.
     pub metadata_bytes: u64,
-    /// Bytes of memory for the paths and times of a layer's directories. The agent keeps them until the layer is
-    /// unpacked.
+    /// Bytes of memory for the paths and times of a layer's directories. The agent keeps these paths and times until
+    /// the layer is completely unpacked.
     pub directory_bytes: usize,
     /// Layers of an image. overlayfs allows 500, but only about 200 paths fit into the options of a mount.
     pub layers: usize,
@@ -83,7 +84,7 @@ impl Default for StoreOptions {
 /// The kind of an archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LoadKind {
-    /// Detected: an oci-layout, a docker-archive, or else a plain root file system.
+    /// The store detects the kind: an oci-layout, a docker-archive, or else a plain root file system.
     #[default]
     Auto,
     /// A plain root file system, even if its files look like another kind.
@@ -103,7 +104,8 @@ pub struct ReusedLayers {
 pub struct LoadOptions {
     /// The archive's kind.
     pub kind: LoadKind,
-    /// Replaces the names in the archive. A plain root file system needs it. `None` or empty: the names in the archive.
+    /// Replaces the names in the archive. A plain root file system needs this name. `None` or empty: the images keep
+    /// the names in the archive.
     pub name: Option<String>,
     /// The reference that the image was pulled by, with its digest if it has one. Used instead of `name`.
     pub pulled: Option<Reference>,
@@ -130,10 +132,11 @@ pub struct ImageStore {
     /// removal of images from a full disk.
     records_lock: Mutex<()>,
     load_slots: Arc<Semaphore>,
-    /// The last time when a pod asked for the image or the image was loaded, by [`ImageStore::now_ms`]. Not written to
-    /// disk.
+    /// By image id: the last time when a pod asked for the image or the image was loaded, on the clock of
+    /// [`ImageStore::now_ms`]. These times are not written to disk.
     last_used: Mutex<HashMap<Digest, u64>>,
-    /// The time when the store was opened, on the wall clock and on the boot clock. The store knows of no earlier uses.
+    /// The time when the store was opened, on the wall clock and on the boot clock. The store does not know when images
+    /// were used before that time.
     opened_wall_ms: u64,
     opened_boot_ms: u64,
     /// The lock on the directory, held as long as the store is open.
@@ -221,7 +224,7 @@ impl ImageStore {
         let mut record = ImageRecord::clone(&found);
         record.names.retain(|other| *other != name);
         record.pulled.remove(&name);
-        // When a repository loses its last name, the image's digests in that repository go too.
+        // When a repository loses its last name, the image's digests in that repository are deleted too.
         let remaining: HashSet<String> = record.repositories().collect();
         record.digests.retain(|repository, _| remaining.contains(repository));
         self.write_record(&record)?;
@@ -257,25 +260,27 @@ impl ImageStore {
     }
 
     /// The present time, milliseconds since the epoch: the wall clock at the opening of the store, plus the time since
-    /// then on the boot clock. So a change of the wall clock makes no image look used or old.
+    /// then on the boot clock. So a change of the wall clock does not change how long an image seems to have been
+    /// unused.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.opened_wall_ms.saturating_add(minipod_daemon::clock::boot_ms().saturating_sub(self.opened_boot_ms))
     }
 
-    /// The time when the store was opened, milliseconds since the epoch. The store knows of no earlier uses.
+    /// The time when the store was opened, milliseconds since the epoch. The store does not know when images were used
+    /// before that time.
     #[must_use]
     pub fn opened_wall_ms(&self) -> u64 {
         self.opened_wall_ms
     }
 
-    /// The last time, by [`ImageStore::now_ms`], when a pod used an image or the image was loaded, as far as the store
-    /// knows.
+    /// The last time, on the clock of [`ImageStore::now_ms`], when a pod used an image or the image was loaded, as far
+    /// as the store knows.
     #[must_use]
     pub fn last_used_ms(&self, image: &ImageRecord) -> u64 {
         let last_used = self.last_used.lock().unwrap_or_else(PoisonError::into_inner);
         // An image without an entry in `last_used` was loaded before the store was opened. Its record may have a later
-        // time, if the wall clock was ahead.
+        // time than the opening, if the wall clock was ahead then.
         last_used.get(&image.id).copied().unwrap_or(image.loaded_wall_ms.min(self.opened_wall_ms))
     }
 
@@ -289,8 +294,8 @@ impl ImageStore {
     }
 
     /// Removes an image that the caller saw unused at the time `seen_ms` (see [`ImageStore::now_ms`]). Returns the
-    /// image and the bytes of the layers that were removed with it. Returns `None` and removes nothing if the image was
-    /// used or loaded again since then. Blocks.
+    /// image and the bytes of the layers that were removed with it. Returns `None` and removes nothing if the image no
+    /// longer exists, or was used or loaded again after `seen_ms`. Blocks.
     ///
     /// # Errors
     /// When a file cannot be removed.
@@ -310,7 +315,7 @@ impl ImageStore {
         Ok(Some((ImageRecord::clone(&record), removed.bytes)))
     }
 
-    /// Records that a registry still has this image under `name` with `digest`, and who may use it: pods that show the
+    /// Records that a registry still has this image under `name` with `digest`, and who may use it: pods that have the
     /// same credentials, or all pods if `pod_credentials` is `None`. Blocks on the disk only if the record changes.
     ///
     /// # Errors
@@ -391,8 +396,8 @@ impl ImageStore {
         &self.layers
     }
 
-    /// Decides whether a pull from `repository` with `pod_credentials` may reuse a layer of this node. Returns the pods
-    /// that may use the layer in the pulled image. If several images have the layer, the widest permission counts.
+    /// Decides whether a pull from `repository` with `pod_credentials` may reuse a layer of this node. Returns which
+    /// pods may use the layer in the pulled image. If several images have the layer, the widest permission counts.
     /// `None`: the pull has to fetch the layer.
     pub(super) fn layer_access(
         &self,
@@ -414,12 +419,12 @@ impl ImageStore {
         self.all().iter().flat_map(|image| image.layers.clone()).collect()
     }
 
-    /// Moves those of `layers` that are no longer needed to the directory `to`.
+    /// Moves each layer in `layers` that is no longer needed to the directory `to`.
     pub(super) fn move_out(&self, layers: &[Digest], to: &Path) -> Result<Removed, ImageError> {
         self.layers.move_out(layers, || self.layers_of_images(), to)
     }
 
-    /// Removes those of `layers` that are no longer needed.
+    /// Removes each layer in `layers` that is no longer needed.
     fn remove_layers(&self, layers: &[Digest]) -> Result<Removed, ImageError> {
         let work = self.layers.temporary_dir()?;
         let moved = self.move_out(layers, &work);
@@ -475,7 +480,8 @@ fn lock(data_dir: &Path) -> Result<File, ImageError> {
     }
 }
 
-/// Reads the records. Logs and leaves out a record that is unreadable or that names a missing layer.
+/// Reads the records. Logs and skips a record that cannot be parsed. Logs and deletes a record that names a missing
+/// layer.
 fn read_records(dir: &Path) -> Result<BTreeMap<Digest, Arc<ImageRecord>>, ImageError> {
     let mut out = BTreeMap::new();
     for entry in std::fs::read_dir(dir).map_err(io_error("list", dir))? {

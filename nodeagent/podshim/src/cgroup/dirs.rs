@@ -1,4 +1,4 @@
-//! Creates and removes the directories of cgroups, and lists their processes.
+//! Creates and removes the directories of cgroups, enables their controllers, thaws them, and lists their processes.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -9,7 +9,7 @@ use crate::file_error::{FileError, file_error};
 /// The controllers of version 2 that a cgroup enables for its children.
 const V2_CONTROLLERS: [&str; 4] = ["cpu", "memory", "pids", "cpuset"];
 
-/// Creates a cgroup of version 1 and its parents. Returns false if it exists already.
+/// Creates a cgroup of version 1 and its parents. Returns false if the cgroup exists already.
 pub(super) fn create_v1(dir: &Path) -> Result<bool, FileError> {
     match fs::create_dir(dir) {
         Ok(()) => Ok(true),
@@ -55,7 +55,7 @@ fn enable_controllers(dir: &Path) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Moves the processes of a cgroup to a new one below it.
+/// Moves the processes of a cgroup to a new child cgroup, `minipod-init`.
 fn move_processes_down(dir: &Path) -> Result<(), FileError> {
     let child = dir.join("minipod-init");
     match fs::create_dir(&child) {
@@ -106,7 +106,7 @@ pub(super) fn has_enabled_controllers(dir: &Path) -> bool {
     fs::read_to_string(dir.join("cgroup.subtree_control")).is_ok_and(|controllers| !controllers.trim().is_empty())
 }
 
-/// Finds the cgroup that contains a process: this one or one below it.
+/// Finds the cgroup that contains a process: `dir` itself or a cgroup below `dir`.
 pub(super) fn find_process(dir: &Path, pid: u32) -> Option<PathBuf> {
     if own_pids(dir).contains(&pid) {
         return Some(dir.to_owned());
@@ -122,8 +122,8 @@ pub(super) fn thaw(dir: &Path) {
 pub(super) fn remove_dir(dir: &Path) -> io::Result<()> {
     match fs::remove_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        // The cgroup contains other cgroups or processes. Remove the cgroups and try again: an error then means that it
-        // has processes.
+        // The cgroup contains other cgroups or processes. Remove the child cgroups and try again. An error then means
+        // that the cgroup still has processes.
         Err(error) if is_busy(&error) => {
             subgroups(dir).iter().try_for_each(|sub| remove_dir(sub))?;
             match fs::remove_dir(dir) {

@@ -25,9 +25,9 @@ impl Cgroups {
     /// Makes the cgroup mount show only this process's cgroup namespace, if it shows the machine's whole hierarchy.
     /// Call this before creating cgroups. Child processes see the new mount too.
     ///
-    /// An agent in a Docker container with `-v /sys/fs/cgroup:/sys/fs/cgroup` needs this. It would create the pods'
-    /// cgroups outside its namespace, and no pod could start there: the kernel lets no process leave the namespace (the
-    /// mount option nsdelegate, which systemd sets).
+    /// An agent in a Docker container with `-v /sys/fs/cgroup:/sys/fs/cgroup` needs this. Without the new mount, the
+    /// agent would create the pods' cgroups outside its cgroup namespace, and no pod could start there: the kernel lets
+    /// no process leave the namespace (the mount option nsdelegate, which systemd sets).
     ///
     /// # Errors
     /// If the hierarchy cannot be mounted.
@@ -105,8 +105,8 @@ impl Cgroups {
     }
 }
 
-/// The mount point of the version 2 hierarchy, if its top is outside this process's cgroup namespace. The kernel shows
-/// such a top as `/..` (cgroup_namespaces(7)).
+/// The mount point of the version 2 hierarchy, if the root of that mount is outside this process's cgroup namespace.
+/// The kernel shows such a root as `/..` (cgroup_namespaces(7)).
 fn hierarchy_outside_namespace(mounts: &str) -> Option<PathBuf> {
     let mut trees = mounts.lines().filter_map(|line| {
         let (head, tail) = line.split_once(" - ")?;
