@@ -34,7 +34,7 @@ pub enum ApiError {
     /// rights that the caller lacks.
     #[error("{0}")]
     Forbidden(String),
-    /// A webhook has refused the request or has failed, or the request has a wrong form.
+    /// A webhook has refused the request or has failed, or the request is malformed.
     #[error("{message}")]
     Refused {
         /// The HTTP code.
@@ -42,7 +42,7 @@ pub enum ApiError {
         /// The text for the user.
         message: String,
     },
-    /// A server-side apply would change fields that others own.
+    /// A server-side apply would change fields that other field managers own.
     #[error("the apply would change fields that others own")]
     Conflicts(Vec<minipod_kube_schema::owners::Conflict>),
     /// A disruption budget does not allow the eviction of a pod now.
@@ -80,9 +80,9 @@ pub enum ApiError {
     NoRoom {
         /// The name of the node.
         node: String,
-        /// The exact shortfalls.
+        /// How much of each resource is missing.
         short: String,
-        /// The pod would not fit even if it were alone on the node.
+        /// Whether the pod would be too large even if it were alone on the node.
         never: bool,
     },
     /// The request exceeds a limit on size or number.
@@ -116,7 +116,7 @@ impl ApiError {
             ApiError::NotFound { .. } => Code::NotFound,
             ApiError::Exists { .. } => Code::AlreadyExists,
             ApiError::Forbidden(_) | ApiError::Refused { code: 401 | 403, .. } => Code::PermissionDenied,
-            // Not UNAVAILABLE, because a client would repeat the request at other servers.
+            // Not UNAVAILABLE, because a client would then retry the request at other servers.
             ApiError::Refused { .. } | ApiError::Conflicts(_) => Code::FailedPrecondition,
             ApiError::Precondition(_) | ApiError::NoRoom { .. } => Code::FailedPrecondition,
             ApiError::Stale { .. } | ApiError::Stalled(_) | ApiError::Overtaken(_) => Code::Aborted,

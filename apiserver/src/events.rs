@@ -23,7 +23,7 @@ const NODES_NAMESPACE: &str = "default";
 pub(crate) struct PendingEvent {
     /// The kind of the object that the event is about.
     pub(crate) kind: Kind,
-    /// The fields `pod` and `uid` have the name and the uid of the object, also if it is no pod.
+    /// The fields `pod` and `uid` hold the name and the uid of the object, even if the object is not a pod.
     pub(crate) report: EventReport,
     pub(crate) component: String,
     pub(crate) host: String,
@@ -55,8 +55,8 @@ impl Recorder {
         self.without_namespace((Kind::Node, &meta.name, &meta.uid), what);
     }
 
-    /// As [`Recorder::of_node`], about a part of the cluster that has no object. An event must name an object, so it
-    /// names its own namespace.
+    /// As [`Recorder::of_node`], about a part of the cluster that has no object. An event must name an object, so this
+    /// event names the Namespace `default`, in which it is stored.
     pub fn of_cluster(&self, what: (&str, &str, String)) {
         self.without_namespace((Kind::Namespace, NODES_NAMESPACE, ""), what);
     }
@@ -80,7 +80,7 @@ impl Recorder {
         self.of_component(meta.namespace.clone(), meta.name.clone(), meta.uid.clone(), "apiserver", what);
     }
 
-    /// As [`Recorder::of_node`], about a workload or another object that has a controller.
+    /// As [`Recorder::of_node`], about a workload or another object that one of the built-in controllers manages.
     pub fn of_controlled(&self, kind: Kind, meta: &ObjectMeta, (severity, reason, message): (&str, &str, String)) {
         let (namespace, pod, uid) = (meta.namespace.clone(), meta.name.clone(), meta.uid.clone());
         let (r#type, reason) = (severity.to_owned(), reason.to_owned());

@@ -9,12 +9,12 @@ const NAME_LIMIT: usize = 253;
 /// Longest name of a namespace (Kubernetes: a DNS label).
 const LABEL_LIMIT: usize = 63;
 
-/// The first part of the keys of objects that are stored as JSON.
+/// The first part of the keys of objects that are stored as JSON, after the store's common prefix.
 const DOCUMENTS: &str = "documents";
 /// Stands for the empty API group in a key.
 const CORE: &str = "core";
 
-/// The meaning of a key.
+/// The meaning of a key. In each variant, the text is the rest of the key, such as a node's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parsed<'a> {
     /// An object: its kind, and `namespace/name` or `name`. A custom resource has `GROUP/PLURAL/` before that.
@@ -135,7 +135,8 @@ pub fn leader() -> Vec<u8> {
     format!("{PREFIX}controllers/leader").into_bytes()
 }
 
-/// Key of the list of the objects whose `ownerReferences` have no effect.
+/// Key of the list of objects that had `ownerReferences` before the cluster got a garbage collector. The garbage
+/// collector ignores their owners.
 pub fn old_dependents() -> Vec<u8> {
     format!("{PREFIX}controllers/old-dependents").into_bytes()
 }
@@ -192,7 +193,8 @@ pub fn kind(name: &str) -> Result<Kind, ApiError> {
     })
 }
 
-/// Makes `namespace/name` or `name` of a request. It checks the names, so that they cannot lead to other keys.
+/// Builds `namespace/name` or `name` from the names in a request. Checks the names first, so that a caller cannot use
+/// them to reach other keys.
 ///
 /// # Errors
 /// When a name is missing, superfluous or invalid.
@@ -213,7 +215,8 @@ pub fn object_key(kind: Kind, namespace: &str, name: &str) -> Result<String, Api
     }
 }
 
-/// As [`object_key`], for a custom resource. `collection` is `GROUP/PLURAL/`. The namespace is empty if it has none.
+/// As [`object_key`], for a custom resource. `collection` is `GROUP/PLURAL/`. `namespace` is empty for a cluster-scoped
+/// resource.
 ///
 /// # Errors
 /// When a name is invalid.
@@ -242,7 +245,7 @@ fn check_object_name(kind: Kind, name: &str) -> Result<(), ApiError> {
 /// Checks the namespace of a list or watch. Empty means all namespaces.
 ///
 /// # Errors
-/// When the name is invalid.
+/// When the name is invalid, or the kind is cluster-scoped and a namespace is given.
 pub fn check_range(kind: Kind, namespace: &str) -> Result<(), ApiError> {
     if namespace.is_empty() {
         return Ok(());

@@ -19,7 +19,7 @@
 //! gRPC API in [`services`] and Kubernetes' API in [`kubernetes`]. Each watch and each session has a task of its own. A
 //! tunnel and a relay have one for each direction. [`controllers`] performs the plans for Deployments, Jobs and the like.
 //!
-//! A module uses only modules of lower lines, so no two of them use each other:
+//! A module uses only modules that are on lower lines in this list, so no two modules use each other:
 //!
 //! ```text
 //!  program

@@ -1,4 +1,4 @@
-//! Checks that the modules keep the order that lib.rs shows: a module uses only modules of lower lines.
+//! Checks that the modules keep the order in the last diagram of `lib.rs`: a module uses only modules on lower lines.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -9,7 +9,8 @@ use std::cell::RefCell;
 pub struct Notes {
     /// Warnings for the caller.
     pub warnings: Vec<String>,
-    /// The pods that violate the Pod Security Standard in their namespace's label `audit`.
+    /// The pods that violate the Pod Security Standard named by their namespace's label
+    /// `pod-security.kubernetes.io/audit`.
     pub violations: Vec<Violation>,
 }
 
@@ -33,7 +34,8 @@ pub async fn collect<T>(request: impl Future<Output = T>) -> (T, Notes) {
     NOTES.scope(RefCell::default(), async { (request.await, NOTES.with(RefCell::take)) }).await
 }
 
-/// Adds remarks to the request that this task runs. Does nothing in the server's own tasks.
+/// Adds remarks to the request that this task runs. Does nothing outside of `collect`, as in the server's background
+/// tasks.
 pub fn add(write: impl FnOnce(&mut Notes)) {
     let _ = NOTES.try_with(|notes| write(&mut notes.borrow_mut()));
 }

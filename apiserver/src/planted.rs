@@ -1,6 +1,6 @@
 //! Deliberate bugs, with which the chaos tests show that they find such bugs.
 //!
-//! A bug acts only in a build with the feature `failpoints`, and only if the variable `FAILPOINTS` names it, as in
+//! A bug is active only in a build with the feature `failpoints`, and only if the variable `FAILPOINTS` names it, as in
 //! `FAILPOINTS=bug:watch-starts-late=return`. In all other builds the compiler removes the bugs.
 
 /// A deliberate bug.
@@ -15,7 +15,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    /// Whether the bug acts in this process.
+    /// Whether the bug is active in this process.
     #[must_use]
     pub fn is_planted(self) -> bool {
         let _name = match self {

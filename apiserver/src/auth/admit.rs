@@ -19,7 +19,7 @@ use super::{
 };
 use crate::rest::Call;
 
-/// The checks of one request, and what they have found out. The audit log reads this, after a refusal too.
+/// The checks of one request, and their findings. The audit log reads the findings, also after a refusal.
 #[derive(Default)]
 pub(super) struct Admission {
     /// Whether the server has an audit log. The log needs `rights` even for an administrator, whose rights are not
@@ -33,7 +33,7 @@ pub(super) struct Admission {
     pub rights: Vec<Right>,
     /// The first message of the request, if a check has read it.
     pub message: Bytes,
-    /// The call, if the request is one of Kubernetes' HTTP API about objects.
+    /// The parsed call, if the request uses Kubernetes' HTTP API and is about objects.
     pub call: Option<Call>,
     /// The facts that must stay true during a long call.
     pub grounds: Grounds,
@@ -76,8 +76,8 @@ impl Admission {
         Ok(caller)
     }
 
-    /// The checks that go on during an admitted call. `None` for a short call, and for a call that needs no role. The
-    /// service ends the session of a deleted node itself.
+    /// The checks to repeat while an admitted call runs. `None` for a short call, and if no rights were checked, as for
+    /// an administrator or a node's session. The service itself ends the session of a deleted node.
     pub fn recheck(&mut self, access: &Arc<Access>, head: &Parts, caller: &Caller) -> Option<Recheck> {
         if !self.call.as_ref().map_or_else(|| is_long(head.uri.path()), Call::is_long) {
             return None;

@@ -35,7 +35,7 @@ impl Access {
         Ok(())
     }
 
-    /// Whether a user may do something.
+    /// Decides whether a user may do something.
     pub fn authorize(&self, question: &Question) -> Decision {
         if question.user.node_name().is_some_and(|node| self.reads_its_own(node, question)) {
             return Decision::Allowed;

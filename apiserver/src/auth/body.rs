@@ -19,16 +19,16 @@ use crate::wire::REQUEST_LIMIT_BYTES;
 /// Size of the prefix of each gRPC message: one byte that says whether it is compressed, and four for its length.
 pub const HEAD: usize = 5;
 
-/// Whether the body of a request has messages of gRPC.
+/// Whether the content type of a request is gRPC.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// Reads a request's body up to the end of the first message. Returns that message, and a body that still has
-/// everything. An empty body has an empty message.
+/// Reads a request's body up to the end of the first message. Returns that message, and a body that yields all bytes of
+/// the original one, including the message. For an empty body, the message is empty.
 ///
 /// # Errors
-/// When the message is compressed, too large or incomplete.
+/// When the message is compressed, too large or incomplete, or the request breaks off.
 pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
     let mut read = BytesMut::new();
     let mut wanted = HEAD;

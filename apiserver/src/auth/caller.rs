@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc};
 use minipod_identity::{Certificate, User, user::MASTERS};
 use tonic::Status;
 
-/// The login that a connection has by itself. A request can also bring a bearer token.
+/// The login that belongs to the connection itself. In addition, each request can carry a bearer token.
 #[derive(Debug, Clone)]
 pub enum Login {
     /// The port without TLS has admitted the client, which therefore has all rights. That port admits root on this
@@ -15,7 +15,7 @@ pub enum Login {
     Certificate(Arc<Certificate>),
     /// The client has shown no certificate.
     None,
-    /// The client speaks no TLS at the secure port, and is refused.
+    /// The client has connected to the secure port without TLS, and is refused.
     WithoutTls,
     /// The client is refused, for this reason.
     Refused(Arc<str>),
@@ -40,7 +40,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Somebody who may do everything: the caller at the plain port, and requests inside this process.
+    /// A caller with all rights. It stands for clients of the port without TLS, and for requests from this process.
     #[must_use]
     pub fn root(address: Option<SocketAddr>) -> Caller {
         Caller { user: Arc::new(User::new("system:admin", [MASTERS.to_owned()])), address }

@@ -29,9 +29,9 @@ use crate::plain_door;
 
 /// Time limit for the TLS handshake of a client.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after a failed accept. It usually fails because the process has too many open files.
+/// Pause after a failed `accept`. The usual cause is that the process has too many open files.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Number of accepted connections that wait for the server to take them.
+/// Maximum number of accepted connections that wait for the server to take them.
 const ACCEPT_QUEUE_LENGTH: usize = 64;
 /// The first byte of every TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -59,7 +59,7 @@ pub enum Door {
     },
 }
 
-/// A connection that the server can take.
+/// An accepted connection whose login is known.
 pub struct Connection {
     stream: Stream,
     peer: Peer,
@@ -72,14 +72,14 @@ enum Stream {
     Secure(Box<Coalesced<TlsStream<TcpStream>>>),
 }
 
-/// The connections that are accepted at one or several ports.
+/// Collects the connections of one or several ports into one stream.
 #[derive(Clone)]
 pub struct Doors {
     sender: mpsc::Sender<io::Result<Connection>>,
 }
 
 impl Doors {
-    /// Makes an empty collection, and the stream of its connections for the server.
+    /// Returns a `Doors` without ports, and the stream from which the server takes the connections.
     #[must_use]
     pub fn new() -> (Doors, mpsc::Receiver<io::Result<Connection>>) {
         let (sender, receiver) = mpsc::channel(ACCEPT_QUEUE_LENGTH);
@@ -168,7 +168,7 @@ impl Connected for Connection {
     }
 }
 
-/// Calls the same method of the stream inside.
+/// Evaluates `$call` with the inner stream, whether that is plain or uses TLS.
 macro_rules! inner {
     ($self:ident, $stream:ident => $call:expr) => {
         match &mut $self.get_mut().stream {

@@ -1,4 +1,4 @@
-//! The rule that nobody grants more rights than they have: who may write a role or a binding.
+//! Checks writes of roles and bindings, so that users cannot grant rights that they lack themselves.
 
 use minipod_identity::{
     User,
@@ -18,8 +18,8 @@ impl Access {
     /// one replaces.
     ///
     /// # Errors
-    /// [`ApiError::Forbidden`] when the object would grant rights that the user lacks, and [`ApiError::Invalid`] when
-    /// the server cannot tell what it would grant.
+    /// [`ApiError::Forbidden`] when the object would grant rights that the user lacks. [`ApiError::Invalid`] when the
+    /// server cannot tell what the object would grant, or when a document of any kind fails `check_content`.
     pub fn may_write(&self, user: &User, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
         let (Some(kind), Some(document)) = (new.kind_of(), new.as_document()) else { return Ok(()) };
         check_content(document)?;
@@ -70,7 +70,7 @@ fn check_content(document: &Document) -> Result<(), ApiError> {
     }
 }
 
-/// The error for a document that cannot be read. Validation has the better texts, if it finds the problem too.
+/// The error for a document that cannot be parsed. If validation finds problems too, its clearer messages are used.
 fn unreadable(document: Document, error: &serde_json::Error) -> ApiError {
     let problems: Vec<String> = validate::create(&document.into()).iter().map(ToString::to_string).collect();
     ApiError::Invalid(if problems.is_empty() { format!("object: {error}") } else { problems.join("\n") })

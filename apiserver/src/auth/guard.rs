@@ -1,5 +1,5 @@
-//! The guard of the API. Every request passes it before a service sees it. The guard refuses what the caller may not
-//! do, tells the audit log, and adds warnings to the answer.
+//! The guard of the API. Every request passes the guard before a service sees the request. The guard refuses what the
+//! caller may not do, writes to the audit log, and adds warnings to the answer.
 
 use std::{
     convert::Infallible,
@@ -28,7 +28,7 @@ use crate::{notes, rest::Failure};
 /// accept only 8 KiB of headers.
 const WARNINGS: (usize, usize) = (4, 1_500);
 
-/// Puts the guard before all services.
+/// A tower layer that puts the guard in front of all services.
 #[derive(Clone)]
 pub struct GuardLayer(Arc<Shared>);
 
@@ -40,7 +40,7 @@ struct Shared {
 
 impl GuardLayer {
     /// A guard that decides by `access`. `open_port` is the address of a port that needs no login, if there is one.
-    /// Answers to List carry it in a header, so that clients can warn about it.
+    /// Answers to `List` carry this address in a header, so that clients can warn about the open port.
     #[must_use]
     pub fn new(access: Arc<Access>, audit: Option<AuditLog>, open_port: Option<SocketAddr>) -> GuardLayer {
         let open_port = open_port.and_then(|address| address.to_string().parse().ok());
@@ -110,7 +110,8 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
                 if let Some(call) = call {
                     head.extensions.insert(call);
                 }
-                // Kubernetes' API ends its long calls itself, because they have other forms.
+                // A long gRPC call is ended here, by wrapping its bodies. The long calls of Kubernetes' HTTP API use
+                // other protocols, so their handlers get the `Recheck` and end the calls themselves.
                 let (recheck, passed_on) = if is_grpc { (recheck, None) } else { (None, recheck) };
                 if let Some(recheck) = passed_on {
                     head.extensions.insert(recheck);
@@ -139,7 +140,8 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
     }
 }
 
-/// Answers an allowed HTTP request about logins or rights.
+/// Answers an admitted HTTP request that the guard serves itself: a review, or a request for the issuer or the public
+/// keys of tokens.
 async fn answer_own(access: &Access, caller: &Caller, request: Request<Body>) -> Response<Body> {
     let path = request.uri().path();
     if let Some(review) = Review::at(path) {

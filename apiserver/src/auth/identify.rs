@@ -18,8 +18,8 @@ const NO_LOGIN: &str =
     "a login is needed: a client certificate or a token; `minictl --kubeconfig FILE` uses those of a file";
 
 impl Access {
-    /// Finds the user by the connection's certificate, or else by the request's bearer token. Notes in `grounds` what
-    /// can end the login.
+    /// Finds the user by the connection's certificate, or else by the request's bearer token. Records the certificate
+    /// or the token's objects in `grounds`, so that a long call can check them again.
     pub(super) async fn identify(
         &self,
         login: &Login,
@@ -49,7 +49,7 @@ impl Access {
                 self.roles.known().await?;
                 let token = std::str::from_utf8(header.as_bytes()).ok().and_then(|text| text.strip_prefix("Bearer "));
                 let token = token.ok_or_else(|| Status::unauthenticated("authorization: want \"Bearer TOKEN\""))?;
-                // A token of the provider counts only in a header that is plain ASCII.
+                // Only a token that is plain ASCII is tried with the OpenID Connect provider.
                 if token.is_ascii()
                     && let Some(user) = self.user_of_provider(token.trim()).await
                 {
@@ -63,14 +63,15 @@ impl Access {
         }
     }
 
-    /// The user of a token of the OpenID Connect provider; `None` if the token names another issuer.
+    /// The user of a token of the OpenID Connect provider; `None` if no provider is configured, or the token does not
+    /// name the provider as its issuer.
     pub(super) async fn user_of_provider(&self, token: &str) -> Option<Result<User, Status>> {
         // Boxed, because this future is large and most requests do not need it.
         Box::pin(self.provider.as_ref()?.user(token)).await
     }
 }
 
-/// The user that a request wants to act as, and the rights that this needs.
+/// The user that a request wants to act as, and the rights that this needs; `None` without impersonation headers.
 pub(super) fn impersonation(headers: &HeaderMap) -> Result<Option<(User, Vec<Right>)>, Status> {
     let (names, groups) = (texts(headers, IMPERSONATE_USER)?, texts(headers, IMPERSONATE_GROUP)?);
     let name = match names.as_slice() {

@@ -4,7 +4,7 @@ use minipod_identity::join::BootstrapToken;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
-/// The refusal of a token that has no use left.
+/// The error message for a token whose uses are exhausted.
 pub const USED: &str = "the join token was used already; make one for each machine, or one for several: \
                         minictl token create --uses=N";
 
@@ -20,7 +20,7 @@ pub enum Daemon {
 }
 
 impl Daemon {
-    /// Reads the name of a daemon. An empty one stands for a node.
+    /// Parses the name of a daemon. An empty name means `Node`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Daemon> {
         match text {
@@ -70,13 +70,14 @@ impl TokenRecord {
         TokenRecord { secret_hash: hash(token), daemon, expires_s, uses, machines: Vec::new() }
     }
 
-    /// Checks the token's secret and its time. Returns the daemon that the token is for.
+    /// Checks the token's secret and its expiry time. Returns the daemon that the token is for.
     ///
     /// # Errors
     /// The reason why the token is invalid.
     pub fn check(&self, token: &BootstrapToken, now_s: i64) -> Result<Daemon, &'static str> {
         const UNKNOWN: &str = "the join token is not known here; make a new one: minictl token create";
-        // The comparison takes the same time wherever the hashes differ, so its duration reveals nothing.
+        // The comparison takes the same time no matter at which byte the hashes differ, so its duration reveals
+        // nothing.
         let differ = self.secret_hash.iter().zip(hash(token)).fold(0, |seen, (own, given)| seen | (own ^ given));
         if differ != 0 || self.secret_hash.len() != 32 {
             return Err(UNKNOWN);

@@ -56,13 +56,13 @@ pub struct Access {
 }
 
 impl Access {
-    /// Lets only administrators in, until [`roles::Roles::refresh`] has read the roles of the cluster.
+    /// Until [`roles::Roles::refresh`] has read the roles of the cluster, the new `Access` admits only administrators.
     #[must_use]
     pub fn new(cache: Arc<Cache>, pki: PkiSlot, provider: Option<oidc::Provider>) -> Arc<Access> {
         Arc::new(Access { roles: roles::Roles::new(Arc::clone(&cache)), cache, pki, provider })
     }
 
-    /// The reason why this server cannot work now.
+    /// The reason why this server cannot serve requests now; `None` if it is ready.
     fn trouble(&self) -> Option<String> {
         self.cache.trouble()
     }

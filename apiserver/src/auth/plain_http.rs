@@ -5,9 +5,9 @@ use serde_json::json;
 
 use crate::rest::{Answer, answer};
 
-/// The description of the issuer of service accounts' tokens (OpenID Connect Discovery).
+/// The path of the document that describes the issuer of service account tokens (OpenID Connect Discovery).
 pub const ISSUER: &str = "/.well-known/openid-configuration";
-/// The keys with which other services check these tokens.
+/// The path of the public keys with which other services check service account tokens.
 pub const KEYS: &str = "/openid/v1/jwks";
 
 /// The answer for the paths [`ISSUER`] and [`KEYS`], which need a login. `None` for other paths, and while this server

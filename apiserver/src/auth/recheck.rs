@@ -1,6 +1,6 @@
 //! Ends a long call, such as a watch or an `exec`, when its caller has lost the right to make it.
 //!
-//! A login that only expires ends no call, as in Kubernetes. So a short-lived token is enough for a long `exec`.
+//! As in Kubernetes, a call does not end when its token expires. So a short-lived token is enough for a long `exec`.
 
 use std::{
     pin::Pin,
@@ -19,7 +19,7 @@ use super::{Access, table::Right};
 
 /// Pause between two checks of a call.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The checks of all calls happen at multiples of this time, so that the server wakes up once for many of them.
+/// The time of each check is rounded down to a multiple of this, so that the server wakes up once for many calls.
 const GRID_NS: u128 = 100_000_000;
 
 /// The time of a call's next check.
@@ -32,11 +32,12 @@ fn next_check() -> Instant {
 /// The facts because of which the guard has admitted a call, and which can change during the call.
 #[derive(Default)]
 pub(super) struct Grounds {
-    /// The caller's certificate. That of a node ends with the Node object.
+    /// The caller's certificate. A node's certificate is revoked when its Node object is deleted.
     pub certificate: Option<Arc<Certificate>>,
-    /// The objects with which the caller's token ends.
+    /// The objects that the caller's token is bound to. The token is valid only while they exist.
     pub token: Option<Bound>,
-    /// The checked rights, each with its user. An impersonation has two users.
+    /// The checked rights, each with the user who needs them. With impersonation there are up to two users: the one who
+    /// has logged in, and the impersonated one.
     pub rights: Vec<(Arc<User>, Vec<Right>)>,
 }
 
@@ -48,7 +49,7 @@ impl Grounds {
     }
 }
 
-/// Checks the grounds of one call.
+/// Checks the `Grounds` of one call again and again.
 #[derive(Clone)]
 pub struct Recheck(pub(super) Arc<Access>, pub(super) Arc<Grounds>);
 
@@ -63,13 +64,13 @@ impl Recheck {
         }
     }
 
-    /// Makes the caller's messages fail with the refusal. The end of the answer would not be enough, because it waits
-    /// for a caller who does not read.
+    /// Wraps the request's body, so that reading it fails once the caller has lost the right. Ending the answer would
+    /// not be enough, because that has no effect while the caller does not read the answer.
     pub(super) fn request(&self, body: Body) -> Body {
         self.follow(body, Err)
     }
 
-    /// Makes the answer end with the refusal.
+    /// Wraps the answer's body, so that it ends with the refusal once the caller has lost the right.
     pub(super) fn answer(&self, body: Body) -> Body {
         self.follow(body, |refusal| {
             let mut trailers = HeaderMap::new();

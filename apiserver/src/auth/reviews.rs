@@ -24,11 +24,11 @@ use crate::rest::{Answer, Failure, answer, body};
 pub enum Review {
     /// Asks which user a token belongs to.
     Token,
-    /// Asks what any user may do.
+    /// Asks whether a given user may do something.
     SubjectAccess,
-    /// Asks what any user may do in the namespace of the request.
+    /// Asks whether a given user may do something in the namespace of the URL.
     LocalSubjectAccess,
-    /// Asks what the caller may do.
+    /// Asks whether the caller may do something.
     SelfSubjectAccess,
     /// Asks for all rules of the caller's roles.
     SelfSubjectRules,
@@ -36,7 +36,7 @@ pub enum Review {
     SelfSubject,
 }
 
-/// The fields of `spec`, of all kinds together.
+/// The fields that `spec` can have in any kind of review.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Spec {
@@ -101,7 +101,7 @@ impl Review {
         Right::new("create", group, resource)
     }
 
-    /// Answers a review. `namespace` is that of the URL.
+    /// Answers a review. `namespace` is the namespace in the URL; empty if the URL has none.
     pub(crate) async fn answer(
         self,
         access: &Access,

@@ -16,7 +16,7 @@ use crate::cache::Cache;
 
 /// The kinds of roles and bindings.
 pub const KINDS: [Kind; 4] = [Kind::Role, Kind::ClusterRole, Kind::RoleBinding, Kind::ClusterRoleBinding];
-/// How long a request waits for a server that has just started to read its store.
+/// How long a request waits until a newly started server has read its store.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The roles and bindings of the cluster.
@@ -53,7 +53,8 @@ impl Roles {
         self.policy.subscribe()
     }
 
-    /// Checks that the server has read its store. Before that it knows neither roles nor revoked certificates.
+    /// Waits up to `FIRST_READ_TIMEOUT` until the server has read its store, and fails if it has not. Before that read,
+    /// the server knows neither roles nor revoked certificates.
     pub(super) async fn known(&self) -> Result<(), Status> {
         if self.policy.borrow().is_some()
             || tokio::time::timeout(FIRST_READ_TIMEOUT, self.changes().wait_for(Option::is_some)).await.is_ok()
@@ -63,7 +64,7 @@ impl Roles {
         Err(Status::unavailable("this API server has not read its store yet, so it cannot check rights; try again"))
     }
 
-    /// Makes a new policy if the cache has other roles or bindings than before. Call it only after the cache is filled.
+    /// Builds a new policy if the roles or bindings in the cache have changed. Call it only after the cache is filled.
     pub fn refresh(&self) {
         let (cache, mut source) = (&self.cache, self.source.lock().unwrap_or_else(PoisonError::into_inner));
         let revisions = Some(KINDS.into_iter().flat_map(|kind| cache.all(kind)).map(|entry| entry.revision).collect());
@@ -83,7 +84,8 @@ impl Roles {
         self.policy.send_replace(Some(Arc::new(Policy::new(&objects))));
     }
 
-    /// Notes that the cache has the default roles. From now on only stored objects count.
+    /// Records that the default roles are stored and in the cache. From now on, the policy consists only of stored
+    /// objects.
     pub fn defaults_are_stored(&self) {
         *self.source.lock().unwrap_or_else(PoisonError::into_inner) =
             Source { revisions: None, are_defaults_stored: true };
@@ -91,7 +93,7 @@ impl Roles {
     }
 }
 
-/// The stored cluster roles and their bindings.
+/// The stored ClusterRoles and ClusterRoleBindings.
 pub fn cluster_objects(cache: &Cache) -> ClusterObjects {
     ClusterObjects { roles: read(cache, Kind::ClusterRole), bindings: read(cache, Kind::ClusterRoleBinding) }
 }

@@ -54,8 +54,8 @@ pub enum Needs {
     Nothing,
     /// Any login.
     Login,
-    /// The caller's own certificate. This protects the renewal of certificates: a short-lived token or an impersonation
-    /// must not yield a long-lived certificate.
+    /// A login with the caller's own certificate. This protects the renewal of certificates: a caller must not be able
+    /// to turn a short-lived token or an impersonation into a long-lived certificate.
     Certificate,
     /// The right to create this review (such as a TokenReview). Reviews come as JSON over HTTPS, not as gRPC.
     Review(Review),
@@ -73,7 +73,7 @@ pub enum Needs {
 /// minipod's own API group, for resources that Kubernetes does not have.
 const OWN: &str = "minipod.dev";
 
-/// The API group with the use of CPU and memory.
+/// The API group that reports the usage of CPU and memory.
 pub const METRICS: &str = "metrics.k8s.io";
 
 /// Whether the call at this path can last as long as its caller likes.
@@ -209,7 +209,7 @@ pub fn needs(path: &str) -> Option<Needs> {
             "Images/List" => Rights(|_| Ok(vec![own("list", "images")])),
             "Images/Save" => Rights(|_| Ok(vec![own("get", "images")])),
             "Images/Prune" | "Images/Remove" => Rights(|_| Ok(vec![own("delete", "images")])),
-            // The answer has whole pods and nodes.
+            // The answer contains whole pods and nodes, so the caller also needs the right to list them.
             "Inspections/Store" => Rights(|_| {
                 Ok(vec![own("get", "inspections"), Right::new("list", "", "pods"), Right::new("list", "", "nodes")])
             }),
@@ -221,7 +221,7 @@ pub fn needs(path: &str) -> Option<Needs> {
 
             "Identities/WhoAmI" | "Identities/CanI" => Login,
             "Identities/Renew" => Needs::Certificate,
-            // The token in the message is the login.
+            // The service checks the join token in the message.
             "Identities/Join" => Needs::Nothing,
             "Identities/CreateToken" => Rights(|bytes| {
                 let CreateTokenRequest { namespace, name, .. } = CreateTokenRequest::decode(bytes)?;
@@ -256,7 +256,8 @@ pub fn needs(path: &str) -> Option<Needs> {
     if let Some(review) = Review::at(path) {
         return Some(Needs::Review(review));
     }
-    // The health of this server, the definition of its API, and the key that checks the tokens of service accounts.
+    // Any user who has logged in may read the issuer and the keys of service account tokens, the health of this server,
+    // and the definition of its API.
     if [plain_http::ISSUER, plain_http::KEYS].contains(&path) {
         return Some(Login);
     }
@@ -267,7 +268,7 @@ pub fn needs(path: &str) -> Option<Needs> {
 #[must_use]
 pub fn of_call(call: &Call) -> Right {
     let Call { verb, subresource, namespace, name, .. } = call.clone();
-    // The figures for `kubectl top` are about pods and nodes.
+    // The metrics for `kubectl top` need the same rights as the pods or nodes that they describe.
     let measured = Kind::ALL.into_iter().find(|kind| call.group() == METRICS && kind.plural() == call.resource);
     match (call.kind(), measured) {
         (Some(kind), _) if matches!(verb, "list" | "watch") => {
@@ -301,8 +302,8 @@ fn updated(bytes: &[u8], subresource: &'static str) -> Result<Vec<Right>, Decode
     Ok(of_objects("update", subresource, UpdateRequest::decode(bytes)?.object.iter()))
 }
 
-/// The rights for whole objects: one for each kind, namespace and name. New objects have no name here, as in Kubernetes,
-/// where a role cannot allow the creation of a certain name.
+/// The rights for a request that contains objects: one for each kind, namespace and name. The right to create an object
+/// has no name, as in Kubernetes, where a role cannot limit creation to certain names.
 fn of_objects<'a>(
     verb: &'static str,
     subresource: &'static str,
@@ -327,10 +328,10 @@ fn or_default(namespace: &str) -> String {
 fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace: String, name: String) -> Right {
     let known = Kind::from_name(kind);
     let namespace = match known {
-        // As in Kubernetes, a role in a namespace can allow to read that namespace.
+        // As in Kubernetes, a role in a namespace can grant the right to read that Namespace object.
         Some(Kind::Namespace) if verb == "get" => name.clone(),
         Some(kind) if kind.namespaced() => namespace,
-        // A role in a namespace does not count for objects of the whole cluster, whatever the request says.
+        // A role in a namespace grants nothing for cluster-scoped objects, even if the request names a namespace.
         _ => String::new(),
     };
     // The service refuses an unknown kind.
@@ -342,12 +343,12 @@ fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name
     of_kind(verb, Kind::Pod.name(), subresource, namespace, name)
 }
 
-/// A right for a resource of minipod, in all namespaces.
+/// A right for a resource of minipod's own API group, in all namespaces.
 fn own(verb: &'static str, resource: &str) -> Right {
     Right::new(verb, OWN, resource)
 }
 
-/// One right for each different namespace. An empty list needs the right in all namespaces.
+/// One right for each distinct namespace. If `namespaces` is empty, the result is the right in all namespaces.
 fn distinct(namespaces: impl Iterator<Item = String>, right: impl Fn(String) -> Right) -> Vec<Right> {
     let mut namespaces: Vec<String> = namespaces.collect();
     if namespaces.is_empty() {

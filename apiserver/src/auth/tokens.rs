@@ -1,4 +1,4 @@
-//! The tokens of service accounts: makes them, and finds the users of those that come with requests.
+//! Issues the tokens of service accounts, and checks the tokens that come with requests.
 
 use std::time::{Duration, SystemTime};
 
@@ -16,7 +16,8 @@ use tonic::Status;
 
 use super::Access;
 
-/// How long a request waits for an account or a pod that another API server may have created a moment ago.
+/// How long a request waits for the objects of its token to appear in the cache. Another API server may have created
+/// them a moment ago.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
 /// The parameters of a new token.
@@ -34,7 +35,7 @@ impl Access {
     /// Makes a token. The caller has checked that the objects exist.
     ///
     /// # Errors
-    /// When the life of the token is outside of the limits, or this server lacks the key.
+    /// When the lifetime is outside the limits, or this server lacks the signing key.
     pub fn make_token(&self, wanted: WantedToken) -> Result<TokenResponse, Status> {
         let seconds = if wanted.seconds == 0 { DEFAULT_LIFE_S } else { wanted.seconds };
         if !LIFE_S.contains(&seconds) {
@@ -64,7 +65,7 @@ impl Access {
     /// still exist.
     ///
     /// # Errors
-    /// The reason why the token is no login.
+    /// The reason why the token is not accepted.
     pub async fn check_token(&self, token: &str, audiences: &[&str]) -> Result<Claims, String> {
         let pki = self.pki.get().ok_or("this API server has no key for tokens yet")?;
         let audiences = if audiences.is_empty() { &[API] } else { audiences };
@@ -82,12 +83,12 @@ impl Access {
         self.check_objects(&claims.kubernetes).map(|()| claims)
     }
 
-    /// Checks that the objects of a token still exist.
+    /// Checks that the objects to which a token is bound still exist.
     pub(super) fn check_objects(&self, objects: &Bound) -> Result<(), String> {
         self.missing(objects).map_or(Ok(()), |what| Err(format!("the token has ended, because its {what} was deleted")))
     }
 
-    /// The first object of a token that does not exist any more.
+    /// The kind and name of the first of a token's objects that is not in the cache, or has another uid there.
     fn missing(&self, objects: &Bound) -> Option<String> {
         let namespace = &objects.namespace;
         let all = [

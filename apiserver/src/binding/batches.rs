@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The limits of one transaction.
 #[derive(Debug, Clone, Copy)]
 pub struct TransactionLimits {
-    /// Maximum number of keys that it may compare, and of keys that it may write.
+    /// Maximum number of keys that the transaction may compare. The same limit applies to the keys that it writes.
     pub keys: usize,
-    /// Maximum number of bytes that it may write.
+    /// Maximum number of bytes that the transaction may write.
     pub bytes: usize,
 }
 
@@ -48,8 +48,8 @@ pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> Load<'_>, limits: Tran
     batches
 }
 
-/// Makes batches that keep the pods of a node together. Only a node with too many pods for one transaction is spread
-/// over several.
+/// Makes batches that keep the pods of a node together. Only if a node has too many pods for one transaction are they
+/// spread over several batches.
 pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> Load<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
     let mut nodes: BTreeMap<String, Vec<T>> = BTreeMap::new();
     for item in items {

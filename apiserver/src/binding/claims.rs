@@ -20,32 +20,32 @@ use crate::{
 /// A claim in the store.
 #[derive(Debug, Clone)]
 pub struct ClaimState {
-    /// The revision of its last write.
+    /// The revision of the claim's last write.
     pub revision: i64,
     /// The claim itself.
     pub claim: PersistentVolumeClaim,
-    /// The pod that uses it, if only one pod may.
+    /// For a ReadWriteOncePod claim: the pod that uses it, if any.
     pub user: Option<User>,
 }
 
 /// A pod that uses a claim, or wants to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
-    /// Its metadata.uid.
+    /// The pod's `metadata.uid`.
     pub uid: String,
-    /// Its metadata.name.
+    /// The pod's `metadata.name`.
     pub name: String,
 }
 
 /// The claims of a batch, and the nodes that they allow.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// By `namespace/name`. A claim that does not exist is missing.
+    /// The claims by `namespace/name`. A claim that does not exist has no entry.
     known: BTreeMap<String, ClaimState>,
-    /// By position in the batch: each pod and its claims.
+    /// Each pod with the keys of its claims, in the order of the batch.
     pod_claims: Vec<(User, Vec<String>)>,
-    /// The nodes of the claims that the transaction writes, by claim. It writes a claim if its node is new, or if only
-    /// one pod may use it.
+    /// The node of each claim that the transaction writes, by the claim's key. The transaction writes a claim that gets
+    /// its first node, and a claim that only one pod may use.
     nodes_to_write: BTreeMap<String, String>,
 }
 
@@ -55,7 +55,7 @@ impl Claims {
         Claims { known, pod_claims, nodes_to_write: BTreeMap::new() }
     }
 
-    /// Checks whether a pod's claims allow a node.
+    /// Checks whether the claims of the pod at `position` in the batch allow this node.
     ///
     /// # Errors
     /// The reason, if they do not.
@@ -83,7 +83,7 @@ impl Claims {
         Ok(())
     }
 
-    /// Notes that a pod goes to a node, and its claims with it.
+    /// Records that the pod at `position` is placed on `node`. Claims of the pod that have no node yet get this node.
     pub fn place(&mut self, position: usize, node: &str) {
         let Some((pod, keys)) = self.pod_claims.get(position) else { return };
         for key in keys {
@@ -98,7 +98,8 @@ impl Claims {
         }
     }
 
-    /// Guards for the transaction. It fails if a claim was deleted, or got a node or another pod, since it was read.
+    /// Guards that make the transaction fail if a claim has changed since it was read: for example, if the claim was
+    /// deleted, or got a node or another pod.
     pub(super) fn guards(&self) -> impl Iterator<Item = Guard> {
         self.known.iter().map(|(key, known)| Guard::new(keys::object(Kind::PersistentVolumeClaim, key), known.revision))
     }
@@ -115,7 +116,7 @@ impl Claims {
 }
 
 impl Binder {
-    /// Reads the claims of a batch. Without claims, as for most pods, it reads nothing.
+    /// Reads the claims of a batch from the store. Most batches have no claims and need no read.
     pub(super) async fn claims(&self, batch: &[Candidate]) -> Result<Claims, StoreError> {
         let mut all: Vec<&String> = batch.iter().flat_map(|candidate| &candidate.needs.claims).collect();
         if all.is_empty() {

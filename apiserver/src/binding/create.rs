@@ -77,8 +77,8 @@ fn no_node(node: &str) -> ApiError {
 fn outcome(result: &BindResult, key: &str, node: &str) -> Result<(), ApiError> {
     let message = &result.message;
     match result.code() {
-        // AlreadyBound: an earlier transaction created the pod, but its answer was lost. Another pod of that name would
-        // have another uid, and then the codes of the next arm say that the name is taken.
+        // `AlreadyBound` means that an earlier attempt created the pod, but the store's answer was lost. A different
+        // pod with the same name has another uid, and leads to the next arm.
         Code::Bound | Code::AlreadyBound => Ok(()),
         Code::PodGone | Code::PodTerminating | Code::PodChanged => {
             Err(ApiError::Exists { kind: Kind::Pod, key: key.to_owned() })

@@ -16,14 +16,14 @@ use crate::{
     rules::{PodRules, batch_rules::BatchRules},
 };
 
-/// The needs of a pod. They are the same on each node.
+/// The needs of a pod. They do not depend on the node.
 #[derive(Debug, Clone)]
 pub struct PodNeeds {
-    /// Its resources and host ports.
+    /// The pod's resource requests and host ports.
     pub charge: Charge,
-    /// Its rules about other pods, if it has any.
+    /// The pod's rules about other pods, if it has any.
     pub pod_rules: Option<Arc<PodRules>>,
-    /// Keys of its volume claims, as `namespace/name`.
+    /// The keys of the pod's volume claims, as `namespace/name`.
     pub claims: Vec<String>,
 }
 
@@ -35,7 +35,7 @@ pub fn result(code: Code, message: impl Into<String>) -> BindResult {
 /// Checks whether a pod may be bound at all, and returns its needs. `entry` is the pod's newest known state.
 ///
 /// # Errors
-/// The result of the item, if the pod may not be bound.
+/// The refusal to send to the scheduler, if the pod may not be bound.
 pub fn judge_pod(item: &Item, entry: Option<&Entry>) -> Result<PodNeeds, Box<BindResult>> {
     let refuse = |code, message: String| Err(Box::new(result(code, message)));
     let Some((entry, pod)) = entry.and_then(|entry| Some((entry, entry.object.as_pod()?))) else {
@@ -78,7 +78,8 @@ pub fn is_final(result: &BindResult) -> bool {
 /// The needs of a pod.
 ///
 /// # Errors
-/// The result of the item, if the pod's requests or rules are invalid. Validation refuses such a pod.
+/// The refusal to send to the scheduler, if the pod's requests or rules are invalid. Validation normally keeps such a
+/// pod out of the store.
 pub fn needs_of(pod: &Pod, key: &str) -> Result<PodNeeds, Box<BindResult>> {
     let cannot = |what: &str, error: &dyn std::fmt::Display| {
         Box::new(result(Code::PodChanged, format!("the {what} of pod {key} cannot be {error}")))
@@ -89,7 +90,7 @@ pub fn needs_of(pod: &Pod, key: &str) -> Result<PodNeeds, Box<BindResult>> {
     Ok(PodNeeds { charge, pod_rules, claims })
 }
 
-/// The result of an item that the node refuses.
+/// Converts the refusal of a node's ledger into the result for the scheduler.
 pub fn refused(node: &str, refusal: Refusal) -> BindResult {
     match refusal {
         Refusal::Gone => result(Code::NodeGone, format!("node {node} does not exist")),
@@ -121,6 +122,7 @@ impl Plan {
 /// - `ledger_of` returns the known ledger of a node.
 /// - `batch_rules` has the rules between pods, such as anti-affinity; `None` if no rule concerns the batch.
 /// - `claims` knows the nodes that have the data of the pods' volumes.
+/// - With `all_or_none`, one refused proposal makes the plan refuse all the others too.
 pub fn plan<'a, 'l>(
     proposals: impl IntoIterator<Item = (&'a str, &'a Charge)>,
     ledger_of: impl Fn(&str) -> Option<&'l Ledger>,

@@ -47,8 +47,8 @@ use crate::{
 /// Maximum number of attempts for a transaction. After that, its items go back to their scheduler.
 pub(super) const ATTEMPTS: u32 = 16;
 
-/// Maximum number of transactions that one call has under way: enough to keep the store's disk busy while answers
-/// travel.
+/// Maximum number of transactions that one call runs concurrently. This is enough to keep the store's disk busy while
+/// other transactions wait for their answers.
 const IN_FLIGHT: usize = 4;
 
 /// Maximum number of bytes of pods and ledgers in one transaction: half of etcd's limit for a request, as in
@@ -67,7 +67,7 @@ pub(super) struct Candidate {
     /// The pod's state in the store. A pod that does not exist yet has the revision 0.
     pub(super) pod: Arc<Entry>,
     pub(super) needs: PodNeeds,
-    /// For a new pod: fails the transaction if the namespace has been deleted meanwhile.
+    /// For a new pod: a guard that fails the transaction if the namespace has been deleted meanwhile.
     namespace: Option<Guard>,
 }
 
@@ -91,7 +91,7 @@ impl Candidate {
 }
 
 /// Batches that are written one after the other, because each may change the decision on the next. Different lanes are
-/// written at the same time.
+/// written concurrently.
 pub(super) struct Lane {
     pub(super) batches: Vec<Vec<Candidate>>,
     pub(super) conflict_keys: ConflictKeys,
@@ -162,9 +162,9 @@ impl Binder {
         Ok((candidates, done))
     }
 
-    /// Spreads items over lanes. Pods that no rule between pods concerns may be written at the same time. The others
-    /// share one lane and keep the scheduler's order, because the scheduler chose each node as if the pods before it
-    /// were already placed.
+    /// Distributes items over lanes. Pods that are not affected by any rule between pods may be written concurrently.
+    /// The other pods share one lane and keep the scheduler's order, because the scheduler chose each pod's node as if
+    /// the earlier pods were already placed.
     fn lanes(&self, candidates: Vec<Candidate>) -> Vec<Lane> {
         let rule_keys = self.registry.cache.rule_keys();
         let limit = self.registry.storage.max_ops();
@@ -211,8 +211,9 @@ impl Binder {
 
     pub(super) async fn bind_lane(&self, lane: Lane, all_or_none: bool) -> Results {
         let mut done = Results::new();
-        // The locks of conflict keys come before those of nodes, both in a fixed order, so that two lanes cannot
-        // deadlock. Both kinds of locks only keep the calls of one server from making each other's transactions fail.
+        // A lane locks its conflict keys before its nodes, each in a fixed order, so that two lanes cannot deadlock.
+        // Correctness needs neither kind of lock. The locks only keep the calls of one server from making each other's
+        // transactions fail.
         let mut locks = Vec::new();
         for conflict_key in registered_rules::numbers(lane.conflict_keys) {
             if let Some(lock) = self.conflict_key_locks.get(conflict_key) {
@@ -225,7 +226,8 @@ impl Binder {
         done
     }
 
-    /// Writes one batch in a transaction, and repeats it until each item is bound or refused.
+    /// Writes one batch in a transaction. Retries until each item is bound or refused, with at most `ATTEMPTS`
+    /// attempts.
     async fn bind_batch(&self, batch: Vec<Candidate>, all_or_none: bool) -> Results {
         let mut contention = Contention::default();
         let spans = begin_spans(&batch);
@@ -257,8 +259,8 @@ impl Binder {
             }
             match self.attempt(&mut batch, &mut known, (&mut min_revision, contention), &mut done, all_or_none).await {
                 Ok(()) => {}
-                // The guards make a second attempt safe. If the first transaction was written after all, they fail, and
-                // the pods are found to be bound.
+                // The guards make a second attempt safe. If the first transaction was written after all, the guards
+                // fail, and the server then sees that the pods are bound.
                 Err(error @ StoreError::Uncertain { .. }) if attempt < 3 => {
                     failure = decide::result(Code::UnknownOutcome, error.to_string());
                 }
@@ -312,8 +314,8 @@ impl Binder {
                 return Ok(());
             }
         }
-        // In Kubernetes only the scheduler checks rules between pods, and a pod that names its node passes no
-        // scheduler. So such a pod is bound without the check. Its own rules do count for later pods.
+        // In Kubernetes only the scheduler checks rules between pods, and no scheduler handles a pod that names its
+        // node. So such a pod is bound without the check. Its own rules do count for later pods.
         let batch_rules = rule_snapshot.batch_rules.take().filter(|_| !batch.iter().any(Candidate::is_new));
         let mut claims = self.claims(batch).await?;
         let proposals = batch.iter().map(|candidate| (candidate.item.node.as_str(), &candidate.needs.charge));
@@ -330,8 +332,8 @@ impl Binder {
         if plan.granted.is_empty() {
             return self.confirm_refusals(batch, known, done, plan).await;
         }
-        // The transaction also compares the ledgers of nodes that refuse a pod, so that a refusal is as exact as a
-        // binding.
+        // The transaction also compares the ledgers of nodes that refuse a pod, so that no refusal is based on an
+        // outdated ledger.
         let refusing: BTreeSet<&str> = plan
             .refused
             .iter()
@@ -397,7 +399,8 @@ impl Binder {
                     }
                     known.insert(node, (ledger, item.map_or(0, |item| item.revision)));
                 }
-                // The claims' keys come after these. They are not needed, because every attempt reads the claims again.
+                // In `present`, the claims follow the keys of the rules. The claims are ignored here, because every
+                // attempt reads them again.
                 let present: Vec<_> = present.take(rule_snapshot.guards().count()).collect();
                 let conflict_revision = rule_snapshot.conflict_revision(&present);
                 min_revision.next_attempt = min_revision.next_attempt.max(conflict_revision);
@@ -420,8 +423,8 @@ impl Binder {
         Ok(())
     }
 
-    /// The pods that have a newer revision in the cache. A transaction of unknown outcome may have bound such a pod,
-    /// and the rules would then count the pod against itself.
+    /// The pods that have a newer revision in the cache, each with its position in the batch. A transaction of unknown
+    /// outcome may have bound such a pod, and the rules would then count the pod against itself.
     fn newer_cached_pods(&self, batch: &[Candidate]) -> Vec<(usize, Option<Arc<Entry>>)> {
         let keys = batch.iter().map(|candidate| candidate.pod.key.as_str());
         let cached = self.registry.cache.get_many(Kind::Pod, keys).into_iter().enumerate();
@@ -500,7 +503,8 @@ impl Binder {
     }
 }
 
-/// Begins a span for each pod that has a trace, by the position of its item in the request.
+/// Begins a span for each pod; the span is empty if the pod has no trace. The key of the map is the position of the
+/// pod's item in the request.
 fn begin_spans(batch: &[Candidate]) -> BTreeMap<usize, Span> {
     if !trace::is_on() {
         return BTreeMap::new();
@@ -527,7 +531,8 @@ fn load(candidate: &Candidate) -> Load<'_> {
 }
 
 /// Sets `spec_revision`, the revision of the last change of the spec, in a pod that was just read. The store only knows
-/// the last write of any field. If `known` has the same generation, the spec is unchanged and its value applies.
+/// the last write of any field. If `known` has the same uid and generation, the spec is unchanged, so
+/// `known.spec_revision` is still correct.
 fn with_known_spec_revision(mut read: Entry, known: Option<&Entry>) -> Entry {
     if let Some(known) = known {
         let (old, new) = (known.object.meta(), read.object.meta());
@@ -545,7 +550,7 @@ fn bound(object: &Object, node: &str, now: minipod_proto::v1::Time) -> Option<Po
         meta.resource_version.clear();
     }
     pod.spec_mut().node_name = node.to_owned();
-    // A nomination reserves resources for a pod that is not bound yet.
+    // A nomination reserves resources for a pod that is not bound yet, so a bound pod needs none.
     pod.status_mut().nominated_node_name.clear();
     pod.status_mut().set_condition("PodScheduled", "True", "", "", now);
     Some(pod)

@@ -4,12 +4,12 @@
 //! writes the keys of their rules. It fails if one of these keys is newer than the server's cache of the store shows.
 //!
 //! When another server writes the same conflict key all the time, the transactions of a server whose cache lags always
-//! fail: before the cache shows the last write, the next one has followed. So after [`LOSSES`] failures the server
-//! writes its id into the keys (a hold). Servers that see the hold wait for up to [`HOLD`]. This is enough for a server
-//! whose cache lags by less than that time. If the server has died, the others go on after that time.
+//! fail: before the cache shows one write, the next write has happened. So after [`LOSSES`] failures the lagging server
+//! writes its id into the keys. This is called a *hold*. Servers that see the hold wait for up to [`HOLD`], which is
+//! enough if the cache lags by less than that time. If the holder has died, the other servers continue after that time.
 //!
-//! A hold only lets the server go first. The rules are protected by the comparison of the keys, so a server that does
-//! not wait breaks no rule.
+//! A hold only lets its holder go first. The comparison of the keys protects the rules, so a server that does not wait
+//! breaks no rule.
 
 use std::time::{Duration, Instant};
 
@@ -36,7 +36,7 @@ pub(super) struct Contention {
 }
 
 impl Contention {
-    /// Notes that the batch has written these keys itself, which ended their hold.
+    /// Records that the batch's transaction has written these keys. That write has ended the hold on them.
     pub(super) fn note_written(&mut self, conflict_keys: ConflictKeys) {
         self.held = self
             .held
@@ -51,7 +51,7 @@ impl Binder {
         let (mut rule_keys, mut has_waited) = (rule_keys.clone(), false);
         while let Some(until) = held_until(&rule_keys, conflict_keys, self.id.as_bytes(), Instant::now()) {
             has_waited = true;
-            // Cancel safe. After its time a hold does not count any more, even if it is still in the store.
+            // Cancel safe. A hold expires after `HOLD`, even if it is still in the store.
             let _ = tokio::time::timeout_at(until.into(), self.registry.cache.passed(rule_keys.revision)).await;
             rule_keys = self.registry.cache.rule_keys();
         }
@@ -70,14 +70,14 @@ impl Binder {
         contention.losses += 1;
         contention.held = None;
         let conflict_keys = rule_snapshot.conflict_keys();
-        // `present` begins with the list of all rules. That is no conflict key, so it is skipped.
+        // The first entry of `present` is the list of all rules. It is not a conflict key, so it is skipped.
         let foreign = |item: &Item| !item.value.is_empty() && item.value != self.id.as_bytes();
         let is_held = present.iter().skip(1).flatten().any(foreign);
         // A server never replaces another server's hold.
         if contention.losses < LOSSES || conflict_keys == 0 || is_held {
             return Ok(0);
         }
-        // The write compares nothing, so it cannot fail. Other servers' transactions that compare one of these keys
+        // The write compares nothing, so it cannot conflict. Other servers' transactions that compare one of these keys
         // fail once.
         let hold = |conflict_key| Write::Put(keys::conflict_key(conflict_key), self.id.as_bytes().to_vec());
         let writes = registered_rules::numbers(conflict_keys).map(hold).collect();
@@ -111,7 +111,7 @@ impl Binder {
     }
 }
 
-/// When the last hold that another server has on these keys ends; `None` if there is none.
+/// The time at which all holds of other servers on these keys have expired; `None` if no such hold is active.
 fn held_until(rule_keys: &RuleKeys, conflict_keys: ConflictKeys, own_id: &[u8], now: Instant) -> Option<Instant> {
     let held =
         registered_rules::numbers(conflict_keys).filter_map(|conflict_key| rule_keys.held.get(conflict_key)?.as_ref());

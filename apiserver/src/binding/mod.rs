@@ -1,4 +1,4 @@
-//! Binds pods to nodes. Any number of schedulers propose nodes for pods, and this module accepts or refuses each.
+//! Binds pods to nodes. Any number of schedulers propose nodes for pods. This module accepts or refuses each proposal.
 //!
 //! A binding writes the pod and the node's ledger (its resources in use, see [`crate::ledger`]) in one transaction. The
 //! transaction also compares the revisions of all keys that the decision depends on. If one of them has changed,
@@ -13,7 +13,7 @@
 //! | [`rule_snapshot`] | collects the rules between pods that a batch could break, and their conflict keys |
 //! | [`hold`] | lets a server whose cache lags go first |
 //! | [`claims`] | keeps a pod on the node that has the data of its volume claims |
-//! | [`create`] | creates pods that name their node; no scheduler proposes it |
+//! | [`create`] | creates and binds pods that name their node, without a scheduler |
 //!
 //! Two servers that bind at the same moment do not see each other's pods, and could break a rule between pods together.
 //! *Conflict keys* prevent this: each rule has a key in the store, which both transactions compare and write. So the
@@ -47,8 +47,8 @@ use crate::{
     rules::{counter_cache::CounterCache, registered_rules::CONFLICT_KEYS},
 };
 
-/// Maximum number of items in one call. They fill a few transactions, and the answer stays well below the size limit of
-/// a message.
+/// Maximum number of items in one call. So many items fill a few transactions, and the answer stays well below the size
+/// limit of a message.
 const ITEMS_LIMIT: usize = 4_096;
 
 /// Binds pods to nodes.
@@ -59,8 +59,8 @@ pub struct Binder {
     recorder: Recorder,
     /// One lock for each conflict key, so that the calls of one server do not make each other's transactions fail.
     conflict_key_locks: [tokio::sync::Mutex<()>; CONFLICT_KEYS],
-    /// The revision of this server's last write of each conflict key. The cache must show it before the server writes
-    /// the key again.
+    /// The revision of this server's last write of each conflict key. The cache must reach that revision before the
+    /// server writes the key again.
     last_writes: Mutex<[i64; CONFLICT_KEYS]>,
     counter_cache: Mutex<CounterCache>,
     /// Set once the store lists the rules of all pods that existed at this server's start.
@@ -95,7 +95,7 @@ impl Binder {
         }
     }
 
-    /// Binds a batch; one result per item, in order.
+    /// Binds the pods of a `BindBatch` request. Returns one result for each item, in the order of the items.
     ///
     /// # Errors
     /// When the request is invalid, or the store cannot be reached and nothing was written.

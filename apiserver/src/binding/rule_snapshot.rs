@@ -32,8 +32,8 @@ use crate::{
 pub(super) struct MinRevision {
     /// The cache must reach this revision before the next attempt.
     pub(super) next_attempt: i64,
-    /// A lagging cache can make a rule refuse a pod wrongly, so a refusal is final only from this revision on. It is
-    /// `i64::MAX` until the first refusal, and then the store's revision at that time.
+    /// A lagging cache can make a rule refuse a pod wrongly, so a refusal is final only if the cache has reached this
+    /// revision. The value is `i64::MAX` until the first refusal, and then the store's revision at that time.
     pub(super) final_refusal: i64,
 }
 
@@ -53,7 +53,7 @@ pub(super) struct RuleSnapshot {
     conflict_keys: Vec<(usize, i64)>,
     /// Conflict keys of each pod, by its position in the batch.
     keys_by_pod: Vec<ConflictKeys>,
-    /// Rules and counts; `None` if no rule concerns a pod of the batch.
+    /// The rules, with the counts of the pods that they select; `None` if no rule affects a pod of the batch.
     pub(super) batch_rules: Option<BatchRules>,
 }
 
@@ -81,7 +81,7 @@ impl RuleSnapshot {
         expected.zip(now).filter(|(expected, now)| expected != now).map(|(_, now)| now).max().unwrap_or(0)
     }
 
-    /// The conflict keys that the pods at these positions write.
+    /// The conflict keys that the bindings of the pods at these positions write.
     pub(super) fn conflict_keys_of(&self, positions: &[usize]) -> ConflictKeys {
         positions
             .iter()
@@ -91,7 +91,7 @@ impl RuleSnapshot {
 }
 
 impl Binder {
-    /// The conflict keys that a pod's binding writes, by the announcements in the cache.
+    /// The conflict keys that a pod's binding writes, according to the announcements in the cache.
     pub(super) fn conflict_keys_for(&self, rule_keys: &RuleKeys, candidate: &Candidate) -> ConflictKeys {
         let own =
             candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors()).filter_map(Announcement::of);
@@ -171,8 +171,8 @@ impl Binder {
         };
         let cluster_view = ClusterView {
             labels_of: &labels_of,
-            // This must be read before the labels. If a label changes in between, the pods are then counted once more.
-            // In the other order, the change would be missed.
+            // This must be read before the labels. If a label changes in between, the pods are merely counted again
+            // later. In the other order, the change would be missed.
             namespaces_at: cache.namespaces_relabelled(),
             pods: &|since| cache.changes_since(Kind::Pod, since),
             nodes: &|since| cache.changes_since(Kind::Node, since),
@@ -181,8 +181,8 @@ impl Binder {
         BatchRules::new(&batch_pods, &nodes, cluster_view, &mut counter_cache)
     }
 
-    /// Announces the rules of pods that older servers bound without announcing them. Runs once, before the first
-    /// binding.
+    /// Announces the rules of pods that servers of an older version bound without announcing them. Runs once, before
+    /// this server's first binding.
     async fn announce_existing_rules(&self) -> Result<(), StoreError> {
         self.reach(self.registry.storage.revision().await?).await?;
         let registered_rules = self.registry.cache.rule_keys().registered_rules;
@@ -209,8 +209,8 @@ impl Binder {
             if additions.is_empty() {
                 return Ok(list_revision);
             }
-            // Only the first attempts remove old announcements. A removal compares conflict keys, so it might never
-            // succeed while other servers write these all the time.
+            // Only the first attempts remove unused announcements. A removal compares conflict keys, so it might never
+            // succeed while other servers keep writing these keys.
             let prunes = known.is_to_prune(additions.len()) && attempt < ATTEMPTS / 4;
             let needed = prunes.then(|| self.needed_announcements());
             let (next, dropped) = known.with(&additions, needed.as_ref());

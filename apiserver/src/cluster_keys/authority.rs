@@ -1,8 +1,8 @@
 //! Gets the *shared files*, which must be equal on all API servers of a cluster: the certificate and key of the
 //! certificate authority (CA), the key that signs tokens, and the keys that encrypt Secrets.
 //!
-//! The store has the certificate of the cluster's CA. The first server writes it. A server with other files, or without
-//! any, gets them from another API server.
+//! The store has the certificate of the cluster's CA. The first server writes it there. A server that has the files of
+//! a different CA, or no files, fetches the shared files from another API server.
 
 use std::time::SystemTime;
 
@@ -18,7 +18,7 @@ use crate::{
     storage::{Encryption, Guard, Outcome, Write},
 };
 
-/// The next step of a server, by its own files and the CA in the store.
+/// The next step of a server. It depends on the server's own files and on the CA in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Use the server's own files.
@@ -42,7 +42,8 @@ fn next_step(own: Option<[u8; 32]>, stored: Option<[u8; 32]>) -> Step {
 }
 
 impl Keeper {
-    /// Returns the cluster's shared files. If the cluster has none yet, it adopts this server's files.
+    /// Returns the cluster's shared files. If the cluster has none yet, this server's files become the cluster's. The
+    /// server creates them first if necessary.
     ///
     /// # Errors
     /// When this server cannot get the files now.
@@ -70,7 +71,7 @@ impl Keeper {
         Ok((next_step(own_fingerprint.map_err(PkiError::from)?, stored), own))
     }
 
-    /// Whether the cluster has a CA, and neither this server's files nor another server have its key.
+    /// Whether the cluster has a CA whose key is neither in this server's files nor on any other server that answers.
     pub(super) async fn is_authority_lost(&self) -> Result<bool, ApiError> {
         let stored = self.stored_authority().await?;
         Ok(self.step(stored)?.0 == Step::Fetch && self.files_of_authority(stored).await.is_none())
@@ -100,7 +101,8 @@ impl Keeper {
         )))
     }
 
-    /// Makes this server's CA that of the cluster, if there is none. A new cluster begins to encrypt at the same time.
+    /// Makes this server's CA the cluster's CA, unless the cluster has one already. In a new cluster, the same
+    /// transaction turns on the encryption of Secrets.
     async fn publish(&self, own: &SharedFiles) -> Result<(), ApiError> {
         let mut writes = vec![
             Write::Put(keys::authority(), own.authority_certificate.clone().into_bytes()),
@@ -119,7 +121,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Adds the key for tokens from the store, if this server has none.
+    /// If `own` lacks the key that signs tokens, adds the copy from the store.
     async fn with_token_key(&self, own: SharedFiles) -> Result<SharedFiles, ApiError> {
         if !own.token_key.is_empty() {
             return Ok(own);
@@ -149,8 +151,8 @@ impl Keeper {
     }
 }
 
-/// Derives an encryption key from the CA's private key. The store has the token key encrypted with it. So servers that
-/// get the same CA by flags can read the token key without reaching each other.
+/// Derives an encryption key from the CA's private key. The token key in the store is encrypted with the derived key.
+/// So servers that get the same CA by flags can read the token key without reaching each other.
 fn key_of_authority(files: &SharedFiles) -> Result<Key, PkiError> {
     Ok(Key::derive(&Authority::from_pem(&files.authority_certificate, &files.authority_key)?.key()))
 }

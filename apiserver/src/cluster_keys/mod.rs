@@ -31,7 +31,7 @@ use crate::{
     tunnels::relay::Dialer,
 };
 
-/// The file in the directory of an embedded store with the revision of its last purge.
+/// The name of the file, in the directory of an embedded store, that records the revision of the last purge.
 const PURGED: &str = "purged";
 
 /// Keeps this server's keys equal to those of the cluster.
@@ -46,13 +46,13 @@ pub struct Keeper {
     pub store_dir: Option<PathBuf>,
     /// Connects to other API servers.
     pub dialer: Dialer,
-    /// How other API servers find this one.
+    /// This server's id and the addresses at which other API servers reach it.
     pub identity: Identity,
     /// The keys that this server has in memory.
     pub slot: PkiSlot,
     /// The paths of the key files.
     pub settings: Settings,
-    /// `--node-grace`. A running API server writes a sign of life into the store at least three times in this time.
+    /// `--node-grace`. A running API server writes a heartbeat into the store at least three times in this period.
     pub grace: Duration,
 }
 
@@ -78,7 +78,7 @@ impl Keeper {
         Directory(self.settings.dir.clone())
     }
 
-    /// Reads the keys for Secrets from this server's files.
+    /// Loads the keys that encrypt Secrets from this server's files into memory.
     ///
     /// # Errors
     /// When a file cannot be read, or is invalid.
@@ -98,7 +98,7 @@ impl Keeper {
     /// Follows the encryption record: fetches the keys that this server lacks, and purges if a purge is due.
     ///
     /// # Errors
-    /// When something is left to do, so that the caller has to try again.
+    /// When a key is still missing, the purge has failed, or the store cannot be read. The caller has to try again.
     pub async fn follow(&self) -> Result<(), ApiError> {
         let (record, _) = self.storage.encryption().await?;
         let fetched = if self.check_keys(&record).is_err() { self.fetch_keys().await } else { Ok(()) };
@@ -107,7 +107,7 @@ impl Keeper {
         Ok(self.check_keys(&record)?)
     }
 
-    /// Checks that this server has the keys of all Secrets, and those in the record.
+    /// Checks that this server can decrypt all Secrets, and has the keys that `record` names.
     fn check_keys(&self, record: &Encryption) -> Result<(), StoreError> {
         if let Some(secret) = self.cache.locked().first_in("") {
             return Err(StoreError::locked(secret));
@@ -118,7 +118,7 @@ impl Keeper {
         }
     }
 
-    /// Takes all keys for Secrets that this server's files and the other API servers have.
+    /// Loads the keys for Secrets from this server's files, and adds those that the other API servers have.
     async fn fetch_keys(&self) -> Result<(), ApiError> {
         let loaded = self.load();
         for files in self.files_of_peers().await {
@@ -155,7 +155,7 @@ impl Keeper {
     /// The shared files, for a backup. This works without a quorum of the store, as a snapshot does.
     ///
     /// # Errors
-    /// When this server lacks some of them.
+    /// When this server lacks the CA, or the key of a Secret.
     pub fn export(&self) -> Result<SharedFiles, ApiError> {
         self.check_keys(&Encryption::default())?;
         self.slot.get().ok_or_else(|| self.no_authority())?;

@@ -26,7 +26,7 @@ use crate::{
 
 /// Time limit for a call. The other server answers from memory.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// A server that runs writes its summary at least three times in this time, whatever its flags are.
+/// A running server writes its summary at least three times in this period, whatever its flags are.
 const LONGEST_SILENCE: Duration = Duration::from_secs(15);
 
 /// Another API server.
@@ -57,7 +57,8 @@ impl Keeper {
         others.map(|(id, seen)| Peer { id, seen }).collect()
     }
 
-    /// Writes this server's summary unless it has one, so that servers without nodes know of each other too.
+    /// Writes this server's summary unless the store has one already, so that servers without nodes know of each other
+    /// too.
     pub(super) async fn introduce(&self) {
         let key = keys::replica(&self.identity.id);
         let write = Write::Put(key.clone(), self.identity.summary(Vec::new()).encode_to_vec());
@@ -92,8 +93,8 @@ impl Keeper {
             .await
     }
 
-    /// The other API servers that run. Fails if one of them is unreachable or of version 0.1.0, because such a server
-    /// could not use a new key for Secrets.
+    /// The other API servers that are running. Fails if one of them is unreachable or of version 0.1.0, because such a
+    /// server could not use a new key for Secrets.
     pub(super) async fn running_peers(&self) -> Result<Vec<Peer>, ApiError> {
         self.cache.reach(self.storage.revision().await?).await?;
         self.check_sessions().await?;
@@ -147,8 +148,9 @@ impl Keeper {
         answer.is_err_and(|status| status.code() == Code::Unimplemented)
     }
 
-    /// Whether a peer still runs: waits until it writes its next summary (true) or that summary is overdue (false). An
-    /// existing summary is no proof, because the summary of a killed server stays for a while.
+    /// Finds out whether a peer is still running. Waits until the peer writes its next summary (returns true) or that
+    /// summary is overdue (returns false). An existing summary is no proof, because the summary of a killed server
+    /// stays for a while.
     async fn writes_summaries(&self, peer: &Peer) -> bool {
         loop {
             match self.cache.replicas().get(&peer.id) {

@@ -35,7 +35,8 @@ impl Keeper {
     /// `discard_lost`: see [`minipod_proto::v1::RotateKeyRequest`].
     ///
     /// # Errors
-    /// When a server could not read the Secrets afterwards, when keys are lost, and when the store fails.
+    /// When a server would be unable to read the Secrets after the rotation, when keys are lost and `discard_lost` is
+    /// not set, when another rotation overtakes this one, and when the store fails.
     pub async fn rotate(&self, discard_lost: bool) -> Result<RotateKeyResponse, ApiError> {
         let (before, guard) = self.storage.encryption().await?;
         let absent = self.absent_members().await?;
@@ -77,7 +78,7 @@ impl Keeper {
         Ok(done)
     }
 
-    /// Makes a key. It is on this server's disk before anybody uses it.
+    /// Generates a key, and saves it on this server's disk before the server uses it.
     pub(super) fn make_key(&self) -> Result<Key, ApiError> {
         let key = Key::generate().map_err(PkiError::from)?;
         let mut keys = self.slot.keys.borrow().clone();
@@ -94,7 +95,8 @@ impl Keeper {
         Ok(self.storage.all(SECRETS, 0).await?.0)
     }
 
-    /// Replaces the store's record of the keys in use. Returns a guard that fails when another rotation changes it.
+    /// Replaces the store's record of the keys in use. Returns a guard that fails once another rotation changes the
+    /// record.
     async fn record(&self, record: Encryption, unchanged: Guard) -> Result<Guard, ApiError> {
         match self.storage.txn(vec![unchanged], vec![record.write()]).await? {
             Outcome::Done { revision } => Ok(Guard::new(ENCRYPTION, revision)),
@@ -140,7 +142,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Writes all Secrets again. Returns their number.
+    /// Writes all Secrets again, encrypted with `key`. Returns their number.
     async fn encrypt_all(&self, key: &Key, is_current: &Guard) -> Result<i64, ApiError> {
         let encrypt = |item: Item| async move {
             if is_locked(&item.key, &item.value) {
@@ -157,7 +159,8 @@ impl Keeper {
         written.try_fold(0, |count, ()| std::future::ready(Ok(count + 1))).await
     }
 
-    /// Waits until the compacted values have left the store's files. Returns warnings about those that remain.
+    /// Has the compacted values removed from the store's files, and waits for that. Returns a warning for each place
+    /// where such values remain.
     async fn purge_all(&self, peers: &[Peer], revision: i64) -> Vec<String> {
         if !self.members.is_own() {
             let failed = self.members.defragment().await.into_iter();
@@ -184,7 +187,7 @@ fn name(item: &Item) -> String {
     String::from_utf8_lossy(item.key.get(SECRETS.len()..).unwrap_or_default()).into_owned()
 }
 
-/// Decides whether a rotation may go on without these members.
+/// Decides whether a rotation may proceed although the store members in `absent` do not answer.
 fn check_absent(absent: &[String], is_encrypted: bool, discard_lost: bool) -> Result<(), ApiError> {
     let (member, doubt) = match absent.first() {
         Some(member) if !is_encrypted => (member, "be of version 0.1.0, which cannot read encrypted Secrets"),

@@ -1,7 +1,8 @@
-//! Lets one API server at a time write for the controllers.
+//! Elects the *leader*: the one API server that performs the controllers' writes.
 //!
-//! A server that has something to write puts its name under one key of the store, and renews that while it has more.
-//! The others wait until they have seen no renewal for a while, by their own clocks. So an idle cluster writes nothing.
+//! A server that has something to write puts its name into one key of the store, and renews the key as long as it has
+//! more to write. So an idle cluster writes nothing. Another server takes over when it has seen no renewal for one
+//! *term*, measured by its own clock.
 //!
 //! A server that freezes in the middle of a plan may finish it later. This does no lasting harm:
 //!
@@ -24,7 +25,7 @@ use crate::{
     storage::{Guard, Outcome, Write},
 };
 
-/// The shortest and the longest time for which a renewal keeps the other servers away.
+/// The minimum and maximum of the term: the time after a renewal during which no other server takes over.
 const TERM: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
 
 pub(super) struct Leader {
@@ -32,7 +33,7 @@ pub(super) struct Leader {
     /// This server's id and address, with a blank between them.
     name: String,
     term: Duration,
-    /// The revision of the record that this server has found at its start.
+    /// The revision that the leader key had when this server first looked at it; 0 if the key did not exist.
     found: OnceLock<i64>,
     /// When this server has sent its last renewal that succeeded.
     renewed: Mutex<Option<Instant>>,
@@ -52,7 +53,8 @@ impl Leader {
     fn is_free(&self, seen: Option<&LeaderSeen>) -> bool {
         let found = *self.found.get_or_init(|| seen.map_or(0, |seen| seen.revision));
         seen.is_none_or(|seen| {
-            // The process before this one had the same address.
+            // If the key is unchanged since this server's start and has this server's address, the previous process of
+            // this server wrote it. That process has ended, so there is no need to wait.
             let is_predecessor = seen.revision == found && seen.holder.split(' ').nth(1) == self.name.split(' ').nth(1);
             seen.holder == self.name || is_predecessor || seen.at.elapsed() > self.term
         })
@@ -73,7 +75,8 @@ impl Leader {
             self.registry.storage.txn(vec![guard], vec![Write::Put(keys::leader(), self.name.clone().into())]).await;
         let Ok(Outcome::Done { revision }) = written else { return false };
         *renewed = self.registry.cache.reach(revision).await.ok().map(|()| sent);
-        // After a takeover, the plan may not have seen the last writes of the server before.
+        // Right after a takeover this returns false, because the plan may have missed the previous leader's last
+        // writes.
         is_ours && renewed.is_some()
     }
 

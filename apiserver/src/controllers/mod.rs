@@ -4,8 +4,9 @@
 //!  cache ──changes──▶ Triggers ──tasks──▶ queue ──▶ plan ──writes──▶ perform ──▶ store ──▶ cache
 //! ```
 //!
-//! Every API server collects the tasks, and the [`leader`] performs them. So another server can take over without
-//! reading all objects again. A task stays *running* until the cache shows its writes. So its next plan sees them.
+//! Every API server collects the tasks, but only the [`leader`] performs them. So another server can take over without
+//! reading all objects again. A task counts as *running* until the cache shows its writes, so that the task's next plan
+//! sees these writes.
 
 mod leader;
 mod perform;
@@ -35,7 +36,8 @@ use crate::{
     services::{usage::UsageApi, writes::Writes},
 };
 
-/// The user that webhooks see in the controllers' writes. Some of them know Kubernetes' name.
+/// The user that webhooks see in the controllers' writes. It has the same name as in Kubernetes, because some webhooks
+/// check for that name.
 const USER: &str = "system:kube-controller-manager";
 /// Maximum number of tasks that run at the same time: about as many writes fit into one transaction of the store.
 const TASKS_AT_ONCE: usize = 128;
@@ -49,12 +51,12 @@ pub struct Controllers {
     user: Arc<User>,
     leader: Leader,
     started: Time,
-    /// By the key of the autoscaler.
+    /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
     histories: Mutex<HashMap<String, autoscaler::History>>,
 }
 
 impl Controllers {
-    /// Makes them. Another server takes over within `node_grace` after this one has stopped.
+    /// Creates the controllers. Another server takes over within `node_grace` after this server has stopped.
     pub fn new(writes: Arc<Writes>, usage: UsageApi, server: &Identity, node_grace: Duration) -> Arc<Controllers> {
         let leader = Leader::new(Arc::clone(&writes.registry), server, node_grace);
         let user = Arc::new(User::new(USER, [MASTERS.to_owned()]));
@@ -111,11 +113,12 @@ impl Controllers {
         }
     }
 
-    /// Queues the tasks that follow from changes. For `None`, all objects count as new.
+    /// Queues the tasks that follow from changes. If `changes` is `None`, all objects count as new.
     async fn note(&self, changes: Option<Vec<States>>, triggers: &mut Triggers, queue: &mut Queue) {
         let changes = changes.unwrap_or_else(|| {
             *triggers = Triggers::default();
-            // The tasks of all DaemonSets and Services come anyway, and each node would add them again.
+            // Nodes without owners are skipped. A new node triggers the tasks of all DaemonSets and Services, and these
+            // tasks are queued here anyway.
             let all = self.cache().in_namespace("").into_iter().flat_map(|(_, entries)| entries);
             let all = all.filter(|it| it.object.as_node().is_none() || !it.object.meta().owner_references.is_empty());
             all.map(|entry| (None, Some(entry))).collect()
@@ -165,7 +168,7 @@ impl Controllers {
         if let Some(label_selector) = autoscaler::selector(key, self.cache()) {
             let namespace = key.split_once('/').unwrap_or_default().0.to_owned();
             let request = tonic::Request::new(UsageRequest { namespace, label_selector, ..UsageRequest::default() });
-            // Without figures the autoscaler changes nothing, and its status says so.
+            // Without usage data the autoscaler changes nothing, and reports that in its status.
             let nodes = self.usage.pods(request).await.map(|report| report.into_inner().nodes).unwrap_or_default();
             usage.extend(nodes.into_iter().flat_map(|node| node.containers));
         }

@@ -15,7 +15,7 @@ use crate::{
     services::writes::Creator,
 };
 
-/// Maximum number of one plan's writes that are under way.
+/// Maximum number of concurrent writes for one plan.
 const WRITES_AT_ONCE: usize = 128;
 
 impl Controllers {
@@ -35,7 +35,8 @@ impl Controllers {
         let mut has_trial = false;
         for write in plan.writes {
             match write {
-                // The other creations wait for one trial. A reason to refuse one pod usually holds for all.
+                // The first creation is a trial, and the others wait for its result. A reason to refuse one pod usually
+                // holds for all.
                 Write::Create(_) if std::mem::replace(&mut has_trial, true) => creations.push(write),
                 Write::Delete(..) => deletions.push(write),
                 _ => first.push(write),
@@ -45,7 +46,7 @@ impl Controllers {
         if !failed.iter().any(|(is_creation, _)| *is_creation) {
             failed.extend(self.write_all(creations).await);
         }
-        // A refused creation does not hold the deletions back, which may make room for it.
+        // The deletions run even if a creation was refused, because they may free the quota or space that it needs.
         if failed.iter().all(|(is_creation, error)| *is_creation && !is_outdated(error)) {
             failed.extend(self.write_all(deletions).await);
         }
@@ -67,7 +68,8 @@ impl Controllers {
         }
     }
 
-    /// Returns the errors, each with whether its write was a creation.
+    /// Performs the writes concurrently. Returns the errors, each with a flag that is true if the write was a creation.
+    /// `NotFound` counts as an error only for a creation.
     async fn write_all(&self, writes: Vec<Write>) -> Vec<(bool, ApiError)> {
         let one = |write: Write| async move {
             let is_creation = matches!(write, Write::Create(_));
@@ -118,7 +120,7 @@ impl Controllers {
     }
 }
 
-/// Whether the object is not the one that the plan has seen.
+/// Whether the error means that the object was changed or created after the plan was made.
 fn is_outdated(error: &ApiError) -> bool {
     matches!(error, ApiError::Stale { .. } | ApiError::Exists { .. })
 }

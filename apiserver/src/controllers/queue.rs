@@ -9,9 +9,9 @@ use std::{
 use minipod_controllers::Task;
 use minipod_proto::Kind;
 
-/// The pause after a task's first failure, and the longest one. It doubles with each failure in a row.
+/// The pause after a task's first failure, and the maximum pause. The pause doubles with each failure in a row.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(20));
-/// The pause before an outdated plan is made again. It gives the cache time to follow.
+/// The pause before an outdated plan is made again. It gives the cache time to catch up with the store.
 const REPLAN: Duration = Duration::from_millis(5);
 
 /// How a task has ended.
@@ -22,7 +22,7 @@ pub(super) enum Outcome {
     },
     /// An object has changed since the plan was made.
     Outdated,
-    /// A write has failed. `refusal` is the reason, if it was a creation.
+    /// A write has failed. If the server has refused to create an object, `refusal` is the reason.
     Failed {
         refusal: Option<String>,
     },
@@ -40,7 +40,7 @@ struct State {
 #[derive(Default)]
 pub(super) struct Queue {
     states: HashMap<Task, State>,
-    /// The tasks that are due at some time and do not run.
+    /// The tasks that wait to start, ordered by their due time. Running tasks are not in this set.
     order: BTreeSet<(Instant, Task)>,
 }
 
@@ -74,7 +74,7 @@ impl Queue {
         self.order.first().map(|(due, _)| *due)
     }
 
-    /// The task that has been due longest, with the refusal of its last run.
+    /// Marks the task that has been due longest as running. Returns it with the refusal of its last run, if any.
     pub fn start_next(&mut self, now: Instant) -> Option<(Task, Option<String>)> {
         self.next_timer().filter(|due| *due <= now)?;
         let (_, task) = self.order.pop_first()?;
@@ -86,14 +86,14 @@ impl Queue {
     pub fn finish(&mut self, task: Task, outcome: Outcome, now: Instant) {
         let Some(old) = self.states.remove(&task) else { return };
         let (again_at, failures, refusal) = match outcome {
-            // The status may still show the refusal.
+            // If the previous run had a refusal, the object's status may still show it. So the task runs again at once.
             Outcome::Done { again_at } => (old.refusal.map(|_| now).or(again_at), 0, None),
             Outcome::Outdated => (Some(now + REPLAN), old.failures, old.refusal),
             Outcome::Failed { refusal } => {
                 (Some(now + (RETRY.0 * (1 << old.failures.min(10))).min(RETRY.1)), old.failures + 1, refusal)
             }
         };
-        // A failed task may have changed objects itself. These changes must not make it spin.
+        // A failed task may have triggered itself by its own writes. The pause keeps it from running in a busy loop.
         let changed_at = old.due.map(|due| if failures > 0 { now + RETRY.0 } else { due });
         if let Some(due) = changed_at.into_iter().chain(again_at).min() {
             self.states.insert(task.clone(), State { failures, refusal, ..State::default() });

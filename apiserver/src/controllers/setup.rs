@@ -17,7 +17,8 @@ use crate::{
     storage::{Guard, Write},
 };
 
-/// Tries until it has succeeded. `started` is a time before this server took its first request.
+/// Records the objects whose owners the garbage collector must ignore, and creates the built-in objects. Retries while
+/// the store is unavailable. `started` is a time before this server took its first request.
 pub(super) async fn run(registry: &Registry, started: Time) {
     let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
     while let Err(error) = note_old_dependents(registry, started).await {
@@ -30,7 +31,7 @@ pub(super) async fn run(registry: &Registry, started: Time) {
             && let Err(error) = registry.create_if_missing(object.clone()).await
         {
             tracing::debug!(%error, object = object.key(), "a built-in object is not there yet");
-            // The controllers must not wait for space in the store, because their deletions may make it.
+            // The controllers must not wait for space in the store, because it may be their deletions that free it.
             if !matches!(error, ApiError::Store(_) | ApiError::Unavailable(_)) || registry.space.trouble().is_some() {
                 break;
             }
@@ -40,7 +41,8 @@ pub(super) async fn run(registry: &Registry, started: Time) {
 }
 
 /// Version 0.1.0 stored `ownerReferences` without effect, for example those of a pod that was exported from Kubernetes.
-/// An upgrade must not end such a pod. So the first server with a garbage collector lists all objects that have owners.
+/// An upgrade must not delete such a pod. So the first server with a garbage collector stores a list of all existing
+/// objects that have owners. Every server loads this list into its cache.
 async fn note_old_dependents(registry: &Registry, started: Time) -> Result<(), ApiError> {
     loop {
         registry.catch_up().await?;
@@ -58,7 +60,7 @@ async fn note_old_dependents(registry: &Registry, started: Time) -> Result<(), A
     }
 }
 
-/// The Service for the API, and the class of the volumes on nodes.
+/// The built-in objects: the Service `kubernetes`, and the default StorageClass for volumes on nodes.
 fn built_in() -> impl Iterator<Item = Object> {
     let service = json!({
         "kind": Kind::Service.name(),

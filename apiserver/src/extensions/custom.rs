@@ -22,7 +22,7 @@ const CONVERSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// One version of a custom kind.
 #[derive(Debug, Clone)]
 pub struct Served {
-    /// The kind.
+    /// The definition of the kind.
     pub definition: Arc<Definition>,
     position: usize,
 }
@@ -46,7 +46,7 @@ impl Served {
         Served { definition: Arc::clone(&self.definition), position: self.definition.stored }
     }
 
-    /// `GROUP/PLURAL/`, with which the keys of the objects begin.
+    /// The prefix of the keys of this kind's objects: `GROUP/PLURAL/`.
     pub fn collection(&self) -> String {
         format!("{}/{}/", self.definition.group, self.definition.plural())
     }
@@ -56,8 +56,9 @@ impl Served {
         format!("{}.{}", self.definition.plural(), self.definition.group)
     }
 
-    /// Completes and checks the new state of an object in this version. `old` is its stored state, in this version too.
-    /// The parts that the write cannot change come from `old`.
+    /// Applies the schema's defaults to the new state of an object in this version, and validates the result. `old` is
+    /// the object's stored state, converted to this version. The parts that the write must not change are taken from
+    /// `old`.
     ///
     /// # Errors
     /// When the object does not fit its schema.
@@ -117,7 +118,7 @@ impl Extensions {
     /// Checks that objects of a custom kind may still be created.
     ///
     /// # Errors
-    /// When its definition is being deleted.
+    /// When the kind's definition is being deleted, or is gone.
     pub fn check_open(&self, served: &Served) -> Result<(), ApiError> {
         match self.registry.cache.get(Kind::CustomResourceDefinition, &served.name()) {
             Some(entry) if entry.object.meta().deletion_timestamp.is_none() => Ok(()),
@@ -125,7 +126,7 @@ impl Extensions {
         }
     }
 
-    /// As [`Extensions::convert`], for one object. Without a version, the object stays as it is.
+    /// As [`Extensions::convert`], for one object. If `to` is `None`, the object is returned unchanged.
     ///
     /// # Errors
     /// As [`Extensions::convert`].
@@ -136,11 +137,11 @@ impl Extensions {
         Ok(object)
     }
 
-    /// Brings custom resources into a version. They get the defaults of the version that they had, and then lose the
-    /// fields that the new one lacks.
+    /// Converts custom resources to the version `to`. Each object first gets the defaults of its present version. After
+    /// the conversion it loses the fields that the new version lacks.
     ///
     /// # Errors
-    /// When the webhook of the kind fails.
+    /// When the kind's conversion webhook fails.
     pub async fn convert(&self, to: &Served, objects: &mut [Object]) -> Result<(), ApiError> {
         let (definition, wanted) = (&to.definition, &to.version().api_version);
         let mut others: Vec<(&mut Document, Json)> = Vec::new();

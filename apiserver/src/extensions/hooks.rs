@@ -44,12 +44,12 @@ pub struct Attempt<'a> {
     pub served: Option<&'a Served>,
     /// The part of the object, such as `status`; empty for the object itself.
     pub subresource: &'static str,
-    /// Whether nothing may change.
+    /// Whether the request is a dry run, which stores nothing.
     pub dry_run: bool,
 }
 
 impl<'a> Attempt<'a> {
-    /// An attempt on a whole object of one of Kubernetes' kinds.
+    /// An attempt on a whole object of a built-in kind.
     pub fn new(user: &'a User, operation: Operation, kind: Kind) -> Attempt<'a> {
         Attempt { user, operation, kind, served: None, subresource: "", dry_run: false }
     }
@@ -106,7 +106,8 @@ impl Hook {
         })
     }
 
-    /// Whether the rules name the request. The inner value is the version in which the webhook wants a custom resource.
+    /// `None` if no rule of the webhook matches the request. Otherwise the inner value is the version in which the
+    /// webhook wants a custom resource, or `None` for a built-in kind.
     pub fn wants(&self, attempt: &Attempt) -> Option<Option<Served>> {
         if self.has_rule_for(attempt) {
             return Some(attempt.served.cloned());
@@ -115,7 +116,8 @@ impl Hook {
         Served::all(definition).find(|other| self.has_rule_for(&Attempt { served: Some(other), ..*attempt })).map(Some)
     }
 
-    /// Whether the selectors choose an object in one of its states. `namespace` has the labels of its namespace.
+    /// Whether the webhook's selectors match an object. `states` has the old and the new state of the object, and one
+    /// matching state is enough. `namespace` has the labels of the object's namespace.
     pub fn selects(&self, namespace: Option<&BTreeMap<String, String>>, states: [Option<&Object>; 2]) -> bool {
         namespace.is_none_or(|labels| self.namespaces.matches(labels))
             && states.into_iter().flatten().any(|object| self.objects.matches(&object.meta().labels))
@@ -123,8 +125,8 @@ impl Hook {
 }
 
 impl Extensions {
-    /// The configurations of one of the two kinds, by name. No webhook gets a request about a configuration, so that
-    /// an operator can always delete a broken one.
+    /// The webhooks of each configuration of the kind `of` (mutating or validating), ordered by the configuration's
+    /// name. No webhook gets a request about a configuration, so that an operator can always delete a broken one.
     pub(super) fn configurations(&self, of: Kind, attempt: &Attempt) -> Vec<Arc<Vec<Hook>>> {
         let entries = self.registry.cache.all(of);
         let is_exempt =
@@ -140,12 +142,12 @@ impl Extensions {
         self.configurations(of, attempt).iter().flat_map(|hooks| hooks.iter()).any(|hook| hook.wants(attempt).is_some())
     }
 
-    /// Whether the rules of a validating webhook name a request.
+    /// Whether the rules of any validating webhook match a request.
     pub fn validates(&self, attempt: &Attempt) -> bool {
         self.has_hooks_of(Kind::ValidatingWebhookConfiguration, attempt)
     }
 
-    /// Whether a request is about a custom resource, or the rules of a webhook name it.
+    /// Whether a request is about a custom resource, or matches the rules of any webhook.
     pub fn concern(&self, attempt: &Attempt) -> bool {
         attempt.served.is_some()
             || self.validates(attempt)

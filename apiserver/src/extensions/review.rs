@@ -39,7 +39,7 @@ impl Extensions {
                 (new, last_change) = (changed, position);
             }
         }
-        // A webhook may ask to see the changes of later ones.
+        // A webhook may ask to be called again if a later webhook has changed the object.
         for hook in hooks[..last_change].iter().filter(|hook| hook.json["reinvocationPolicy"] == "IfNeeded") {
             new = self.call(hook, attempt, Subject { old, new: Some(&new), options: None }).await?.unwrap_or(new);
         }
@@ -114,7 +114,8 @@ impl Extensions {
         }
     }
 
-    /// The labels that a `namespaceSelector` sees; `None` for an object of the whole cluster.
+    /// The labels that a `namespaceSelector` is matched against: those of the object's namespace, or of the object
+    /// itself if it is a Namespace. `None` for other cluster-scoped objects.
     async fn namespace_labels(
         &self,
         kind: Kind,
@@ -124,7 +125,7 @@ impl Extensions {
         if name.is_empty() {
             return Ok((kind == Kind::Namespace).then(|| object.meta().labels.clone()));
         }
-        // This creates a namespace such as kube-system, which appears with its first object.
+        // A namespace such as `kube-system` is created on demand, with its first object. `namespace_guard` does that.
         if self.registry.cache.get(Kind::Namespace, name).is_none() {
             self.registry.namespace_guard(kind, &object.key()).await?;
         }
@@ -174,7 +175,8 @@ impl Extensions {
         Ok(request)
     }
 
-    /// The webhook's response; `None` if one of its conditions is false.
+    /// Sends a request to a webhook and returns the response; `None` if one of the webhook's `matchConditions` is
+    /// false.
     async fn send(&self, hook: &Hook, mut request: Json) -> Result<Option<Json>, String> {
         let conditions = elements(&hook.json["matchConditions"]).to_vec();
         if !conditions.is_empty() {
@@ -196,7 +198,7 @@ fn failed(webhook: &str, why: &str) -> ApiError {
     ApiError::Refused { code: 500, message: format!("failed calling webhook {webhook:?}: {why}") }
 }
 
-/// Whether a request meets all conditions. A false condition counts before one that fails.
+/// Whether a request meets all conditions. If one condition is false, the errors of the others are ignored.
 fn meets(conditions: &[Json], request: &Json) -> Result<bool, String> {
     let values = [("object", &request["object"]), ("oldObject", &request["oldObject"]), ("request", request)];
     let variables =
@@ -210,7 +212,7 @@ fn meets(conditions: &[Json], request: &Json) -> Result<bool, String> {
     if results.contains(&Ok(false)) { Ok(false) } else { results.into_iter().find(Result::is_err).unwrap_or(Ok(true)) }
 }
 
-/// The object after a webhook's patch; `None` if nothing changes. `sent` is the JSON that the webhook has got.
+/// The object after a webhook's patch; `None` if nothing changes. `sent` is the JSON that was sent to the webhook.
 fn patched(object: &Object, sent: &Json, patch: &str) -> Result<Option<Object>, String> {
     let patch = base64::decode(patch).ok_or("it is no base64")?;
     let patch: Option<Vec<_>> = serde_json::from_slice(&patch).map_err(|error| error.to_string())?;

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A plain value is a protobuf message, which never begins with a zero byte. So the first byte shows whether a value is
-//! encrypted. It also makes minipod 0.1.0, which has no encryption, fail on the value instead of reading an empty
-//! Secret.
+//! encrypted. The zero byte also makes minipod 0.1.0, which has no encryption, fail on the value instead of reading an
+//! empty Secret.
 
 use std::{fmt, str::FromStr};
 
@@ -31,7 +31,8 @@ pub type SharedKeyring = watch::Sender<Keyring>;
 /// Why a key cannot be read or used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// A line of the file is invalid. The message does not show it, because it may have most of a key.
+    /// The line of the file with this number is invalid. The message does not quote the line, because it may contain
+    /// most of a key.
     #[error(
         "line {0} is no key: want a number, a space, and 32 bytes in base64, as from: echo 1 $(head -c 32 /dev/urandom | base64)"
     )]
@@ -56,7 +57,7 @@ impl Key {
         Key { id, bytes }
     }
 
-    /// A new key.
+    /// Generates a random key.
     ///
     /// # Errors
     /// When the system has no randomness.
@@ -129,7 +130,7 @@ impl Keyring {
         self.0.iter().map(|key| key.id).collect()
     }
 
-    /// Adds the keys that are missing here. Returns whether there were any.
+    /// Adds the keys of `more` that this keyring lacks. Returns whether it added any.
     pub fn add(&mut self, more: &Keyring) -> bool {
         let before = self.0.len();
         for key in &more.0 {

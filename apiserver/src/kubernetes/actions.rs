@@ -1,5 +1,5 @@
-//! Subresources that are no part of their object: the log of a pod, its binding to a node, and the token of a service
-//! account.
+//! Subresources that are not a part of their object: the log of a pod, the binding of a pod to a node, and the token of
+//! a service account.
 
 use std::time::Duration;
 
@@ -36,7 +36,8 @@ impl KubernetesApi {
             since_time: query.parsed("sinceTime", "a time such as 2030-01-31T12:00:00Z")?,
         };
         let mut chunks = self.pods.logs(tonic::Request::new(wanted)).await?.into_inner();
-        // A node that has no log says so at once. The error can have an HTTP code only before the answer begins.
+        // If the node has no such log, it reports that at once. Wait briefly for that error, because the HTTP status
+        // cannot change after the answer has begun.
         let first = tokio::time::timeout(FIRST_CHUNK, chunks.try_next()).await.unwrap_or(Ok(None))?;
         let chunks = tokio_stream::iter(first.map(Ok)).chain(chunks);
         Ok(answer::streamed(answer::TEXT, chunks.map_ok(|chunk| chunk.data).take_until(refused)))

@@ -52,7 +52,7 @@ struct Preconditions {
     resource_version: Option<String>,
 }
 
-/// The deletion that the body and the query describe.
+/// Parses the options of a deletion from the request's body (`options`) and its query.
 fn read(kind: Kind, options: &Json, query: &Query) -> Result<Deletion, Failure> {
     let options = Option::<Options>::deserialize(options);
     let options = options.map_err(|error| Failure::bad_request(format!("body: {error}")))?.unwrap_or_default();
@@ -62,7 +62,7 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<Deletion, Failure> 
         return Err(Failure::found("dryRun", other, "All"));
     }
     let policy = options.propagation_policy.as_deref().unwrap_or(query.text("propagationPolicy"));
-    // Kubernetes has another default for these two kinds.
+    // In Kubernetes, these two kinds orphan their dependents by default.
     let orphans = options.orphan_dependents.unwrap_or(matches!(kind, Kind::Job | Kind::ReplicationController));
     let propagation = match policy {
         "" if orphans => Propagation::Orphan,
@@ -81,7 +81,7 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<Deletion, Failure> 
 }
 
 impl KubernetesApi {
-    /// Deletes one object, or all that the selectors choose.
+    /// Deletes one object, or all objects that match the selectors.
     pub(super) async fn delete(&self, target: Target, call: Call, request: Request) -> Result<Answer, Failure> {
         let (user, form) = (user(&request)?, Form::wanted(request.headers(), &call.query));
         let deletion = read(target.kind, &body::object(request, "DeleteOptions").await?, &call.query)?;

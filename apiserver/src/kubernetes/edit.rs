@@ -42,7 +42,7 @@ pub enum Edit {
 }
 
 impl Edit {
-    /// Reads the body of an update or a patch. `kind` is the kind that a whole object in it must have.
+    /// Reads the body of an update or a patch. If the body is a whole object, it must be of the kind `kind`.
     pub async fn read(target: &Target, kind: &str, call: &Call, request: Request) -> Result<Edit, Failure> {
         match (call.verb, body::media_type(request.headers())) {
             ("update", _) => return body::object(request, kind).await.map(Edit::Replace),
@@ -61,7 +61,8 @@ impl Edit {
         edit.map_err(|error| Failure::bad_request(format!("body: {error}: want a patch")))
     }
 
-    /// Changes the JSON of an object. It treats an apply as a merge patch, which is right only for plain values.
+    /// Applies the edit to the JSON that `old` returns. A server-side apply is treated as a merge patch here, which is
+    /// correct only for scalar fields.
     pub fn change(&self, target: &Target, old: impl FnOnce() -> Json) -> Result<Json, ApiError> {
         let new = match self {
             Edit::Replace(object) => Ok(object.clone()),

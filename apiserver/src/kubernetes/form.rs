@@ -1,5 +1,5 @@
-//! Shows objects in the form that the client's header `Accept` asks for: whole, as a table, or by their metadata. The
-//! encoding is always JSON, which all clients of Kubernetes read.
+//! Writes objects in the form that the client's `Accept` header asks for: whole, as a table, or only their metadata.
+//! The encoding is always JSON, which all clients of Kubernetes read.
 
 use minipod_columns::Columns;
 use minipod_proto::{
@@ -19,14 +19,15 @@ const META: &str = "meta.k8s.io/v1";
 pub enum Form {
     Whole,
     Metadata,
-    /// A row of cells for each object. Each row also has the object: whole, or else its metadata.
+    /// A row of cells for each object. Each row also contains the whole object if `has_whole_objects`, or else its
+    /// metadata.
     Table {
         has_whole_objects: bool,
     },
 }
 
 impl Form {
-    /// The first form in JSON that the client accepts.
+    /// The first supported JSON form in the `Accept` header; `Whole` if there is none.
     pub fn wanted(headers: &HeaderMap, query: &Query) -> Form {
         let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default().split(',');
         let forms = accepted.filter_map(|one| {
@@ -106,9 +107,11 @@ impl Form {
     }
 }
 
-/// Puts `managedFields` into the JSON of an object, which begins at `start`. `record` is valid JSON, or empty.
+/// Inserts `record` as `managedFields` into the JSON of the object that begins at `out[start]`. `record` is valid JSON,
+/// or empty if there is nothing to insert.
 fn add_owners(out: &mut Vec<u8>, start: usize, record: &str) {
-    // Only `apiVersion` and `kind` come before the metadata, and the metadata has at least a name.
+    // The first match is the right one, because only `apiVersion` and `kind` come before the metadata. The inserted
+    // comma is valid, because the metadata has at least a name.
     const METADATA: &[u8] = br#""metadata":{"#;
     let find = || out[start..].windows(METADATA.len()).position(|window| window == METADATA);
     if let Some(at) = (!record.is_empty()).then(find).flatten().map(|at| start + at + METADATA.len()) {
@@ -116,7 +119,8 @@ fn add_owners(out: &mut Vec<u8>, start: usize, record: &str) {
     }
 }
 
-/// JSON with the escapes of Go. Kubernetes' controllers compare the `data` of a ControllerRevision byte by byte.
+/// JSON with the same escapes as Go's encoder writes. Kubernetes' controllers compare the `data` of a
+/// ControllerRevision byte by byte.
 fn as_go_writes(json: &Json) -> String {
     let escape = |text: String, c: char| text.replace(c, &format!("\\u{:04x}", u32::from(c)));
     ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(json.to_string(), escape)
@@ -151,7 +155,8 @@ fn columns(target: &Target) -> Json {
     let narrow = minipod_columns::titles(kind, Columns::default()).len();
     let titles = minipod_columns::titles(kind, Columns { wide: true, ..Columns::default() }).into_iter().enumerate();
     let column = |(position, title): (usize, String)| {
-        // kubectl puts the kind before the cells of the format `name`, and shows the priority 1 only with `-o wide`.
+        // kubectl prints the kind before the cells of a column with the format `name`. It shows columns of priority 1
+        // only with `-o wide`.
         let (format, priority) = (if title == "NAME" { "name" } else { "" }, u8::from(position >= narrow));
         let name = title[..1].to_owned() + &title[1..].to_ascii_lowercase();
         json!({"name": name, "type": "string", "format": format, "description": "", "priority": priority})

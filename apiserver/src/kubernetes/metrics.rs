@@ -1,4 +1,5 @@
-//! The group `metrics.k8s.io`: the use of CPU and memory, for `kubectl top`. The nodes measure for each request.
+//! Serves the group `metrics.k8s.io`: the usage of CPU and memory, for `kubectl top`. The nodes measure the usage anew
+//! for each request.
 
 use std::collections::BTreeMap;
 

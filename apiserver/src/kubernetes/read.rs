@@ -24,10 +24,10 @@ use crate::{
     wire::EncodedList,
 };
 
-/// A list or a watch leaves in pieces. The stored objects of one piece have about this size. So the JSON of a list is
-/// never in memory as a whole.
+/// A list or a watch is sent in pieces, so that the JSON of a list is never in memory as a whole. The objects of one
+/// piece have about this size in the store.
 const PIECE_BYTES: usize = 32 << 10;
-/// From this size of its stored objects on, a list is compressed if the client accepts that.
+/// A list is compressed if its objects have at least this size in the store, and the client accepts gzip.
 const COMPRESSED_BYTES: usize = 128 << 10;
 
 impl KubernetesApi {
@@ -54,7 +54,7 @@ impl KubernetesApi {
         self.list_answer(target, list, form, accepts_gzip).await
     }
 
-    /// The objects that the selectors and the limit of a call choose.
+    /// The objects that match the selectors of a call, up to the call's limit.
     pub(super) async fn select(&self, target: &Target, call: &Call) -> Result<EncodedList, Failure> {
         let (query, revision) = (&call.query, call.query.number("resourceVersion")?);
         let r#continue = match (query.text("resourceVersionMatch"), revision) {
@@ -109,7 +109,7 @@ impl KubernetesApi {
             items,
             written: 0,
         };
-        // An error can have an HTTP code only before the answer begins.
+        // Make the first piece now, because an error can set the HTTP status only before the answer begins.
         let first = pages.next_piece(beginning).await?;
         let pieces = futures_util::stream::try_unfold((Some(first), pages), async |(first, mut pages)| {
             let piece = match first {
@@ -148,7 +148,7 @@ impl Pages {
         self.written == self.items.len()
     }
 
-    /// Appends the next items to `out`. The end of the list follows the last one.
+    /// Appends the next items to `out`. After the last item, it also closes the list.
     async fn next_piece(&mut self, mut out: Vec<u8>) -> Result<Vec<u8>, ApiError> {
         let rest = &self.items[self.written..];
         let piece = &rest[..piece_length(rest.iter().map(Some))];
@@ -162,7 +162,7 @@ impl Pages {
     }
 }
 
-/// The number of entries that make the next piece. `None` is an event without an object.
+/// The number of entries that go into the next piece. A `None` among `entries` is a watch event without an object.
 pub fn piece_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<Entry>>>) -> usize {
     let mut bytes = 0;
     let fits = |entry: &Option<&Arc<Entry>>| {
@@ -173,7 +173,7 @@ pub fn piece_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<Entry>>>) -
     entries.take_while(fits).count()
 }
 
-/// The objects of entries of the cache, with all their fields, in the client's version.
+/// Decodes entries of the cache into objects with all their fields, and converts them to the client's version.
 pub async fn objects(
     extensions: &Extensions,
     target: &Target,

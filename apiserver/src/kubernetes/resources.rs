@@ -18,8 +18,8 @@ const EDIT: &str = "get patch update";
 const PROXY: &str = "create delete get patch update";
 const SCALE: &str = "autoscaling/Scale";
 
-/// The subresources that the table of kinds does not state: their kind, their name and verbs, and the kind of the body
-/// if that is another one.
+/// The subresources that do not follow from `Kind::has_status` and `Kind::has_scale`. Each row has the parent's kind,
+/// the subresource's name, its verbs, and the kind of its body (empty if that is the parent's kind).
 const SUBRESOURCES: [(Kind, &str, &str, &str); 17] = [
     (Kind::Pod, "attach", "create get", "PodAttachOptions"),
     (Kind::Pod, "binding", "create", "Binding"),
@@ -40,7 +40,7 @@ const SUBRESOURCES: [(Kind, &str, &str, &str); 17] = [
     (Kind::CertificateSigningRequest, "approval", EDIT, ""),
 ];
 
-/// The resources of Kubernetes' own kinds. Each subresource comes after its resource.
+/// The resources of the built-in kinds. Each subresource comes later in the list than its resource.
 pub static BUILT_IN: LazyLock<Vec<Resource>> = LazyLock::new(built_in);
 
 /// A resource, or a subresource.
@@ -50,12 +50,12 @@ pub struct Resource {
     pub plural: String,
     pub singular: String,
     pub subresource: &'static str,
-    /// The kind of the bodies, after its group and a slash if it belongs to another group.
+    /// The kind of the bodies. A kind of another API group has that group as a prefix, as in `policy/Eviction`.
     pub kind: String,
     pub short_names: Vec<String>,
     pub categories: Vec<String>,
     pub is_namespaced: bool,
-    /// Separated by blanks.
+    /// The verbs, separated by spaces.
     pub verbs: &'static str,
 }
 
@@ -128,7 +128,8 @@ pub fn custom(served: &Served) -> Vec<Resource> {
     resource.with_parts(version.has_status, version.scale.is_some())
 }
 
-/// Checks that the resource of a call exists and has the call's verb. `served` is its custom kind, if it has one.
+/// Checks that the resource of a call exists, has the call's scope, and supports the call's verb. `served` is set for a
+/// custom resource.
 pub fn check(call: &Call, served: Option<&Served>, path: &str) -> Result<(), Failure> {
     let is_meant = |one: &&Resource| {
         one.plural == call.resource && one.subresource == call.subresource && one.api_version == call.api_version

@@ -1,7 +1,9 @@
-//! The objects that a call is about. It turns a stored object into the JSON of the client's resource, and back.
+//! Describes the objects that a call is about (its `Target`). Converts a stored object into the JSON of the client's
+//! resource, and back.
 //!
-//! Most resources show their objects as they are stored. A custom resource has a version. And `events.k8s.io` shows the
-//! Events of the core group, with other names for some fields.
+//! Most resources show their objects as they are stored. There are two exceptions. A custom resource is shown in the
+//! version that the client asks for. `events.k8s.io` shows the Events of the core group, with other names for some
+//! fields.
 
 use minipod_identity::User;
 use minipod_kube_custom::Version;
@@ -23,7 +25,7 @@ use crate::{
 
 /// The group and version of the newer resource for Events.
 pub const NEW_EVENTS: &str = "events.k8s.io/v1";
-/// The names of fields there, and in the core group.
+/// The fields that have two names, as (name in `events.k8s.io`, name in the core group).
 const EVENT_FIELDS: [(&str, &str); 7] = [
     ("regarding", "involvedObject"),
     ("note", "message"),
@@ -37,14 +39,14 @@ const EVENT_FIELDS: [(&str, &str); 7] = [
 /// The objects of a resource.
 #[derive(Clone)]
 pub struct Target {
-    /// Their kind in the store.
+    /// The kind under which the objects are stored.
     pub kind: Kind,
     /// For custom resources: the version that the client uses.
     pub served: Option<Served>,
     is_new_event: bool,
 }
 
-/// The treatment of a field that the schema lacks. The parameter `fieldValidation` chooses it.
+/// What to do with a field that the schema lacks. The query parameter `fieldValidation` selects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unknown {
     Refuse,
@@ -66,7 +68,8 @@ impl Unknown {
 }
 
 impl Target {
-    /// The objects of a call; `None` if the resource has no stored objects. It warns of a deprecated version.
+    /// The target of a call; `None` if the resource has no stored objects. If the call uses a deprecated version, this
+    /// adds a warning to the answer.
     pub fn of(call: &Call, served: Option<Served>) -> Option<Target> {
         let is_new_event = call.api_version == NEW_EVENTS;
         notes::add(|notes| notes.warnings.extend(served.as_ref().and_then(|served| served.version().warning.clone())));
@@ -75,7 +78,7 @@ impl Target {
         Some(Target { kind, served, is_new_event })
     }
 
-    /// The version of a custom kind.
+    /// The client's version of a custom kind; `None` for a built-in kind.
     pub fn custom(&self) -> Option<&Version> {
         self.served.as_ref().map(Served::version)
     }
@@ -96,7 +99,7 @@ impl Target {
         Message::of_kind(self.api_version(), self.name()).filter(|_| self.served.is_none())
     }
 
-    /// Whether the client's JSON is that of the stored object.
+    /// Whether the client sees the fields under the names that the stored object has.
     pub fn is_as_stored(&self) -> bool {
         !self.is_new_event
     }
@@ -107,7 +110,8 @@ impl Target {
             Some(served) => keys::custom_key(&served.collection(), &call.namespace, &call.name),
             None => keys::object_key(self.kind, &call.namespace, &call.name),
         };
-        // No object has an invalid name, and clients ask before they create one.
+        // A `get` with an invalid name is answered with `NotFound`: no such object can exist, and clients check for an
+        // object before they create it.
         let collection = self.served.as_ref().map(Served::collection).unwrap_or_default();
         key.map_err(|error| {
             if call.verb == "get" {
@@ -118,7 +122,7 @@ impl Target {
         })
     }
 
-    /// The objects that the selectors of a call choose.
+    /// The filter for the namespace and the selectors of a call.
     pub fn filter(&self, call: &Call) -> Result<Filter, ApiError> {
         let mut fields = call.field_selector();
         if self.is_new_event {
@@ -142,12 +146,12 @@ impl Target {
         Ok(Attempt { user, operation, kind: self.kind, served, subresource, dry_run })
     }
 
-    /// The failure of a write of the object with this name.
+    /// Converts the error of a write into the failure for the client. `name` is the object's name.
     pub fn failure(&self, error: ApiError, name: &str) -> Failure {
         Failure::of_write(error, (self.api_version().split_once('/').map_or("", |(group, _)| group), self.name()), name)
     }
 
-    /// Warns if minipod does not act on these objects.
+    /// Adds a warning to the answer if minipod stores objects of this kind but does not act on them.
     pub fn warn_if_idle(&self) {
         notes::add(|notes| notes.warnings.extend(self.kind.idle_warning()));
     }
@@ -173,7 +177,8 @@ impl Target {
         let mut trail = Trail::default();
         self.custom().into_iter().for_each(|version| version.remove_unknown(&mut trail, json));
         self.message().into_iter().for_each(|message| check::remove_unknown(&mut trail, message, json));
-        // An object from a newer cluster may have more in its status, which the write does not take anyway.
+        // An object from a newer cluster may have unknown fields in its status. They are not reported if the write
+        // ignores the status anyway.
         let takes_status = call.subresource == "status" || self.served.is_some();
         let problems = trail.problems.iter().filter(|problem| takes_status || !problem.path.starts_with("status."));
         let texts: Vec<String> = problems.map(ToString::to_string).collect();
@@ -189,8 +194,8 @@ impl Target {
         Ok(())
     }
 
-    /// The object of a client's JSON, which has no unknown fields. It gets the namespace of the URL, and must have no
-    /// other names than the URL.
+    /// Parses a client's JSON into an object. Unknown fields must already be removed. The object gets the namespace of
+    /// the URL. Its `apiVersion`, kind, namespace and name must not differ from those in the URL.
     pub fn object(&self, mut json: Json, call: &Call) -> Result<Object, ApiError> {
         let differs = |field: &str, wanted: &str| ApiError::Refused {
             code: 400,
@@ -219,7 +224,7 @@ impl Target {
         }
         if let Some(meta) = object.meta_mut() {
             meta.namespace.clone_from(&call.namespace);
-            // An empty list keeps the stored record, as in Kubernetes.
+            // An empty `managedFields` list keeps the stored list, as in Kubernetes.
             meta.managed_fields_json =
                 record.filter(|record| !record[0].is_null()).map(|record| record.to_string()).unwrap_or_default();
         }

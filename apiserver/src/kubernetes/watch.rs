@@ -1,8 +1,9 @@
 //! Watches objects. Each event is a line of JSON.
 //!
 //! A client of Kubernetes resumes a watch at the resourceVersion of the last object that it got. In minipod, all
-//! objects of one transaction have the same one, so the client may lack the rest of that transaction. A resumed watch
-//! therefore begins with the second event of that revision. The client may get an event twice, but misses none.
+//! objects of one transaction have the same resourceVersion, so the client may lack the rest of that transaction. A
+//! resumed watch therefore begins with the second event of that revision. The client may get an event twice, but misses
+//! none.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -24,7 +25,7 @@ use crate::{
     rest::{Answer, Call, Failure, answer},
 };
 
-/// The annotation of the bookmark that follows the present objects.
+/// The annotation of the bookmark that marks the end of the initial events, which list the existing objects.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 /// A watch ends after this time at the latest. Clients then resume it.
 const LONGEST: Duration = Duration::from_secs(24 * 3_600);
@@ -47,11 +48,11 @@ impl KubernetesApi {
         let filter = target.filter(&call)?;
         let mut subscription = self.objects.subscribe(target.kind, filter.clone(), from).await;
         if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) {
-            // The history may begin exactly at the client's revision.
+            // The history may begin exactly at the client's revision, so that only the revision before it has expired.
             subscription = self.objects.subscribe(target.kind, filter, resumed).await;
         }
         let subscription = match subscription {
-            // Clients expect this error as an event.
+            // Clients expect this error as a watch event, not as an HTTP status.
             Err(error @ ApiError::Expired(_)) => {
                 return Ok(answer::whole(200, answer::JSON, error_event(&error.into())));
             }
@@ -98,12 +99,13 @@ struct Watch {
     subscription: Subscription,
     /// Events that have not been written yet.
     waiting: VecDeque<Delivery>,
-    /// The revision whose first event the client has already; `None` after that event.
+    /// The revision at which the client resumes. The client already has the first event of this revision, so that event
+    /// is skipped. `None` for a new watch, and after the first event with an object.
     known_revision: Option<i64>,
     has_bookmarks: bool,
     /// Whether the next bookmark gets the annotation [`INITIAL_EVENTS_END`].
     marks_initial_events: bool,
-    /// Ends the watch, with or without an error for the client.
+    /// Completes when the watch must end. Its result is the error for the client, if any.
     end: BoxFuture<'static, Option<Failure>>,
 }
 
@@ -118,7 +120,7 @@ impl Watch {
                 end = &mut self.end, if self.waiting.is_empty() => return Err(end),
                 next = self.subscription.next(), if self.waiting.is_empty() => match next {
                     Ok(deliveries) => self.waiting = deliveries.into(),
-                    // A slow client resumes after a plain end, and need not list again.
+                    // End the watch without an error. The slow client then resumes it, and need not list again.
                     Err(Cut::Slow { .. }) => return Err(None),
                     Err(cut) => return Err(Some(ApiError::from(cut).into())),
                 },
@@ -129,7 +131,7 @@ impl Watch {
         Ok(out.into())
     }
 
-    /// Writes the next of the waiting events.
+    /// Writes as many of the waiting events as fit into one piece.
     async fn write_events(&mut self, out: &mut Vec<u8>) -> Result<(), ApiError> {
         if let Some(served) = &mut self.target.served {
             // With an outdated definition, the client would not get new fields.

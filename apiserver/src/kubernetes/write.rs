@@ -25,7 +25,7 @@ use crate::{
     services::writes::Creator,
 };
 
-/// Maximum length of a manager's name, as in Kubernetes.
+/// Maximum length of a field manager's name, as in Kubernetes.
 const MANAGER_CHARS: usize = 128;
 
 impl KubernetesApi {
@@ -108,7 +108,7 @@ impl KubernetesApi {
             .check(attempt.user, &[right])
             .map_err(|status| ApiError::Forbidden(status.message().to_owned()))?;
         match self.store_new(apply.onto(None)?, creator, attempt.dry_run).await {
-            // Another client has created the object in between.
+            // Another client has created the object since the update failed.
             Err(ApiError::Exists { .. }) => Ok((200, update().await?)),
             created => Ok((201, created?)),
         }
@@ -145,7 +145,8 @@ fn creator(target: &Target, request: &Request) -> Result<Creator, ApiError> {
     Ok(creator)
 }
 
-/// The name under which a client owns fields: its parameter `fieldManager`, or else the name of its program.
+/// The field manager of a request, that is, the name under which the client owns fields. It is the parameter
+/// `fieldManager`, or else the program's name from `User-Agent`.
 pub fn manager(call: &Call, request: &Request) -> String {
     let agent = request.headers().get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or("unknown");
     let name = Some(call.query.text("fieldManager")).filter(|name| !name.is_empty()).or(agent.split('/').next());

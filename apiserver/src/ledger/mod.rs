@@ -27,7 +27,7 @@ pub struct PortUse {
     /// An address of the node; empty: all addresses.
     #[prost(string, tag = "3")]
     pub host_ip: String,
-    /// The uid of the pod that has taken it.
+    /// The uid of the pod that has taken the port.
     #[prost(string, tag = "4")]
     pub pod_uid: String,
 }
@@ -54,13 +54,13 @@ pub struct Ledger {
     /// Taken host ports.
     #[prost(message, repeated, tag = "3")]
     pub ports: Vec<PortUse>,
-    /// spec.unschedulable of the node.
+    /// The node's `spec.unschedulable`.
     #[prost(bool, tag = "4")]
     pub unschedulable: bool,
-    /// The node object is deleted. The ledger stays until the last pod has ended.
+    /// Whether the Node object has been deleted. The ledger stays until the node's last pod has ended.
     #[prost(bool, tag = "5")]
     pub deleting: bool,
-    /// The node's condition Ready is not True.
+    /// Whether the node has a Ready condition that is not `True`.
     #[prost(bool, tag = "6")]
     pub not_ready: bool,
 }
@@ -74,10 +74,10 @@ pub struct Charge {
     pub requests: Resources,
     /// Host ports.
     pub ports: Vec<PortUse>,
-    /// The pod tolerates a node that is marked unschedulable.
+    /// Whether the pod tolerates a node that is marked unschedulable.
     pub tolerates_unschedulable: bool,
-    /// The pod's manifest names the node. As in Kubernetes, such a pod may go to a cordoned node and to one that is not
-    /// ready.
+    /// Whether the pod's manifest names the node. As in Kubernetes, such a pod may be bound to a node that is cordoned
+    /// or not ready.
     pub names_node: bool,
 }
 
@@ -88,11 +88,11 @@ pub enum Refusal {
     Gone,
     /// The node takes no new pods. The text has the reason.
     Unschedulable(&'static str),
-    /// Too little is free. The text has the exact shortfalls.
+    /// The node has too few free resources, or a host port is taken. The text says exactly what is missing.
     NoFit(String),
 }
 
-/// The charge of a pod. It is the same on each node.
+/// The charge of a pod. It does not depend on the node.
 ///
 /// # Errors
 /// When its quantities cannot be summed (validation refuses such a pod).
@@ -136,7 +136,7 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// Copies the node's allocatable resources and its state. The amounts in use stay.
+    /// Copies the node's allocatable resources and its state into the ledger. The amounts in use do not change.
     ///
     /// # Errors
     /// When an allocatable amount is not a valid quantity.
@@ -188,7 +188,7 @@ impl Ledger {
     /// because the node may be overcommitted: its allocatable amounts may have shrunk since the pods were bound.
     ///
     /// # Errors
-    /// [`Refusal::NoFit`], and whether the pod would not fit even if it were alone on the node.
+    /// [`Refusal::NoFit`], and a flag that is true if the pod would be too large even if it were alone on the node.
     pub fn has_room_for_more(&self, before: &Charge, after: &Charge) -> Result<(), (Refusal, bool)> {
         let (mut shortfalls, mut never_fits) = (Vec::new(), false);
         for (name, amount) in after.requests.iter() {

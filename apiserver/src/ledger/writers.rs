@@ -12,8 +12,8 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::Ledger;
 
-/// Above this number of locks, the server removes those that nobody holds. Their nodes may be gone, and a lock that is
-/// needed again is made again.
+/// Above this number of locks, the server removes those that nobody holds, because their nodes may be gone. A removed
+/// lock is created again when it is needed.
 const LOCKS_LIMIT: usize = 100_000;
 
 /// One lock for each node, and the ledgers that this server wrote last.
@@ -46,7 +46,8 @@ impl Writers {
         Writer(lock.lock_owned().await)
     }
 
-    /// The newer one of the cached ledger and this server's last write.
+    /// The ledger from the cache or the ledger that this server wrote last, whichever is newer, with its revision.
+    /// Forgets the written ledger once the cache has caught up.
     pub fn newest(&self, node: &str, cached: Option<(Arc<Ledger>, i64)>) -> Option<(Arc<Ledger>, i64)> {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         let own_write =

@@ -20,15 +20,15 @@ use crate::{
 
 /// The ConfigMap with the CA's certificate, as in Kubernetes.
 const AUTHORITY: &str = "kube-root-ca.crt";
-/// The key in this ConfigMap.
+/// The key of the certificate in that ConfigMap's data.
 const AUTHORITY_KEY: &str = "ca.crt";
 /// Pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Follows the namespaces, and creates the objects that one of them lacks.
+/// Watches the namespaces, and creates the objects that a namespace lacks.
 pub async fn run(registry: Arc<Registry>, pki: PkiSlot) {
     let authority = pki.wait().await.authority.certificate().to_owned();
-    // The first pauses are short, because the cache of a server that starts is ready in a moment.
+    // The first pauses are short, because a starting server's cache is soon ready.
     let mut pauses = Backoff::new(Duration::from_millis(10), RETRY_PAUSE);
     loop {
         // The cache ends a watch that falls behind. The next call of `follow` opens new watches.
@@ -74,7 +74,8 @@ async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Creates what a namespace lacks. Does nothing if the namespace is gone or being deleted.
+/// Creates the objects that a namespace lacks, and corrects a ConfigMap with other data. Does nothing if the namespace
+/// is gone or being deleted.
 async fn create_missing_objects(registry: &Registry, namespace: &str, authority: &str) -> Result<(), ApiError> {
     let known = registry.cache.get(Kind::Namespace, namespace);
     if known.is_none_or(|known| known.object.meta().deletion_timestamp.is_some()) {

@@ -15,7 +15,7 @@ use crate::{
     registry::{Registry, Verdict},
 };
 
-/// Changes of pods within this time are counted together.
+/// Changes of pods within this time cause only one recount.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Pause before a status that could not be written is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ pub async fn run(registry: Arc<Registry>) {
             let settled = tokio::time::sleep(DEBOUNCE);
             tokio::pin!(settled);
             loop {
-                // Both arms are cancel safe. The sleep keeps its end time over the rounds.
+                // Both arms are cancel safe. The sleep is created outside the loop, so its deadline does not move.
                 let deliveries = tokio::select! {
                     deliveries = pods.next() => deliveries,
                     () = &mut settled => break,
@@ -102,7 +102,7 @@ async fn update_status(registry: &Registry, entry: &Entry) -> Result<(), ApiErro
     let written = registry
         .modify(Kind::PodDisruptionBudget, &entry.key, |object| {
             let Some(budget) = object.as_budget() else { return Ok(Verdict::Keep) };
-            // Every attempt counts again, because an eviction in between has changed the pods too.
+            // Every attempt counts again, because an eviction that caused the retry has changed the pods too.
             let counts = present_counts(&registry.cache, entry, budget);
             if stored_counts(budget) == Some(counts) {
                 return Ok(Verdict::Keep);
@@ -118,7 +118,7 @@ async fn update_status(registry: &Registry, entry: &Entry) -> Result<(), ApiErro
     }
 }
 
-/// The counts of a budget, by the pods in the cache. They are 0 for a budget that does not exist any more.
+/// The counts of a budget, according to the pods in the cache. A budget that no longer exists counts no pods.
 fn present_counts(cache: &Cache, entry: &Entry, budget: &PodDisruptionBudget) -> Standing {
     Standing::of(budget.spec(), cache.counted(entry).unwrap_or_default())
 }

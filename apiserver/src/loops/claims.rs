@@ -24,7 +24,8 @@ use crate::{
 const CHECK_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 /// Maximum number of claims that are removed at the same time.
 const CONCURRENT_REMOVALS: usize = 8;
-/// Time limit for a node's answer. The node only moves the directory away before it answers.
+/// Time limit for a node's answer. The node answers as soon as it has moved the directory away, before it deletes the
+/// files.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Removes deleted claims.
@@ -76,7 +77,7 @@ async fn remove_if_unused(registry: &Registry, tunnels: &Tunnels, entry: &Entry)
         return Ok(());
     }
     if let Some(node) = claim.node()
-        // If the node does not exist any more, its data is gone too.
+        // If the node no longer exists, the claim's data is gone with it.
         && registry.read(Kind::Node, node).await?.is_some()
     {
         let request = ClaimRemoveRequest {

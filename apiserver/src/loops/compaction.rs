@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::storage::Storage;
 
-/// Compacts once in each interval `keep`, up to the revision of the previous round. So the store keeps each change for
-/// at least `keep`.
+/// Compacts the store once in each interval `keep`, up to the revision that the store had in the previous round. So the
+/// store keeps each change for at least `keep`.
 pub async fn run(storage: Storage, keep: Duration) {
     let mut before = None;
     loop {

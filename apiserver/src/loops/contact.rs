@@ -1,9 +1,10 @@
 //! Marks nodes whose agents are silent: sets their Ready condition to `Unknown`, taints them as unreachable, and sets
 //! their pods to not ready. [`super::lost`] then moves pods to other nodes.
 //!
-//! Heartbeats are not written into the store. Each API server knows the last contact with its own nodes, and writes one
-//! key with their names every few seconds (its summary). The other servers count that write as a contact, by their own
-//! clocks. They see the write through their *feed*, the watch that copies the store's changes into their cache.
+//! Heartbeats are not written into the store. Each API server knows when it last heard from the nodes that are
+//! connected to it. Every few seconds it writes one key with their names (its *summary*). The other servers count that
+//! write as a contact with these nodes, and take its time from their own clocks. They see the write through their
+//! *feed*, the watch that copies the store's changes into their cache.
 
 use std::{
     sync::Arc,
@@ -31,17 +32,18 @@ use crate::{
     storage::{Guard, Write},
 };
 
-/// The summary of another server is deleted when that server has missed this many writes of it.
+/// Another server's summary is deleted when it has not been renewed for this many write intervals.
 const SUMMARY_INTERVALS: u32 = 20;
 
-/// The search for what deleted nodes have left goes through all nodes several times. So it pauses for this time for
-/// each node, and needs a bounded share of the CPU in any cluster.
+/// The cleanup after deleted nodes iterates over all nodes several times. So the pause between two cleanups is this
+/// time multiplied by the number of nodes. That bounds the cleanup's share of the CPU in a cluster of any size.
 const TIDY_PAUSE_PER_NODE: Duration = Duration::from_millis(2);
 
 /// Longest pause after a failed attempt to write a summary.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Watches the nodes until the shutdown. A node may be silent for `grace`.
+/// Watches the nodes and writes this server's summary, until the shutdown. A node is marked when it has been silent for
+/// `grace`.
 pub async fn run(
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
@@ -50,8 +52,8 @@ pub async fn run(
     shutdown: Shutdown,
 ) {
     let watcher = Watcher { registry: &registry, sessions: &sessions, recorder: &recorder, grace };
-    // The two loops run side by side, because it can take long to mark many nodes and their pods. If this server wrote
-    // no summary in the meantime, the other servers would take its nodes for silent.
+    // The two loops run concurrently, because it can take long to mark many nodes and their pods. If this server wrote
+    // no summary in the meantime, the other servers would consider its nodes silent.
     tokio::join!(watcher.watch_nodes(&shutdown), publish_summaries(&registry, &sessions, grace, &shutdown));
     // Deletes this server's summary, so that the others do not look for nodes here.
     let gone = Write::Delete(keys::replica(&sessions.identity().id));
@@ -90,7 +92,7 @@ struct Watcher<'a> {
 }
 
 impl Watcher<'_> {
-    /// Marks silent nodes, and takes pods from their nodes, until the shutdown.
+    /// Marks silent nodes, and removes pods from lost, tainted and deleted nodes, until the shutdown.
     async fn watch_nodes(&self, shutdown: &Shutdown) {
         let Watcher { registry, sessions, grace, .. } = *self;
         let every = (grace / 8).clamp(Duration::from_millis(50), Duration::from_secs(1));
@@ -116,7 +118,8 @@ impl Watcher<'_> {
                 }
                 continue;
             }
-            // After a break of the feed, or a pause of this process, the known contacts are too old to judge by.
+            // After the feed was broken or this process was paused, the known contact times are outdated. They would
+            // make live nodes look silent.
             if broken_since.take().is_some() || waiting.elapsed() > every + grace / 2 {
                 sessions.reset_contacts();
             }
@@ -140,7 +143,7 @@ impl Watcher<'_> {
         }
     }
 
-    /// Tells the agents of deleted nodes, and forgets the contacts and sessions of these nodes.
+    /// Tells the agents of deleted nodes about the deletion, and forgets the contacts and sessions of these nodes.
     async fn forget_deleted(&self) -> Result<(), ApiError> {
         let Watcher { registry, sessions, .. } = *self;
         sessions.end_revoked();
@@ -156,14 +159,14 @@ impl Watcher<'_> {
             // The usual case: the node is not silent.
             if sessions.silence(&entry.key, now) < grace {
                 // Another server may have marked the node because it learned of the contact too late. The agent does
-                // not correct the mark, because it goes on in the same session and reports only changes.
+                // not correct the mark, because its session continues and it reports only changes.
                 if entry.object.as_node().is_some_and(|node| self.has_outdated_mark(&entry.key, node)) {
                     self.unmark_node(&entry.key).await?;
                 }
                 continue;
             }
-            // A session that begins meanwhile on any server shows that the agent lives, and must make the marks fail.
-            // So this guard is taken before the silence is checked for the last time.
+            // If a session begins meanwhile on any server, the agent is alive, and the writes of the marks must fail.
+            // So this guard is made before the silence is checked for the last time.
             let session_revision = registry.cache.session_of(&entry.key).map_or(0, |seen| seen.revision);
             let no_new_session = Guard::new(keys::session(&entry.key), session_revision);
             if sessions.silence(&entry.key, now) < grace {
@@ -184,7 +187,7 @@ impl Watcher<'_> {
         let message = format!("the node has not been heard from for more than {} s", grace.as_secs_f64());
         let mut is_marked = false;
         let written = registry.modify_while(Kind::Node, name, Some(no_new_session), |object| {
-            // The agent may have spoken while this server waited for the store.
+            // The agent may have sent a message while this server waited for the store.
             let silent = |node: &&Node| lacks_mark(node) && sessions.silence(name, Instant::now()) >= grace;
             let silent = object.as_node().filter(silent);
             is_marked = silent.is_some();
@@ -210,7 +213,7 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    /// Whether a node that was heard lately has a mark that this server should remove.
+    /// Whether a node that is not silent has a mark that this server should remove.
     fn has_outdated_mark(&self, name: &str, node: &Node) -> bool {
         let is_marked = is_marked_silent(node) || node_loss::unreachable(node).is_some();
         // Normally the server with the node's session removes the marks. But version 0.1.0 makes a node ready and
@@ -292,7 +295,7 @@ fn may_be_used(node: &Node) -> bool {
     node.condition("Ready").is_none_or(|ready| ready.status == "True")
 }
 
-/// Marks the pods of a silent node as not ready. Their node and phase stay.
+/// Marks the pods of a silent node as not ready. Their node and phase do not change.
 async fn mark_pods(
     registry: &Registry,
     sessions: &Sessions,

@@ -19,8 +19,8 @@ use crate::{
     registry::{Registry, Verdict},
 };
 
-/// Maximum number of events that are written in a burst. After a burst, [`PER_SECOND`] events are written in a second.
-/// Both are a small part of what the store can write.
+/// Maximum number of events that are written in a burst. After a burst, at most [`PER_SECOND`] events are written each
+/// second. Both limits are a small part of what the store can write.
 const BURST: f64 = 200.0;
 const PER_SECOND: f64 = 50.0;
 /// Events are kept this long after they were last seen (Kubernetes: `--event-ttl`).
@@ -57,7 +57,7 @@ pub async fn run(registry: Arc<Registry>, mut queue: Queue) {
     }
 }
 
-/// A token bucket, which limits the rate.
+/// A token bucket, which limits the rate of writes. `level` is the number of tokens at the time `at`.
 struct TokenBucket {
     level: f64,
     at: Instant,
@@ -134,7 +134,7 @@ fn name_of(pending: &PendingEvent) -> String {
     format!("{}.{hash:016x}", stem.trim_end_matches(['.', '-']))
 }
 
-/// Deletes old events. New events wait meanwhile, so the old events of a minute must be deleted quickly.
+/// Deletes old events. No new events are written meanwhile, so the deletions run concurrently to finish quickly.
 async fn sweep_old(registry: &Registry) -> Result<(), ApiError> {
     let limit = i64::try_from(EVENT_TTL.as_millis()).unwrap_or(i64::MAX);
     let oldest = registry.now().unix_ms().saturating_sub(limit);

@@ -9,7 +9,7 @@ use crate::cache::Cache;
 /// Interval between two checks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Reports each change of the state.
+/// Checks the cache regularly, and tells `reporter` whenever the serving status changes.
 pub async fn run(reporter: HealthReporter, cache: Arc<Cache>) {
     let mut tick = tokio::time::interval(CHECK_EVERY);
     let mut reported = None;

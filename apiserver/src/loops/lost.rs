@@ -1,8 +1,9 @@
-//! Takes pods from nodes that are lost, tainted or deleted. [`minipod_proto::node_loss`] decides about each pod.
+//! Removes pods from nodes that are lost, tainted or deleted. [`minipod_proto::node_loss`] decides about each pod.
 //!
 //! To *move* a pod is to replace it with a new one that has no node yet. A node runs movable pods only while it has a
-//! *lease*, which [`crate::nodes`] renews. A node is *lost* when its agent is silent and its lease has expired. Pods
-//! with a controller that replaces them are only removed. Pods leave lost nodes only while at least half of all nodes are *heard*, that is, not silent.
+//! *lease*, which [`crate::nodes`] renews. A node is *lost* when its agent is silent and its lease has expired. A pod
+//! that is not movable, but has a controller that replaces it, is only removed. Pods leave lost nodes only while at
+//! least half of all nodes are *heard*, that is, not silent.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -28,7 +29,7 @@ use crate::{
     storage::{Guard, Write},
 };
 
-/// Takes pods from their nodes.
+/// Moves or deletes the pods that must leave their nodes.
 pub(super) struct Remover<'a> {
     registry: &'a Registry,
     sessions: &'a Sessions,
@@ -91,7 +92,8 @@ impl<'a> Remover<'a> {
         Ok(())
     }
 
-    /// Whether a controller makes another pod when this one is removed, even if this one may still run.
+    /// Whether the pod may be removed although it may still be running: it is not movable, and either its controller
+    /// will replace it, or it is being deleted together with its controller.
     fn is_replaceable(&self, pod: &Pod) -> bool {
         let Some((kind, owner)) = node_loss::replacer(pod).filter(|_| !node_loss::is_movable(pod)) else {
             return false;
@@ -100,7 +102,7 @@ impl<'a> Remover<'a> {
         match stored.filter(|stored| stored.object.meta().uid == owner.uid) {
             Some(job) if kind == Kind::Job => job.object.to_json()["spec"]["podReplacementPolicy"] != "Failed",
             Some(_) => true,
-            // The pod goes with its deleted owner.
+            // The owner is gone, so the pod needs no replacement if the garbage collector is deleting it too.
             None => pod.is_terminating() && self.registry.cache.obeys_owners(pod.uid()),
         }
     }
@@ -144,7 +146,7 @@ impl<'a> Remover<'a> {
         Ok(())
     }
 
-    /// Deletes the pods that do not tolerate an operator's taint.
+    /// Deletes the pods that do not tolerate a `NoExecute` taint that an operator has put on their node.
     async fn empty_tainted(&self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
         let evicts = |node: &&Node| node_loss::evicting_taints(node).next().is_some();
         for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node().filter(evicts)?))) {

@@ -15,12 +15,12 @@
 //! | [`compaction`] | makes the store drop old history |
 //! | [`health`] | tells the gRPC health service whether this server can serve |
 //! | [`roles`] | writes the default roles, and follows the changes of all roles |
-//! | [`accounts`] | gives each namespace its service account `default` |
+//! | [`accounts`] | gives each namespace the service account `default`, and a ConfigMap with the CA's certificate |
 //! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
 //! | [`memory`] | gives unused memory back to the operating system |
 //!
-//! Every API server runs all of them. So each step must be harmless if another server takes it too. The task that fills
-//! the cache is in [`crate::cache::feed`], because nothing else may write to the cache.
+//! Every API server runs all of these tasks. So each step must be harmless if another server performs it too. The task
+//! that fills the cache is in [`crate::cache::feed`], because nothing else may write to the cache.
 
 pub mod accounts;
 pub mod budgets;
@@ -41,8 +41,8 @@ pub mod space;
 
 use minipod_daemon::shutdown::Shutdown;
 
-/// Runs a task until the shutdown, which may drop the task at any `await`. So each write of the task must be complete
-/// in itself. A task that has to clean up gets the [`Shutdown`] and is started without this function.
+/// Runs a task until the shutdown, which may drop the task at any `await`. So each write of the task must leave a
+/// consistent state on its own. A task that has to clean up gets the [`Shutdown`] and is started without this function.
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static, shutdown: &Shutdown) {
     let shutdown = shutdown.clone();
     tokio::spawn(async move {

@@ -1,5 +1,5 @@
-//! Creates the namespace `default`. Deletes the objects of deleted namespaces and of deleted CustomResourceDefinitions,
-//! and then removes these too.
+//! Creates the namespace `default`. When a namespace or a CustomResourceDefinition is marked for deletion, this task
+//! deletes its objects, and then removes the namespace or the definition itself.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum number of objects that are deleted at the same time: about as many as fit into one transaction of the store.
 const CONCURRENT_DELETIONS: usize = 128;
 
-/// Creates `default` if it does not exist, and then empties deleted namespaces.
+/// Creates `default` if it does not exist, and then empties deleted namespaces and CustomResourceDefinitions.
 pub async fn run(registry: Arc<Registry>) {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
     while let Err(error) = ensure_default(&registry).await {
@@ -29,7 +29,7 @@ pub async fn run(registry: Arc<Registry>) {
     tokio::join!(follow(&registry, Kind::Namespace), follow(&registry, Kind::CustomResourceDefinition));
 }
 
-/// Empties and removes the deleted objects of a kind.
+/// Empties and removes the objects of `kind` (namespaces or definitions) that are marked for deletion.
 async fn follow(registry: &Registry, kind: Kind) {
     let Ok(filter) = Filter::everything(kind) else { return };
     loop {
@@ -55,7 +55,7 @@ async fn follow(registry: &Registry, kind: Kind) {
     }
 }
 
-/// The objects in a namespace, or those of a definition, by kind.
+/// The objects in the namespace `name`, or the custom resources of the definition `name`, grouped by kind.
 fn contents(cache: &Cache, kind: Kind, name: &str) -> Result<Vec<OfKind>, ApiError> {
     if kind == Kind::CustomResourceDefinition {
         let (plural, group) = name.split_once('.').unwrap_or_default();
@@ -74,7 +74,7 @@ async fn empty(registry: &Registry, kind: Kind, marked: &Entry) -> Result<(), Ap
         left.retain(|entry| entry.object.meta().deletion_timestamp.is_none());
         let deletions =
             stream::iter(left).map(|entry| registry.delete_seen(kind, entry)).buffer_unordered(CONCURRENT_DELETIONS);
-        // If one object cannot be deleted, the others still are.
+        // If one object cannot be deleted, the deletion of the others continues.
         let errors: Vec<ApiError> = deletions.filter_map(std::future::ready).collect().await;
         failed = failed.or(errors.into_iter().next());
     }

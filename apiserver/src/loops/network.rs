@@ -18,7 +18,7 @@ use crate::{
     registry::Registry,
 };
 
-/// The shortest pause between two tables, each of which is a message to every node.
+/// The minimum pause between two updates of the table, because each update sends a message to every node.
 const SETTLE: Duration = Duration::from_millis(5);
 
 /// Keeps the table up to date.
@@ -55,12 +55,12 @@ pub async fn run(registry: Arc<Registry>, tables: watch::Sender<Option<Arc<RuleT
             number += 1;
             tables.send_replace(Some(Arc::new(RuleTable::new(number, rows.clone()))));
         }
-        // The task takes at most half of a core.
+        // The pause is at least as long as the work, so the task takes at most half of a core.
         tokio::time::sleep(start.elapsed().max(SETTLE)).await;
     }
 }
 
-/// The rows that a change concerns directly.
+/// The keys of the table's rows that a change affects directly.
 fn concerned((before, after): &States) -> impl Iterator<Item = (Kind, Arc<str>)> {
     before.iter().chain(after).filter_map(|entry| match entry.object.kind_of()? {
         Kind::EndpointSlice => Some((Kind::Service, network::service_of(&entry.object)?.into())),

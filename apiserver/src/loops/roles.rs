@@ -22,8 +22,8 @@ use crate::{
 /// First and longest pause after a write that failed.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// Watches the roles and writes roles in two concurrent loops. So authorization works even while the store refuses
-/// writes.
+/// Watches the roles in one loop, and writes roles in a concurrent one. So authorization works even while the store
+/// refuses writes.
 pub async fn run(registry: Arc<Registry>, access: Arc<Access>) {
     registry.cache.passed(0).await;
     let following = async {
@@ -63,7 +63,7 @@ async fn retry<F: Future<Output = Result<(), ApiError>>>(write: impl Fn() -> F) 
     }
 }
 
-/// Creates and extends the default roles and bindings, and waits until the cache has them.
+/// Creates the missing default roles and bindings, extends the existing ones, and waits until the cache has them.
 async fn write_defaults(registry: &Registry) -> Result<(), ApiError> {
     let changes = reconcile(&cluster_objects(&registry.cache), &defaults());
     // The registry joins writes of the same moment into one transaction.

@@ -15,8 +15,8 @@ use crate::{
     storage::Storage,
 };
 
-/// Pause after each update of the table, because every update sends a message to every node. If many nodes
-/// register at the same time, the next update has all of them.
+/// Pause after each update of the table, because every update sends a message to every node. If many nodes register
+/// during the pause, one update covers them all.
 const SETTLE: Duration = Duration::from_millis(50);
 /// The pause grows by this time for each node, so that the updates need a bounded share of the CPU in any cluster.
 const SETTLE_PER_NODE: Duration = Duration::from_micros(200);
@@ -61,7 +61,7 @@ pub async fn run(cache: Arc<Cache>, storage: Storage, table: watch::Sender<Arc<R
 }
 
 /// Waits until the cache has everything that was in the store when this server started. Before that, the cache is empty
-/// or shows a past revision. A table of that time may lack nodes, and the agents would remove their routes to these
+/// or shows a past revision. A table built from it could lack nodes, and the agents would remove their routes to these
 /// nodes.
 pub(crate) async fn caught_up(cache: &Cache, storage: &Storage) {
     let mut backoff = Backoff::new(SETTLE, Duration::from_secs(2));

@@ -18,7 +18,7 @@ use crate::{cluster_keys::Keeper, events::Recorder};
 
 /// Longest pause after a failure.
 const RETRY: Duration = Duration::from_secs(60);
-/// A name is this text, the time in UTC, and [`SUFFIX`].
+/// A snapshot's file name is this prefix, the time in UTC, and [`SUFFIX`].
 const PREFIX: &str = "scheduled-";
 const SUFFIX: &str = ".db";
 
@@ -58,16 +58,17 @@ pub async fn run(schedule: Schedule, keeper: Arc<Keeper>, recorder: Recorder) {
     }
 }
 
-/// The time until the first snapshot is due. `newest` is the time of the newest existing one.
+/// The time until the first snapshot is due. `newest` is the modification time of the newest existing snapshot.
 fn first_pause(every: Duration, newest: Option<SystemTime>, now: SystemTime) -> Duration {
     newest.map_or(Duration::ZERO, |newest| every.saturating_sub(now.duration_since(newest).unwrap_or_default()))
 }
 
 async fn save(schedule: &Schedule, keeper: &Keeper) -> Result<PathBuf, Failure> {
-    // A member that is cut off from the others fails here. Its outdated snapshots must not replace good ones.
+    // This read fails on a store member that is cut off from the others. Such a member's outdated snapshots must not
+    // replace good ones.
     keeper.storage.revision().await?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&schedule.dir)?;
-    // Each attempt uses the same draft, so that attempts which a crash has ended do not fill the disk.
+    // Each attempt uses the same temporary file, so that the leftovers of crashed attempts do not fill the disk.
     let draft = schedule.dir.join("draft");
     let (mut pieces, mut download) = (keeper.members.snapshot().await?, Arriving::create(&draft)?);
     while let Some(piece) = pieces.message().await? {

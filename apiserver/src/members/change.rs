@@ -84,7 +84,7 @@ pub fn removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Resul
     };
     let voters = voters(members)?;
     if own == Some(member.id) && members.len() > 1 {
-        // This API server ends with its member and could not report the result.
+        // This API server exits when its member is removed, so it could not report the result.
         return Err(format!(
             "{} is the member of the API server that you ask, which ends with the removal: ask another API server (--server)",
             name(member)
@@ -109,8 +109,8 @@ pub fn removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Resul
     ))
 }
 
-/// Checks that a member may be added, and returns its peer addresses. `listed` is `--peers` for an embedded store, and
-/// `None` for an etcd.
+/// Checks that a member may be added, and returns its peer addresses. `listed` is `--peers` for an embedded store
+/// (empty without that flag), and `None` for an etcd.
 ///
 /// # Errors
 /// The reason why the member cannot be added, and what to do instead.
@@ -174,7 +174,7 @@ mod tests {
 
     use super::*;
 
-    /// Names of members: `-` before one that does not answer, `+` before a learner.
+    /// Makes members from their names, such as `a -b +c`. `-` marks a member that does not answer, `+` a learner.
     fn members(text: &str) -> Vec<StoreMember> {
         let member = |(index, word): (usize, &str)| {
             let name = word.trim_start_matches(['-', '+']).to_owned();

@@ -1,8 +1,8 @@
 //! Lets an embedded store that began with one API server grow to several.
 //!
 //! A lone server has no port for other members. It opens the port when a second server shows a join token. From then on
-//! both are *joined members*: each has a [`MemberRecord`] in its data directory, and opens the port at every start. The
-//! store itself takes the new member in, first without a vote.
+//! both servers are *joined members*: each has a [`MemberRecord`] in its data directory, and opens the port at every
+//! start. The store itself adds the new member, at first as a *learner*, which does not vote.
 
 use std::{
     fs, io,
@@ -30,7 +30,7 @@ use super::peers::PeersApi;
 
 /// The name of the file with the [`MemberRecord`].
 const RECORD_FILE: &str = "member.json";
-/// Interval at which a new member checks whether it has its vote.
+/// Interval at which a new member checks whether it has become a voter.
 const VOTE_CHECK: Duration = Duration::from_millis(200);
 
 /// The record that a joined member keeps beside the store's own files.
@@ -41,7 +41,8 @@ pub struct MemberRecord {
     pub name: String,
     /// The URL at which the other members reach it. Empty until its first start.
     pub url: String,
-    /// The URLs of members that take this one in. Empty once it votes: then its log names the others.
+    /// The URLs of the existing members that this member asks to add it. Empty once this member votes, because its log
+    /// then lists the other members.
     pub join_at: Vec<String>,
 }
 
@@ -120,7 +121,7 @@ pub fn has_log(dir: &Path) -> bool {
     files.any(|file| file.file_name().to_str().and_then(wal::segment_sequence).is_some())
 }
 
-/// This server's place among the members. It is known before the store is open.
+/// This server's settings as a member of the store. They are known before the store is open.
 pub struct Seat {
     /// The data directory.
     pub dir: PathBuf,
@@ -128,7 +129,7 @@ pub struct Seat {
     pub record: MemberRecord,
     /// The address of the port for other members.
     pub listen: SocketAddr,
-    /// The URLs that the member publishes for clients. By them the store knows that the member has run before.
+    /// The URLs that the member publishes for clients. If the store has them, it knows that the member has run before.
     pub client_urls: Vec<String>,
     /// The member's certificates. [`Seat::take`] fills them in.
     pub tls: PeerTls,
@@ -204,13 +205,14 @@ impl Growth {
         self.replica.publish(&record.name, client_urls.clone()).await;
         let mut voters = self.replica.members();
         voters.retain(|member| !member.is_learner);
-        // This member is known to run, so the new one should try it first.
+        // This member is known to be running, so the new member should try it first.
         voters.sort_by_key(|member| member.id != id);
         Ok(voters.into_iter().flat_map(|member| member.peer_urls).collect())
     }
 }
 
-/// Waits until a new member votes, and notes that in its record. Its next start then waits for no other member.
+/// Waits until this new member votes, and then clears `join_at` in its record. At its next start, the member then need
+/// not wait for another member.
 async fn note_vote(replica: Replica, record: MemberRecord, dir: PathBuf) {
     let id = replica.identity().member_id;
     while !replica.members().iter().any(|member| member.id == id && !member.is_learner) {

@@ -25,7 +25,7 @@ use tokio::sync::OnceCell;
 
 use crate::{error::ApiError, storage::EtcdAccess, tunnels::relay::Dialer};
 
-/// A store elects a leader within this time, if most of its members run.
+/// A store elects a leader within this time, if a majority of its members are running.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The members that this server can reach.
@@ -43,7 +43,7 @@ enum Backend {
 struct Etcd {
     address: String,
     access: EtcdAccess,
-    /// The connection, which the first request makes.
+    /// The connection. It is opened by the first request.
     remote: OnceCell<Remote>,
     quota: Quota,
 }
@@ -101,7 +101,7 @@ impl Members {
         Members(Arc::new(Backend::Own(Box::new(own))))
     }
 
-    /// The part that lets API servers join the store.
+    /// The `Growth` through which other API servers join the store.
     ///
     /// # Errors
     /// The reason why they cannot join this store, with what to do instead.
@@ -117,7 +117,7 @@ impl Members {
         }
     }
 
-    /// An etcd, at `host:port` addresses.
+    /// The members of an etcd, at these `host:port` addresses.
     pub fn etcd(addresses: &[String], access: &EtcdAccess) -> Members {
         let member = |address: &String| Etcd {
             address: address.clone(),
@@ -134,8 +134,8 @@ impl Members {
         matches!(*self.0, Backend::Own(_))
     }
 
-    /// The status of the member in this process, or of all members of an etcd, each with its address. It asks all of
-    /// them at the same time.
+    /// The status of the member in this process, or of all members of an etcd, each with its address. The members are
+    /// asked concurrently.
     pub async fn statuses(&self) -> Vec<(String, Result<MemberStatus, RemoteError>)> {
         match &*self.0 {
             Backend::Own(own) => vec![(own.store.endpoint().to_owned(), own.store.status().await)],
@@ -174,7 +174,8 @@ impl Members {
     }
 
     /// The hash of each member's content up to a revision, or the reason why the member has given none. `members` is
-    /// the result of [`Members::report`]. Of an etcd, only the members at this server's addresses are asked.
+    /// the result of [`Members::report`]. With an etcd, only the members whose addresses this server was given are
+    /// asked.
     pub async fn hashes(&self, members: &[v1::StoreMember], revision: i64) -> Vec<v1::MemberHash> {
         let named = |name: &str, hash: Result<v1::MemberHash, String>| v1::MemberHash {
             member: name.to_owned(),
@@ -261,8 +262,9 @@ impl Members {
         self.change_membership(|remote| async move { remote.remove_member(id).await }).await
     }
 
-    /// Carries out a change of the members, and returns the members after it. If the store is electing a leader, for
-    /// example because the member to remove was the leader, this waits: without a leader a store changes nothing.
+    /// Changes the membership, and returns the members after the change. A store without a leader refuses changes, so
+    /// this retries for up to `ELECTION_TIMEOUT` during an election. An election happens, for example, when the member
+    /// to remove was the leader and has stopped.
     async fn change_membership<F>(&self, alter: impl Fn(Remote) -> F) -> Result<Vec<v1::StoreMember>, ApiError>
     where
         F: Future<Output = Result<Vec<Known>, RemoteError>>,

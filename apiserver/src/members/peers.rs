@@ -1,5 +1,5 @@
-//! The store is replicated. When it is embedded, each API server runs one replica, a *member*. With this module, API
-//! servers ask each other for the status and the hash of their members.
+//! Lets API servers ask each other for the status and the hash of their store members. When the store is embedded, each
+//! API server runs one replica of it, a *member*.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::tunnels::relay::Dialer;
 /// Time limit for the answer of a member. Members answer from memory.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time limit for the hash of a member, which reads all its data for it.
+/// Time limit for the hash of a member. The member reads all its data to compute the hash.
 const HASH_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The problem that is shown for a member whose API server does not know this call.
@@ -55,7 +55,7 @@ async fn ask_at(dialer: &Dialer, url: &str, id: u64) -> Result<StoreMemberStatus
 /// # Errors
 /// The error at the last address, if none answers.
 pub async fn ask_hash(dialer: &Dialer, member: &StoreMember, revision: i64) -> Result<MemberHash, String> {
-    // A member that has not sent its status would only use up the time limit.
+    // A member that has not answered the request for its status would probably just time out again.
     if !member.problem.is_empty() {
         return Err(member.problem.clone());
     }
@@ -89,7 +89,7 @@ pub async fn hash_of(member: &Remote, revision: i64) -> Result<MemberHash, Strin
     Ok(MemberHash { hash: found.hash, compacted: found.compacted, ..MemberHash::default() })
 }
 
-/// Answers other API servers with the status of the member in this process.
+/// Answers other API servers with the status and the hash of the member in this process.
 pub struct PeersApi(pub Remote);
 
 #[tonic::async_trait]

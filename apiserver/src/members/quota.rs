@@ -11,7 +11,7 @@ use tokio::{
 use crate::storage::EtcdAccess;
 
 const METRIC: &str = "etcd_server_quota_backend_bytes";
-/// How long a quota is kept. It changes only when the etcd restarts.
+/// How long a quota is cached. It changes only when the etcd restarts.
 const CACHE_DURATION: Duration = Duration::from_secs(60);
 /// Time limit for the etcd's answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
 pub struct Quota(Mutex<Option<(Instant, u64)>>);
 
 impl Quota {
-    /// The quota in bytes; 0 if the member at `address` does not report it.
+    /// The quota in bytes; 0 if the member at `address` does not answer, or does not report a quota.
     pub async fn get(&self, address: &str, access: &EtcdAccess) -> u64 {
         let mut cached = self.0.lock().await;
         if let Some((read_at, quota)) = *cached

@@ -21,7 +21,8 @@ pub struct ClusterCidr {
 #[error("{0:?} is no cluster CIDR: an IPv4 network of 8 to 24 bits such as 10.42.0.0/16")]
 pub struct CidrError(String);
 
-/// The lowest address and the prefix length of an IPv4 network with a prefix of 8 to `max_bits` bits.
+/// Parses an IPv4 network such as `10.42.0.0/16` into its lowest address and its prefix length. `None` unless the
+/// prefix has 8 to `max_bits` bits and all host bits are zero.
 pub(super) fn network(text: &str, max_bits: u32) -> Option<(u32, u32)> {
     let (address, bits) = text.split_once('/')?;
     let (base, bits) = (u32::from(address.parse::<Ipv4Addr>().ok()?), bits.parse().ok()?);
@@ -59,12 +60,12 @@ impl ClusterCidr {
         Ok(ClusterCidr { node_bits, ..self })
     }
 
-    /// Whether the network with this lowest address and prefix length has addresses of pods.
+    /// Whether the network with this lowest address and prefix length overlaps the cluster's pod addresses.
     pub(super) fn overlaps(self, base: u32, bits: u32) -> bool {
         (self.base ^ base).leading_zeros() >= self.bits.min(bits)
     }
 
-    /// The number of ranges, and so of nodes.
+    /// The number of ranges, which is the maximum number of nodes.
     pub fn capacity(self) -> u32 {
         1 << (self.node_bits - self.bits)
     }
@@ -90,7 +91,7 @@ pub enum Choice {
     Has(u32),
     /// This range has no owner.
     Free(u32),
-    /// This range belongs to a node that does not exist any more; with the revision of the range's key.
+    /// This range belongs to a node that no longer exists. The second field is the revision of the range's key.
     Reclaim(u32, i64),
     /// No range is left.
     Full,

@@ -1,5 +1,5 @@
-//! Refuses a second machine that registers with the name of a node. A copy of a machine has the same host name, and
-//! often the same ids. Both machines would run the node's pods.
+//! Refuses a second machine that registers with the name of an existing node. Otherwise both machines would run the
+//! node's pods. This happens with a cloned machine, which has the same host name, and often the same ids.
 
 use minipod_proto::{
     Resource,
@@ -12,15 +12,15 @@ pub const AGENT: &str = "minipod.dev/agent";
 /// This API server's knowledge about the present agent of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgentContact {
-    /// This or another API server has got a message from the agent within the last two heartbeat intervals.
+    /// Whether this or another API server has got a message from the agent within the last two heartbeat intervals.
     pub lately: bool,
-    /// The agent has an open session on this server. The session closes at once when the agent ends, but not when its
-    /// machine loses power.
+    /// Whether the agent has an open session on this server. The session closes at once when the agent ends, but not
+    /// when its machine loses power.
     pub has_session: bool,
 }
 
-/// The reason why the agent that sends `request` cannot have the node now; `None` if it can. `known` is the Node in the
-/// store.
+/// The reason why the agent that sends `request` may not register as this node now; `None` if it may. `known` is the
+/// Node in the store.
 pub fn refusal(known: &Node, request: &RegisterRequest, contact: AgentContact) -> Option<String> {
     let given = request.node.as_ref()?;
     let (other_ids, other_agent) = (have_different_ids(known, given), is_other_agent(known, request, contact));
@@ -52,14 +52,14 @@ fn have_different_ids(known: &Node, given: &Node) -> bool {
     machine(known).zip(machine(given)).is_some_and(|(known, given)| known != given)
 }
 
-/// Whether the request comes from neither the present agent of the node nor a later start of it. Agents of version
-/// 0.1.0 have no ids.
+/// Whether the request comes from neither the node's registered agent nor a restart of that agent. False if either
+/// agent has no id, as in version 0.1.0.
 fn is_other_agent(known: &Node, request: &RegisterRequest, contact: AgentContact) -> bool {
     let Some(holder) = known.meta().annotations.get(AGENT) else { return false };
     if request.agent_id.is_empty() || *holder == request.agent_id {
         return false;
     }
-    // A restarted agent lists its earlier ids in `former_agents`. That list alone is no proof, because a copy of the
+    // A restarted agent lists its earlier ids in `former_agents`. That list alone is no proof, because a clone of the
     // machine has it too. So if the registered agent still has a session, the request counts as another agent's.
     contact.has_session || !request.former_agents.contains(holder)
 }
@@ -80,8 +80,8 @@ mod tests {
         node
     }
 
-    /// Each row has the id of the present agent; the id, former ids, machine id and address of the agent that
-    /// registers; the last contact; and words of the refusal.
+    /// Each row has the id of the registered agent; the id, former ids, machine id and address of the agent that
+    /// registers; the last contact; and a part of the expected refusal.
     #[test]
     fn a_node_has_one_machine() {
         let lately = AgentContact { lately: true, has_session: false };

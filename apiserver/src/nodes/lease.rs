@@ -1,8 +1,9 @@
 //! Grants leases for movable pods, so that such a pod never runs on two nodes at once.
 //!
 //! A *movable* pod is one that the API server creates again for another node when its node is lost (a *move*). A
-//! *lease* is the promise not to move a node's pods for some time. The node's agent asks for a renewal again and again
-//! on its *session*, its stream to an API server. Without a renewal, the agent ends the pods before the lease expires.
+//! *lease* is the API server's promise not to move a node's pods for some time. The node's agent regularly asks for a
+//! renewal on its *session*, its stream to an API server. Without a renewal, the agent ends the pods before the lease
+//! expires.
 //!
 //! A renewal writes the node's lease key in the store, waits until this server's cache of the store shows that write,
 //! and covers the pods that are then bound to the node. The transaction of a move requires that the lease key is
@@ -63,8 +64,8 @@ impl Renewals {
         loop {
             requests.changed().await.ok()?;
             let Some(request) = requests.borrow_and_update().clone() else { continue };
-            // The future is boxed, because otherwise its size would add to every session, even to those without movable
-            // pods.
+            // The future is boxed, because otherwise it would take memory in every session, even in those without
+            // movable pods.
             match Box::pin(renew(registry, session, &self.boot_id, grace, request.pods)).await {
                 Ok(pods) => {
                     backoff.reset();
@@ -89,7 +90,8 @@ impl Renewals {
     }
 }
 
-/// Renews the node's lease. `pods` has the uids that the agent asks for. Returns the uids that the lease covers.
+/// Renews the node's lease. `pods` has the uids of the pods that the agent wants covered. Returns those of them that
+/// the lease covers.
 async fn renew(
     registry: &Registry,
     (node, session): (&str, &Guard),

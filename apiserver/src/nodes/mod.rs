@@ -1,13 +1,15 @@
 //! Registers nodes and talks to their agents. [`crate::loops::contact`] notices nodes that are silent.
 //!
 //! An agent first registers its node. Then it opens a session: one stream on which the API server sends the node's
-//! pods, and the agent reports their states. Each session is on one API server, which may change with the next session.
+//! pods, and the agent reports their states. One API server holds the session. The next session may go to another
+//! server.
 //!
 //! | module | what it does |
 //! |---|---|
 //! | [`register`] | creates and refreshes Node objects, and gives each its pod addresses ([`cidr`], [`ranges`]) |
 //! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
-//! | [`routes`] | the table of routes between the nodes, and the messages that tell it to the agents |
+//! | [`routes`] | the table of routes between the nodes, and the messages that send it to the agents |
+//! | `network` | the table of Services and NetworkPolicies, and the messages that send it to the agents |
 //! | [`servers`] | the addresses at which agents and pods reach the API |
 //! | [`lease`] | grants leases: promises not to move the pods of a node for some time |
 //! | [`outage`] | records events about silent nodes |
@@ -62,13 +64,13 @@ pub const ORPHAN_GRACE: Duration = Duration::from_secs(40);
 /// How clients and other API servers find this API server.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// The server's id, a new one after every start.
+    /// The server's id. It is generated anew at every start.
     pub id: String,
     /// The address at which clients reach this server.
     pub address: String,
     /// The address to which other API servers relay requests.
     pub relay: String,
-    /// The secret that other API servers send with relayed requests, a new one after every start.
+    /// The secret that other API servers send with relayed requests. It is generated anew at every start.
     pub key: String,
     /// The address of the secure port, `HOST:PORT`; empty if there is none.
     pub secure: String,
@@ -85,7 +87,7 @@ impl Identity {
 }
 
 impl Identity {
-    /// The identity of a server that starts.
+    /// The identity of a starting server, with a random id and a random secret.
     #[must_use]
     pub fn new(address: String, relay: String) -> Identity {
         let random = || uuid::Uuid::new_v4().to_string();
@@ -101,7 +103,7 @@ pub struct Sessions {
     open: Mutex<HashMap<String, Handle>>,
     /// The time of the last contact, by node. The clock is monotonic.
     contacts: Mutex<HashMap<String, Instant>>,
-    /// The secure ports of the API servers that run. Sessions send them to the agents.
+    /// The addresses of the secure ports of all running API servers. Sessions send them to the agents.
     servers: watch::Sender<Vec<String>>,
     count: Arc<Gauge>,
 }
@@ -116,7 +118,7 @@ struct Handle {
     /// session began. If that time changes, the session must end. `None`: the agent has shown no node certificate.
     revoked_before_us: Option<i64>,
     control: mpsc::Sender<Box<ServerMessage>>,
-    /// Gets the reason when the session must end.
+    /// Receives the reason when the session must end.
     end: watch::Sender<Option<Ending>>,
 }
 
@@ -138,8 +140,8 @@ pub struct SessionSlot {
     /// The name of the node.
     pub node: String,
     revision: i64,
-    /// Messages that other tasks send on the session's stream. They are boxed, because a channel keeps room for 32
-    /// messages, and each of them is as large as a pod.
+    /// Messages that other tasks send on the session's stream. They are boxed, because a channel preallocates space for
+    /// 32 messages, and an unboxed message is as large as a pod.
     pub control: mpsc::Receiver<Box<ServerMessage>>,
     /// The sender for `control`.
     pub sender: mpsc::Sender<Box<ServerMessage>>,
@@ -160,8 +162,8 @@ impl Sessions {
         })
     }
 
-    /// Writes into the store that a node's session begins here. Returns a guard that holds until another session of the
-    /// node begins, on any API server.
+    /// Writes into the store that a node's session begins on this server. Returns a guard that makes transactions fail
+    /// once another session of the node has begun, on any API server.
     ///
     /// # Errors
     /// When the store cannot be written.
@@ -212,7 +214,8 @@ impl Sessions {
         }
     }
 
-    /// For how long no API server has heard from a node. A node that is seen for the first time counts as just heard.
+    /// How long ago any API server last heard from a node. A node that this server sees for the first time counts as
+    /// just heard.
     pub(crate) fn silence(&self, node: &str, now: Instant) -> Duration {
         let elsewhere = self.cache.contact_elsewhere(node, &self.identity.id);
         let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -220,8 +223,8 @@ impl Sessions {
             Some(last) => last,
             None => contacts.entry(node.to_owned()).or_insert(now),
         };
-        // The contact is kept, because the other server's next summary leaves out a node whose session has ended. The
-        // node would then seem silent at once, for example while its agent restarts.
+        // Remember the other server's contact here, because that server's next summary leaves out a node whose session
+        // has ended. Otherwise the node would seem silent at once, for example while its agent restarts.
         *last = elsewhere.map_or(*last, |at| at.max(*last));
         now.saturating_duration_since(*last)
     }
@@ -243,8 +246,8 @@ impl Sessions {
         }
     }
 
-    /// Tells all agents with a session here if API servers have come or gone. Returns the addresses of those that have
-    /// gone.
+    /// If the set of running API servers has changed, sends it to all agents with a session here. Returns the addresses
+    /// of the servers that are no longer running.
     pub(crate) fn tell_servers(&self) -> Vec<String> {
         let running = servers::running(&self.identity, &self.cache);
         if *self.servers.borrow() == running {
@@ -255,8 +258,8 @@ impl Sessions {
         gone
     }
 
-    /// Sets the last contact with every node to now. After a time in which this server could notice no contacts, the
-    /// old values would make all nodes seem silent.
+    /// Sets the last contact with every node to now. Call it after a period in which this server could not notice
+    /// contacts, because the old times would make all nodes seem silent.
     pub(crate) fn reset_contacts(&self) {
         let now = Instant::now();
         self.contacts.lock().unwrap_or_else(PoisonError::into_inner).values_mut().for_each(|at| *at = now);
@@ -275,7 +278,7 @@ impl Sessions {
         nodes
     }
 
-    /// Tells each agent with a session here once if its Node object was deleted.
+    /// If the Node object of an agent with a session here was deleted, tells that agent, once in each session.
     pub(crate) fn tell_deleted(&self, is_deleted: impl Fn(&str) -> bool, pods_removed_after: Duration) {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         for (node, handle) in open.iter_mut().filter(|(node, handle)| !handle.is_told_deleted && is_deleted(node)) {
@@ -329,7 +332,7 @@ pub enum SessionLocation {
 }
 
 /// Compares the session that is open here (`here` is the revision at which it began) with the record in the store. The
-/// later of the two is the node's session. The cache shows a new record with a small delay.
+/// later of the two is the node's session. `stored` comes from the cache, so it may lag. `own` is this server's id.
 fn locate(here: Option<i64>, stored: Option<(Arc<SessionRecord>, i64)>, own: &str) -> SessionLocation {
     match (here, stored) {
         (Some(here), Some((_, stored))) if here >= stored => SessionLocation::Here,
@@ -359,7 +362,7 @@ mod tests {
         let there = || SessionLocation::There(record("other"));
         for (here, stored, found) in [
             (None, None, SessionLocation::Nowhere),
-            // The session has ended, and the cache does not show yet that its record is deleted.
+            // The session has ended. Its record stays in the store and still names this server.
             (None, Some(("own", 5)), SessionLocation::Nowhere),
             (None, Some(("other", 5)), there()),
             // The session began here, and the cache does not show its record yet.

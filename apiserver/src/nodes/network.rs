@@ -1,5 +1,5 @@
-//! The table of Services and NetworkPolicies, and the messages that tell it to the agents. An agent gets the whole table
-//! when its session begins, and then the changes.
+//! The table of Services and NetworkPolicies, and the messages that send it to the agents. An agent gets the whole
+//! table when its session begins, and then the changes.
 
 use std::{
     collections::BTreeMap,
@@ -13,8 +13,8 @@ use tokio::sync::watch;
 
 use crate::wire::EncodedMessage;
 
-/// Each Service and each policy as an encoded [`NetworkRules`] that has only it. Protobuf merges messages that follow
-/// each other.
+/// One row for each Service and each policy: an encoded [`NetworkRules`] message that contains only that object.
+/// Protobuf merges concatenated messages, so rows can be joined without decoding them.
 pub type Rows = BTreeMap<(Kind, Arc<str>), Bytes>;
 
 /// The newest table; `None` until the cache has caught up with the store.
@@ -22,10 +22,10 @@ pub type RuleTables = watch::Receiver<Option<Arc<RuleTable>>>;
 
 /// One state of the table.
 pub struct RuleTable {
-    /// Counts the tables of this server.
+    /// The sequence number of this table on this server.
     number: u64,
     rows: Rows,
-    /// The changes since the table before, which nearly all sessions need.
+    /// The encoded changes since the previous table. They are cached, because nearly all sessions need them.
     last_changes: OnceLock<Bytes>,
 }
 
@@ -52,7 +52,7 @@ impl RuleTable {
     }
 }
 
-/// The table that the agent of a session has.
+/// Tracks which table a session has sent to its agent.
 pub(super) struct AgentRules {
     tables: RuleTables,
     sent: Option<Arc<RuleTable>>,
@@ -67,7 +67,7 @@ impl AgentRules {
     pub(super) async fn next(&mut self) -> EncodedMessage {
         let sent = self.sent.as_ref().map(|sent| sent.number);
         let table = self.tables.wait_for(|table| table.as_ref().map(|table| table.number) != sent).await;
-        // The tables end only with the server.
+        // The sender of the tables is dropped only when the server shuts down.
         let Some(table) = table.ok().and_then(|table| table.clone()) else { return std::future::pending().await };
         EncodedMessage::NetworkRules(match self.sent.replace(Arc::clone(&table)) {
             Some(old) if old.number + 1 == table.number => {

@@ -1,13 +1,13 @@
-//! Detects a node whose pods belong to another cluster than that in this API server's store. This happens when the
-//! store was replaced by an empty one.
+//! Detects a node whose pods belong to a different cluster than the one in this API server's store. This happens when
+//! the store was replaced by an empty one.
 
 use minipod_proto::{
     Resource,
     v1::{Node, RegisterRequest},
 };
 
-/// Whether the node has pods of another cluster. `cluster` is the id in this store, or `None` if it has none. `known`
-/// is the Node in the store.
+/// Whether the node has pods of another cluster. `cluster` is the cluster id in this store, or `None` if the store has
+/// none. `known` is the Node in the store.
 pub fn is_of_other_cluster(cluster: Option<&str>, known: Option<&Node>, request: &RegisterRequest) -> bool {
     let Some(cluster) = cluster else { return false };
     // A node whose uid is in this store belongs here, even if the cluster ids differ. A store that is restored from a
@@ -22,8 +22,8 @@ mod tests {
 
     use super::*;
 
-    /// Each row has the cluster id and the node's uid in the store, those that the agent sends, and whether the node's
-    /// pods belong to another cluster.
+    /// Each row has the cluster id and the node's uid in the store, the cluster id and the uid that the agent sends,
+    /// and whether the node's pods belong to another cluster.
     #[test]
     fn nodes_of_other_clusters() {
         for (cluster, uid, clusters, uids, other) in [

@@ -21,12 +21,13 @@ pub fn end(node: &Node, now: Time) -> Option<i64> {
     Some(now.seconds.saturating_sub(since.seconds).max(0))
 }
 
-/// Records that a node was marked as silent.
+/// Records the event that a node was marked as silent.
 pub fn tell_begin(recorder: &Recorder, node: &ObjectMeta, message: &str) {
     recorder.of_node(node, ("Warning", "NodeSilent", message.to_owned()));
 }
 
-/// Records the end of a silence, if there was one.
+/// Records the event that a silent node is connected again. `seconds` is how long the node was marked; with `None`,
+/// nothing is recorded.
 pub fn tell_end(recorder: &Recorder, node: &ObjectMeta, seconds: Option<i64>) {
     if let Some(seconds) = seconds {
         let message = format!("the node's agent is connected again, {seconds} s after the node was marked as silent");

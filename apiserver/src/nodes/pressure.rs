@@ -10,7 +10,7 @@ const TAINTS: [(&str, &str); 3] = [
     ("PIDPressure", "node.kubernetes.io/pid-pressure"),
 ];
 
-/// Adds or removes the taints of these conditions. All other taints stay.
+/// Adds or removes the taints in `TAINTS` according to the node's conditions. Other taints are not changed.
 pub fn follow_pressure(node: &mut Node, now: Time) {
     for (condition, key) in TAINTS {
         let short = node.condition(condition).is_some_and(|condition| condition.status == "True");

@@ -1,6 +1,6 @@
-//! Remembers which ranges of pod addresses belong to a node (their *owner*). So when many nodes register at once, this
-//! server reads the ranges from the store only once, and proposes a different range to each node. The memory is only a
-//! hint: the transaction that claims a range fails if the range's key in the store has changed.
+//! Remembers which node owns each range of pod addresses. So when many nodes register at once, this server reads the
+//! ranges from the store only once, and proposes a different range to each node. The remembered state is only a hint:
+//! the transaction that claims a range fails if the range's key in the store has changed.
 
 use std::{
     collections::BTreeMap,
@@ -31,25 +31,28 @@ pub struct Chosen {
 }
 
 impl Ranges {
-    /// Whether [`Ranges::choose`] can do without reading the store.
+    /// Whether the ranges are in memory, so that the caller of [`Ranges::choose`] need not read the store first.
     pub fn is_known(&self) -> bool {
         self.known().is_some()
     }
 
-    /// The range that the memory has for a node. The store may not have it, or may have given it to another node.
+    /// The number of the range that this server remembers for a node. In the store, that range may still be free, or
+    /// may belong to another node.
     pub fn remembered(&self, node: &str) -> Option<u32> {
         self.known().as_ref()?.iter().find(|(_, (owner, _))| owner == node).map(|(index, _)| *index)
     }
 
-    /// Drops the memory after it has proved wrong.
+    /// Forgets all ranges, after they have turned out to be outdated.
     pub fn forget(&self) {
         *self.known() = None;
     }
 
-    /// Chooses a range: from `read` if the caller has just read the store, and otherwise from memory. Returns `None` if
-    /// the caller must read the store first. A chosen range without owner is reserved in memory, so that no other node
-    /// gets it. From memory the function chooses only ranges without owner. If the memory is wrong, the transaction
-    /// that claims such a range fails, and no two nodes get the same range.
+    /// Chooses a range from memory. If the memory is empty, it is first filled from `read`, the ranges that the caller
+    /// has just read from the store. Returns `None` if the caller must read the store and call again.
+    ///
+    /// A free range is reserved in memory, so that no other node gets it. If the memory is outdated, the transaction
+    /// that claims the range fails, so no two nodes get the same range. Any other choice is made only from a fresh
+    /// `read`.
     pub fn choose(
         &self,
         cidr: ClusterCidr,

@@ -87,8 +87,9 @@ impl Registrar {
         })
     }
 
-    /// Returns the node, and whether its pods belong to another cluster. If no other node has the range that the node
-    /// had before, the node gets it back. So pods keep their addresses after the store was lost or restored.
+    /// Creates or refreshes the Node object. Returns it, and whether the node's pods belong to another cluster. The
+    /// node gets its former range back, unless another node has that range. So pods keep their addresses after the
+    /// store was lost or restored.
     async fn create_or_refresh(
         &self,
         name: &str,
@@ -176,9 +177,9 @@ impl Registrar {
         Ok(object)
     }
 
-    /// Claims a range for the node, and returns it with a guard on its key. The key is written only if the range has no
-    /// owner, or if the owner does not exist any more. The transaction checks that itself, because the cache may not
-    /// show a new node yet.
+    /// Claims a range for the node, and returns the range with a guard on its key. The key is written only if the range
+    /// has no owner, or if the owner no longer exists. The transaction itself checks that the owner is gone, because
+    /// the cache may not show a new node yet.
     async fn range(&self, name: &str, previous_index: Option<u32>) -> Result<(String, Guard), ApiError> {
         if let Some(claimed) = self.remembered_range(name).await? {
             return Ok(claimed);
@@ -230,8 +231,9 @@ impl Registrar {
         Err(ApiError::Unavailable("too many nodes register at the same time; try again".into()))
     }
 
-    /// Claims the range that an earlier attempt of the node has chosen, unless another node has it now. An agent repeats
-    /// its call when a busy server answers late, and that must not make the server read all ranges again.
+    /// Claims the range that an earlier registration attempt of this node has chosen, unless another node has it now.
+    /// An agent repeats its call when a busy server answers late, and that must not make the server read all ranges
+    /// again.
     async fn remembered_range(&self, name: &str) -> Result<Option<(String, Guard)>, ApiError> {
         let Some(index) = self.ranges.remembered(name).filter(|index| *index < self.cluster_cidr.capacity()) else {
             return Ok(None);
@@ -262,8 +264,8 @@ impl Registrar {
     }
 }
 
-/// The node as its agent describes it, with the agent's id. If its pods belong to another cluster, which the agent
-/// cannot know yet, the node is not ready.
+/// The node as its agent describes it, with the agent's id. With `is_other`, the node's pods belong to another cluster.
+/// The agent cannot know that yet, so this function marks the node as not ready.
 fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> Node {
     let mut node = request.node.clone().unwrap_or_default();
     if !request.agent_id.is_empty() {

@@ -1,7 +1,7 @@
-//! The table of routes between the nodes, and the messages that tell it to the agents.
+//! The table of routes between the nodes, and the messages that send it to the agents.
 //!
-//! With 5,000 nodes, the whole table for every node would be a gigabyte. So an agent gets the whole table only if it
-//! does not have the present one when its session begins. After that it gets the changes.
+//! With 5,000 nodes, sending the whole table to every node would take a gigabyte. So an agent gets the whole table only
+//! if it lacks the current table when its session begins. After that it gets the changes.
 
 use std::sync::{Arc, OnceLock};
 
@@ -22,8 +22,8 @@ pub struct RouteTable {
     encoded: Bytes,
     /// The position of each route in `encoded`, and the position after the last one.
     offsets: Vec<usize>,
-    /// The first message with changes that a session has needed, and the version that it starts from. Nearly all
-    /// sessions need the same one.
+    /// Caches the first message with changes that any session has needed, as (version of the older table, message).
+    /// Nearly all sessions need the same message.
     usual_changes: OnceLock<(String, Bytes)>,
 }
 
@@ -50,7 +50,7 @@ impl RouteTable {
         self.routes.binary_search_by(|route| route.node.as_str().cmp(node)).ok()
     }
 
-    /// The message with the routes to all other nodes.
+    /// The message with the routes to all nodes except `node`, in two pieces that share the memory of `encoded`.
     fn all_but(&self, node: &str) -> [Bytes; 2] {
         let (start, end) = self.position(node).map_or((0, 0), |at| (self.offsets[at], self.offsets[at + 1]));
         [self.encoded.slice(..start), self.encoded.slice(end..)]
@@ -74,23 +74,23 @@ impl RouteTable {
     }
 }
 
-/// The routes that the agent of a session has.
+/// What a session knows about the routes that its agent has.
 pub(super) enum AgentRoutes {
-    /// The agent cannot apply changes, like those of version 0.1.0.
+    /// The agent cannot apply changes, and always needs the whole table. Agents of version 0.1.0 are like this.
     NeedsAll,
-    /// The version that the agent has named in its hello.
+    /// The version of the table that the agent has named in its `Hello`, the first message of the session.
     Version(String),
     /// The table that this session has sent last.
     Table(Arc<RouteTable>),
 }
 
 impl AgentRoutes {
-    /// The state after a hello with this version.
+    /// The state after a `Hello` with this version.
     pub(super) fn new(version: Option<String>) -> AgentRoutes {
         version.map_or(AgentRoutes::NeedsAll, AgentRoutes::Version)
     }
 
-    /// Returns the message after which the agent of `node` has this table.
+    /// Returns the message that brings the agent of `node` up to `table`, and records that the agent has this table.
     pub(super) fn update(&mut self, table: Arc<RouteTable>, node: &str) -> EncodedMessage {
         let pieces = match self {
             AgentRoutes::NeedsAll => return EncodedMessage::Routes(table.all_but(node)),

@@ -1,4 +1,5 @@
-//! The addresses at which agents and pods reach the API.
+//! The addresses at which agents and pods reach the API: those of the running API servers, and the address range of
+//! Services (`--service-cidr`).
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,7 +12,7 @@ const SILENCE: Duration = Duration::from_secs(15);
 /// The default of `--service-cidr`, and a fallback for clusters whose pod addresses overlap the default.
 const DEFAULTS: (&str, &str) = ("10.43.0.0/16", "172.30.0.0/16");
 
-/// The secure ports of the API servers that run. That of this server comes first.
+/// The addresses of the secure ports of all running API servers. This server's address comes first.
 pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
     let is_other = |address: &String| *address != own.secure;
     let fresh = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SILENCE);
@@ -29,7 +30,7 @@ pub struct ServiceArgs {
 }
 
 impl ServiceArgs {
-    /// The range.
+    /// The address range of Services. `pods` is the address range of the pods.
     ///
     /// # Errors
     /// When the operator has named a range that is invalid or overlaps that of the pods.

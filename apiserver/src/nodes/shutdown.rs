@@ -1,5 +1,5 @@
-//! Follows the shutdown of a node's machine: records its events, and moves the movable pods without the wait for a lost
-//! node.
+//! Handles the shutdown of a node's machine: records events about it, and moves the movable pods at once, without
+//! waiting until the node counts as lost.
 //!
 //! A *movable* pod must never run twice. Its agent reports that the pod is stopped only after it has given up the pod's
 //! *lease*, the permission to run, and that agent never starts the pod again. A later agent needs a new lease, and gets
@@ -28,16 +28,16 @@ pub(super) fn tell_change(recorder: &Recorder, was_shut_down: bool, node: &Objec
     recorder.of_node(node.meta(), ("Normal", reason, message.to_owned()));
 }
 
-/// Replaces a pod that its agent has reported as stopped by a new one without a node, if the pod may leave at once.
-/// `session` is the guard of the report's session, and `boot_id` names the agent's machine.
+/// Replaces a pod that its agent has reported as stopped with a new pod that has no node, if the pod may leave at once.
+/// `session` is the guard of the session that brought the report, and `boot_id` identifies the agent's machine.
 pub(super) async fn move_pod(
     (registry, recorder): (&Registry, &Recorder),
     (node, session, boot_id): (&str, &Guard, &str),
     key: &str,
     uid: &str,
 ) -> Result<(), ApiError> {
-    // Another machine with the same node name may hold the lease and run the pod. Former sessions cannot change the
-    // lease after the start of this one.
+    // Another machine with the same node name may hold the lease and run the pod. Earlier sessions cannot change the
+    // lease once this session has begun, so it is enough that the cache reaches this session's revision.
     registry.cache.reach(session.revision).await?;
     if registry.cache.lease_of(node).is_none_or(|lease| lease.boot_id != boot_id) {
         return Ok(());
@@ -47,7 +47,7 @@ pub(super) async fn move_pod(
     let leaves = |pod: &Pod, node: &Node| node_loss::leaves_at_shutdown(pod, node, now) == Ok(true);
     let mut is_moved = false;
     let written = registry.modify_while(Kind::Pod, key, Some(session), |object| {
-        // The agent's report of the end removes a pod that is being deleted.
+        // A pod that is being deleted is not moved. It is removed when the agent reports that it has ended.
         let pod = object.as_pod().filter(|pod| pod.uid() == uid && !pod.is_terminating());
         let pod = pod.filter(|pod| entry.object.as_node().is_some_and(|node| leaves(pod, node)));
         is_moved = pod.is_some();

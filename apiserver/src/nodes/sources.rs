@@ -1,5 +1,5 @@
-//! Sends a node the ConfigMaps, Secrets and volume claims (sources) that its pods refer to: before the pod, and when
-//! they change.
+//! Sends a node the *sources* of its pods: the ConfigMaps, Secrets and volume claims that they refer to. A source is
+//! sent before its pod, and again whenever it changes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::{
 /// The kind and `namespace/name` of an object.
 type Source = (Kind, String);
 
-/// The objects that one session has sent, and its watches. It watches only kinds and namespaces that the node's pods
-/// refer to.
+/// The sources that one session has sent, and the watches for their changes. Only the kinds and namespaces that the
+/// node's pods refer to are watched.
 pub struct Sources {
     cache: Arc<Cache>,
     /// The objects that each pod refers to, by the pod's uid.
@@ -34,12 +34,13 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Begins without any object.
+    /// The state of a session that has sent nothing yet.
     pub fn new(cache: Arc<Cache>) -> Sources {
         Sources { cache, wanted: HashMap::new(), sent_revision: BTreeMap::new(), watches: BTreeMap::new() }
     }
 
-    /// The objects that have to be sent before this pod.
+    /// Records which sources a pod needs, and starts to watch them. Returns the messages that must be sent before the
+    /// pod.
     ///
     /// # Errors
     /// When the objects cannot be watched.
@@ -72,12 +73,13 @@ impl Sources {
         Ok(messages)
     }
 
-    /// Notes that a pod is gone. [`Sources::unneeded`] then returns the objects that only this pod needed.
+    /// Records that a pod is gone. [`Sources::unneeded`] then removes the sources that only this pod needed.
     pub fn pod_gone(&mut self, uid: &str) {
         self.wanted.remove(uid);
     }
 
-    /// Removals of the objects that were sent and that no pod needs any more.
+    /// Forgets the sources that were sent and that no pod needs any more, and ends unneeded watches. Returns the
+    /// messages that tell the agent to drop these sources.
     pub fn unneeded(&mut self) -> Vec<EncodedMessage> {
         if self.sent_revision.is_empty() && self.watches.is_empty() {
             return Vec::new();

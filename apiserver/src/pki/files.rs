@@ -94,7 +94,7 @@ impl Directory {
         self.write_locked(files, &self.lock()?)
     }
 
-    /// As [`Directory::write`], unless the directory has a CA by now.
+    /// As [`Directory::write`], but does nothing if the directory has a CA. Another server may have just written one.
     ///
     /// # Errors
     /// When a file cannot be written.
@@ -112,7 +112,7 @@ impl Directory {
         self.add_keys_locked(more, &self.lock()?)
     }
 
-    /// Replaces `backup.keys`, if it exists, by the files in it.
+    /// If the directory has the file `backup.keys`, unpacks the shared files from it, and then deletes it.
     ///
     /// # Errors
     /// When it is invalid, or a file cannot be written.
@@ -134,7 +134,7 @@ impl Directory {
         Some(self.0.join(name)).filter(|path| self.0.is_dir() && path.exists())
     }
 
-    /// Creates the directory, and keeps other servers out of it until the result is dropped.
+    /// Creates the directory if needed, and locks it against other servers until the returned file is dropped.
     fn lock(&self) -> Result<File, FilesError> {
         let lock = || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
@@ -183,7 +183,7 @@ impl Directory {
         self.write_file(name, text)
     }
 
-    /// Writes a file by a rename, so that nobody reads half of it.
+    /// Writes a file atomically, by renaming a temporary file, so that nobody reads half of it.
     fn write_file(&self, name: &str, text: &str) -> Result<(), FilesError> {
         let (path, draft) = (self.0.join(name), self.0.join(format!("{name}.new")));
         let write = || {

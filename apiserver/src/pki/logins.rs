@@ -12,7 +12,7 @@ use minipod_identity::{
 
 use super::Directory;
 
-/// The name of each file, its user and the user's group.
+/// For each kubeconfig: the file's name, the user, and the user's group (empty: none).
 const LOGINS: [(&str, &str, &str); 2] = [("admin.conf", "admin", MASTERS), ("scheduler.conf", SCHEDULER, "")];
 
 /// Writes the files that are missing or outdated. `server` is the URL of this API server.

@@ -1,9 +1,9 @@
 //! The cluster's certificate authority (CA) on this API server, and this server's own certificate.
 //!
-//! All API servers of a cluster share four files: the CA's certificate, its key, the keys that encrypt Secrets, and the
-//! key that signs the tokens of service accounts. The first server makes them. The store has only the CA's certificate
-//! and an encrypted copy of the key for tokens. A server that lacks the files gets them from another API server, see
-//! [`crate::cluster_keys`].
+//! All API servers of a cluster share four files: the CA's certificate, the CA's key, the keys that encrypt Secrets,
+//! and the key that signs the tokens of service accounts. The first server makes them. The store has only the CA's
+//! certificate and an encrypted copy of the key for tokens. A server that lacks the files gets them from another API
+//! server, see [`crate::cluster_keys`].
 
 mod files;
 pub mod logins;
@@ -27,7 +27,8 @@ pub use serving::hosts;
 pub struct Pki {
     /// The CA, which issues certificates.
     pub authority: Authority,
-    /// The shared files at the start. [`PkiSlot::shared`] also has the keys of later rotations.
+    /// The shared files as they were when this server started. [`PkiSlot::shared`] also has the keys of later
+    /// rotations.
     pub shared: SharedFiles,
     /// The certificate that this server shows to clients.
     pub own: Arc<OwnCertificate>,
@@ -55,7 +56,7 @@ pub enum PkiError {
 }
 
 impl Pki {
-    /// Reads the shared files, and issues this server's certificate for `hosts`.
+    /// Parses the shared files, and issues this server's certificate for `hosts`.
     ///
     /// # Errors
     /// When the files are invalid.
@@ -83,12 +84,13 @@ pub struct PkiSlot {
     /// The keys for Secrets. A server may have them without the CA.
     pub keys: SharedKeyring,
     /// The revision up to which this server has removed replaced values from the files of its embedded store. A
-    /// rotation of the key for Secrets waits for it, so that no old value of a Secret stays on the disk.
+    /// rotation of the key for Secrets waits until this reaches the rotation's revision, so that no old value of a
+    /// Secret stays on the disk.
     pub purged_revision: watch::Sender<i64>,
 }
 
 impl PkiSlot {
-    /// The shared files with all keys for Secrets that this server has now. A file that it lacks is empty.
+    /// The shared files, with all keys for Secrets that this server has now. A file that this server lacks is empty.
     #[must_use]
     pub fn shared(&self) -> SharedFiles {
         let files = self.get().map(|pki| pki.shared.clone()).unwrap_or_default();
@@ -126,12 +128,12 @@ pub struct Settings {
     pub dir: PathBuf,
     /// Shared files that the operator has named.
     pub given: Option<Given>,
-    /// More names and addresses for this server's certificate.
+    /// Additional names and addresses for this server's certificate.
     pub names: Vec<String>,
 }
 
 impl Settings {
-    /// Reads the shared files: the named ones, or else those of the directory. `None` if it has none.
+    /// Reads the shared files: those in `given`, or else those in `dir`. `None` if `dir` is read and has no CA.
     ///
     /// # Errors
     /// When a file cannot be read.

@@ -37,14 +37,14 @@ pub fn hosts(listen: SocketAddr, advertise: &str, names: &[String]) -> Vec<Strin
     hosts.into_iter().filter(|host| !host.is_empty()).collect()
 }
 
-/// Issues the certificate. API servers use it as clients too, when they call each other.
+/// Issues this server's certificate. The server also uses it as a client certificate when it calls other API servers.
 ///
 /// # Errors
 /// When a host is invalid.
 pub fn issue(authority: &Authority, hosts: Vec<String>, now: SystemTime) -> Result<KeyAndCertificate, AuthorityError> {
     let subject = Subject { name: "system:apiserver".to_owned(), group: MASTERS.to_owned(), hosts, lifetime: YEAR };
     let mut issued = authority.issue(&subject, now)?;
-    // Machines that join compare the fingerprint of the CA's certificate, so the server sends it too.
+    // A machine that joins checks the fingerprint of the CA's certificate, so the server sends that certificate too.
     issued.certificate.push_str(authority.certificate());
     Ok(issued)
 }

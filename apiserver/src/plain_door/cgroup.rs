@@ -1,7 +1,7 @@
 //! Finds out whether the process of a socket is outside of all pods, by its cgroups.
 //!
 //! The agent puts the processes of a pod into cgroups below `ROOT/UID`, where UID is the pod's uid and ROOT can be
-//! anything. So a cgroup with a pod's uid in its path is a pod's.
+//! anything. So a cgroup with a UUID in its path counts as a pod's cgroup.
 //!
 //! On machines with cgroup version 2 alone, the kernel tells the id of the socket's cgroup. The id is the inode of the
 //! cgroup's folder, and a search finds the folder. Where version 1 is in use, the id says nothing about the cgroups of
@@ -23,10 +23,11 @@ use super::kernel::ClientSocket;
 /// the controllers net_cls or net_prio of version 1. So for this id, the search in /proc decides.
 const TOPMOST: u64 = 1;
 
-/// Ids of cgroups outside of pods. An id never becomes wrong: the kernel does not give it to a second cgroup, and
-/// cgroups of version 2 cannot be renamed or moved.
+/// Caches the ids of cgroups that are outside of pods. An entry never becomes wrong: the kernel does not reuse an id,
+/// and cgroups of version 2 cannot be renamed or moved.
 static OUTSIDE: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
-/// Maximum number of ids in [`OUTSIDE`]. Each login and each start of a service makes a cgroup.
+/// Maximum number of ids in [`OUTSIDE`]. It needs a limit, because each login and each start of a service makes a
+/// cgroup.
 const MAX_OUTSIDE: usize = 1000;
 
 /// Whether the process that has the socket is outside of all pods. False if the API server cannot see that process.
@@ -47,7 +48,8 @@ fn has_only_version_2(cgroups: &str) -> bool {
     cgroups.lines().all(|line| line.starts_with("0::"))
 }
 
-/// Whether a cgroup's path, or a part of it, has a pod's uid. Some cgroup managers write the uid with `_` for `-`.
+/// Whether a cgroup's path, or a part of it, contains a UUID, which counts as a pod's uid. Some cgroup managers write
+/// the uid with `_` in place of `-`.
 fn has_pod_uid(path: &str) -> bool {
     // Terminals, tmux and snap put a UUID into the names of their systemd scopes (`vte-spawn-UUID.scope`), and `sudo`
     // stays in such a scope. These UUIDs are no pod uids, so scopes are skipped.
@@ -91,7 +93,7 @@ fn cgroup2_mounts(mounts: &str) -> Vec<PathBuf> {
     points.collect()
 }
 
-/// Searches the cgroup `id` in the folder `top` and below, but not in the cgroups of pods. A cgroup that disappears
+/// Searches for the cgroup `id` in the folder `top` and below, but not in the cgroups of pods. A cgroup that disappears
 /// during the search counts as not found.
 fn has_cgroup_outside_of_pods(top: &Path, id: u64) -> bool {
     if fs::metadata(top).is_ok_and(|top| top.ino() == id) {
@@ -113,7 +115,7 @@ fn has_cgroup_outside_of_pods(top: &Path, id: u64) -> bool {
     false
 }
 
-/// Whether there are processes that have the socket, and none of them is in a pod.
+/// Whether at least one process has the socket open, and no such process is in a pod.
 pub(super) fn is_outside_by_process(inode: u32) -> io::Result<bool> {
     let socket = OsString::from(format!("socket:[{inode}]"));
     let mut found = false;
@@ -140,12 +142,13 @@ fn is_in_pod(cgroups: &str) -> bool {
 
 /// The file `cgroup` of a process, if the process has the socket open. `process` is its folder in /proc.
 fn cgroups_of_holder(process: &Path, socket: &OsStr) -> io::Result<Option<String>> {
-    // This fails for a process that has ended, and without root's rights for processes of others.
+    // This fails for a process that has ended. Without root's rights, it also fails for the processes of other users.
     let Ok(files) = fs::read_dir(process.join("fd")) else { return Ok(None) };
     let is_socket = |file: &PathBuf| fs::read_link(file).is_ok_and(|target| target == socket);
     let Some(file) = files.flatten().map(|file| file.path()).find(is_socket) else { return Ok(None) };
     // The process may end, and a new process may get its PID. An open file in /proc stays tied to its process, and
-    // cannot be read after that has ended. So open the file first, and then check again that the PID has the socket.
+    // cannot be read after that process has ended. So open the file first, and then check again that the PID has the
+    // socket.
     let Ok(mut cgroup) = File::open(process.join("cgroup")) else { return Ok(None) };
     if !is_socket(&file) {
         return Ok(None);

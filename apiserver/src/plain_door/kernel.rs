@@ -15,9 +15,9 @@ use netlink_sys::{Socket, SocketAddr as NetlinkAddr, protocols::NETLINK_SOCK_DIA
 
 /// `INET_DIAG_CGROUP_ID` of linux/inet_diag.h.
 const CGROUP_ID: u16 = 21;
-/// `INET_DIAG_NOCOOKIE`, twice: any socket with these addresses.
+/// `INET_DIAG_NOCOOKIE` in both halves of the cookie. It matches any socket with the given addresses.
 const ANY_COOKIE: [u8; 8] = [0xff; 8];
-/// Size of the receive buffer. An answer has some 100 bytes.
+/// Size of the receive buffer. An answer has roughly 100 bytes.
 const ANSWER_BYTES: usize = 4 << 10;
 
 /// The kernel's description of a client's socket.
@@ -27,7 +27,7 @@ pub(super) struct ClientSocket {
     pub(super) state: u8,
     /// The owner's user id, as seen from this process's user namespace.
     pub(super) uid: u32,
-    /// The number in `/proc/PID/fd`; 0 if no process has the socket any more.
+    /// The socket's inode, as in the links `socket:[INODE]` in `/proc/PID/fd`; 0 if no process has the socket any more.
     pub(super) inode: u32,
     /// Id of the cgroup (version 2) of the process that made the socket. Kernels before 5.7 do not tell it.
     pub(super) cgroup: Option<u64>,

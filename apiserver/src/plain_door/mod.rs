@@ -5,8 +5,8 @@
 //! kernel for the owner of the client's socket, `cgroup` finds out whether the client's process is in a pod, and
 //! `decide` is the rule.
 //!
-//! The owner alone is not enough. When a client has already closed its socket, the kernel names user 0 as the owner.
-//! Root in a pod with the machine's network is user 0 too.
+//! Checking the owner alone is not enough, for two reasons. When a client has already closed its socket, the kernel
+//! names user 0 as the owner. And root in a pod that uses the machine's network is user 0 too.
 
 mod cgroup;
 mod kernel;
@@ -66,8 +66,8 @@ pub fn admits_blocking(client: SocketAddr, server: SocketAddr) -> Result<(), Ref
     decide(client.ip(), kernel::client_socket(client, server), cgroup::is_outside_of_pods).map_err(Refused)
 }
 
-/// `socket` is the kernel's description of the client's socket. `is_outside_of_pods` is called only if everything else
-/// is right, because it can take long.
+/// `socket` is the kernel's description of the client's socket. `is_outside_of_pods` can take long, so it is called
+/// only if all other checks have passed.
 fn decide(
     client: IpAddr,
     socket: io::Result<Option<ClientSocket>>,

@@ -1,8 +1,8 @@
 //! The rules of Kubernetes' Pod Security Standard `baseline`.
 //!
-//! One rule of Kubernetes has nothing to check here: `windowsHostProcess`. core.proto has no `windowsOptions`, and
-//! `minipod_proto::unsupported` refuses them. `seLinuxOptions` are in core.proto, but refused too until nodes support
-//! them.
+//! One rule of Kubernetes has nothing to check here: `windowsHostProcess`. `core.proto` has no `windowsOptions`, and
+//! `minipod_proto::unsupported` refuses that field. `seLinuxOptions` is in `core.proto`, but is refused too until nodes
+//! support it.
 
 use std::collections::BTreeSet;
 
@@ -22,12 +22,13 @@ pub(super) const RULES: &[Rule] = &[
     Rule { id: "privileged", since: 0, replaces: None, check: privileged },
     Rule { id: "procMount", since: 0, replaces: None, check: proc_mount },
     Rule { id: "seLinuxOptions", since: 0, replaces: None, check: se_linux },
-    // Before version 1.19, Kubernetes looks at annotations for seccomp. minipod has none, so the fields always count.
+    // Before version 1.19, Kubernetes reads the seccomp profile from annotations. minipod does not use these
+    // annotations, so the rule checks the fields in all versions.
     Rule { id: "seccompProfile_baseline", since: 0, replaces: None, check: seccomp },
     Rule { id: "sysctls", since: 0, replaces: None, check: sysctls },
 ];
 
-/// Capabilities that containers may add: the default ones, except NET_RAW.
+/// Capabilities that containers may add: those that containers get by default, except `NET_RAW`.
 const CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",
     "CHOWN",
@@ -93,7 +94,7 @@ fn capabilities(pod: &Subject) -> Option<Violation> {
     added_capabilities(pod, &CAPABILITIES).map(|detail| Violation { reason: "non-default capabilities", detail })
 }
 
-/// Names the containers that add other capabilities than the allowed ones.
+/// A message that names the containers which add capabilities outside of `allowed`; `None` if no container does.
 pub(super) fn added_capabilities(pod: &Subject, allowed: &[&str]) -> Option<String> {
     let mut forbidden = BTreeSet::new();
     let mut names = Vec::new();

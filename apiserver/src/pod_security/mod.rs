@@ -41,7 +41,7 @@ struct Rule {
     id: &'static str,
     /// The first minor version that has the rule.
     since: u32,
-    /// The rule of `baseline` that this rule of `restricted` replaces, because it is stricter.
+    /// For a rule of `restricted`: the id of the weaker rule of `baseline` that it replaces.
     replaces: Option<&'static str>,
     check: fn(&Subject) -> Option<Violation>,
 }
@@ -70,8 +70,8 @@ pub struct Outcome {
     pub audit: Vec<String>,
 }
 
-/// Compares a pod with the policy of its namespace. For the template of a workload, set `enforce` to
-/// [`Level::Privileged`] first: Kubernetes only warns about templates, and refuses their pods.
+/// Compares a pod with the policy of its namespace. For the pod template of a workload, the caller should turn `refuse`
+/// into a warning: Kubernetes only warns about templates, and refuses their pods.
 #[must_use]
 pub fn decide(policy: &Policy, pod: &Pod) -> Outcome {
     let no_metadata = ObjectMeta::default();
@@ -87,8 +87,9 @@ pub fn decide(policy: &Policy, pod: &Pod) -> Outcome {
     Outcome { refuse, warnings, audit: would(policy.audit) }
 }
 
-/// Whether the policy applies to a change of a pod: one with a new image or a new debug container. Kubernetes allows
-/// all other changes, so that existing pods can still be changed after a policy has become stricter.
+/// Whether a change of a pod must be checked against the policy. That is so if the change brings a new image or a new
+/// debug container. Kubernetes allows all other changes, so that existing pods can still be changed after a policy has
+/// become stricter.
 #[must_use]
 pub fn is_significant(old: &PodSpec, new: &PodSpec) -> bool {
     let known: BTreeSet<(&str, &str)> = containers(old).map(|container| (container.name, container.image)).collect();

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use minipod_proto::problem::Problem;
 
-/// The minor version of Kubernetes whose rules these are. `latest` and all later versions mean this one.
+/// The minor version of Kubernetes whose rules this module implements. `latest` and all later versions mean this
+/// version.
 const NEWEST: u32 = 33;
 
 /// A level of the Pod Security Standards. A higher level is stricter.
@@ -12,7 +13,7 @@ const NEWEST: u32 = 33;
 pub enum Level {
     /// Everything is allowed.
     Privileged,
-    /// Refuses known ways to get rights on the node.
+    /// Refuses the known ways for a pod to gain privileges on its node.
     Baseline,
     /// Also requires hardening, such as a user other than root and dropped capabilities.
     Restricted,
@@ -113,9 +114,9 @@ impl Policy {
     /// Reads the labels `pod-security.kubernetes.io/enforce`, `audit` and `warn`, and the same with `-version`.
     /// `default` is the enforced level if the label `enforce` is missing.
     ///
-    /// Also returns the labels with wrong values. Refuse a new namespace that has any, and a change that adds one. The
-    /// policy is valid in any case: as in Kubernetes, a wrong level means restricted for `enforce` and privileged for
-    /// the others, and a wrong version means latest.
+    /// Also returns a problem for each label with an invalid value. The caller should refuse a new namespace that has
+    /// such a label, and a change that adds one. The policy is usable in any case: as in Kubernetes, an invalid level
+    /// means `restricted` for `enforce` and `privileged` for `audit` and `warn`, and an invalid version means `latest`.
     #[must_use]
     pub fn of(labels: &BTreeMap<String, String>, default: Level) -> (Self, Vec<Problem>) {
         let mut labels = Labels { labels, problems: Vec::new() };
@@ -131,9 +132,8 @@ impl Policy {
         let warned = labels.read("warn");
         let warn_version = labels.version("warn-version");
         let warn = match (warned, enforced) {
-            // Without a label `warn`, warnings use the enforced level, as in Kubernetes. There, enforcement does not
-            // apply to the pod template of a Deployment, so only a warning tells its author that the pods will be
-            // refused.
+            // Without a label `warn`, warnings use the enforced level, as in Kubernetes. Enforcement does not apply to
+            // the pod template of a Deployment, so only a warning tells its author that the pods will be refused.
             (None, Some(Ok(level))) if level > Level::Privileged => {
                 Standard { level, version: warn_version.unwrap_or(enforce.version) }
             }
@@ -146,7 +146,7 @@ impl Policy {
     }
 }
 
-/// The labels of a namespace, and the wrong ones among those that were read.
+/// The labels of a namespace, and the problems that were found while reading them.
 struct Labels<'a> {
     labels: &'a BTreeMap<String, String>,
     problems: Vec<Problem>,

@@ -1,8 +1,8 @@
 //! The rules that Kubernetes' Pod Security Standard `restricted` adds to `baseline`.
 //!
-//! Kubernetes excepts pods for Windows from some of these rules. minipod has no such pods. It also has an alpha feature
-//! (`UserNamespacesPodSecurityStandards`) that excepts pods with `hostUsers: false` from the rules about users. That
-//! feature is off by default, and absent here.
+//! Kubernetes exempts pods for Windows from some of these rules. minipod has no such pods. Kubernetes also has an alpha
+//! feature (`UserNamespacesPodSecurityStandards`) that exempts pods with `hostUsers: false` from the rules about users.
+//! That feature is off by default, and minipod does not have it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A pod as the rules of the Pod Security Standards see it, and functions that word violations as Kubernetes does.
+//! A pod as the rules of the Pod Security Standards see it, and helpers that format violations as Kubernetes does.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,7 @@ pub(super) fn containers(spec: &PodSpec) -> impl Iterator<Item = Container<'_>> 
 /// The types of seccomp and AppArmor profiles that both standards allow.
 const PROFILES: [&str; 2] = ["RuntimeDefault", "Localhost"];
 
-/// The pod and the containers that choose a forbidden type of profile, and these types.
+/// Finds forbidden types of seccomp or AppArmor profiles. Returns who sets them (as `setters` does), and the types.
 pub(super) fn forbidden_profiles<'a>(
     subject: &Subject<'a>,
     of_pod: Option<&'a str>,

@@ -206,7 +206,7 @@ impl Args {
         self.snapshot_every.map(|every| Schedule { every, keep: self.snapshot_keep.into(), dir })
     }
 
-    /// The plain port, and who gets in there.
+    /// The address of the plain port, and which clients it admits; `None` if the port is off.
     fn plain(&self) -> Option<(SocketAddr, PlainRule)> {
         match self.listen {
             None => Some(((Ipv4Addr::LOCALHOST, self.local_port).into(), PlainRule::LocalRoot)),
@@ -287,7 +287,7 @@ fn listen_of(members: &Members, name: &str) -> Result<SocketAddr, FlagsError> {
     Ok(SocketAddr::new(host.parse().unwrap_or(IpAddr::from([0, 0, 0, 0])), port))
 }
 
-/// The default port of the secure port, as in Kubernetes.
+/// The default number of the secure port, as in Kubernetes.
 const DEFAULT_SECURE_PORT: u16 = 6443;
 
 /// The address of a port that can be off.
@@ -346,7 +346,8 @@ fn txn_ops(text: &str) -> Result<usize, String> {
     if count < 32 { Err(format!("{text}: at least 32 are needed")) } else { Ok(count) }
 }
 
-/// The name of a snapshot has its time in seconds, so there can be at most one in a second.
+/// Parses the interval of snapshots. It must be at least one second, because a snapshot's file name has the time only
+/// in whole seconds.
 fn interval(text: &str) -> Result<Duration, String> {
     let every = duration(text)?;
     if every < Duration::from_secs(1) { Err(format!("{text:?}: at least 1s is needed")) } else { Ok(every) }

@@ -72,7 +72,7 @@ async fn serve(args: Args) -> Result<(), MainError> {
     let running = serve::start(config, shutdown).await?;
     println!("minipod-apiserver listens on {}", running.address);
     if let Some(secure) = running.secure {
-        // Scripts read the address from the standard output, so that has only one line.
+        // This goes to standard error. Scripts read the address from standard output, which must have only one line.
         eprintln!("minipod-apiserver has its secure port at https://{secure}");
     }
     if let Some(path) = args.port_file {
@@ -84,7 +84,7 @@ async fn serve(args: Args) -> Result<(), MainError> {
     Ok(outcome?)
 }
 
-/// Writes the file by a rename, so that a reader that waits for it never sees half of it.
+/// Writes the port file atomically, by a rename, so that a process that waits for the file never sees half of it.
 fn write_port(path: &Path, port: u16) -> std::io::Result<()> {
     let beside = path.with_extension("new");
     std::fs::write(&beside, format!("{port}\n"))?;

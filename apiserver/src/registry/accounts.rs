@@ -13,10 +13,11 @@ use super::{Registry, admission};
 use crate::{entry::Entry, error::ApiError};
 
 impl Registry {
-    /// Sets the account of a new, valid pod, and the fields that the pod takes from it. Other kinds stay as they are.
+    /// Gives a new, validated pod its service account, and the settings that the pod inherits from the account. Objects
+    /// of other kinds are not changed.
     ///
     /// # Errors
-    /// When the account does not exist.
+    /// When the account does not exist, or the inherited settings make the pod invalid.
     pub(super) async fn resolve_account(&self, object: &mut Object) -> Result<(), ApiError> {
         let Some(object::Kind::Pod(pod)) = &mut object.kind else { return Ok(()) };
         let spec = pod.spec_mut();
@@ -35,7 +36,7 @@ impl Registry {
         }
     }
 
-    /// The account of a new pod. `None`: the account is `default`, and the namespace is too new to have it.
+    /// The account of a new pod. `None` if the account is `default` and not in the cache yet, as in a new namespace.
     async fn account(&self, namespace: &str, name: &str) -> Result<Option<Arc<Entry>>, ApiError> {
         let key = format!("{namespace}/{name}");
         let known = self.cache.get(Kind::ServiceAccount, &key);

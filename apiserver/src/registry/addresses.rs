@@ -1,7 +1,8 @@
 //! Gives each Service its cluster IP and its node ports.
 //!
-//! Each address has a key of its own in the store. The transaction that writes a Service also writes these keys, and
-//! fails if one exists. So no two Services get the same address, and none is lost.
+//! Each address has a key of its own in the store. The transaction that writes a Service also writes the keys of the
+//! Service's new addresses, and fails if one of them exists. So no two Services get the same address, and no address is
+//! leaked.
 
 use std::{collections::BTreeSet, net::Ipv4Addr, ops::Range};
 
@@ -19,11 +20,11 @@ use crate::{
     storage::{Guard, Outcome, Write},
 };
 
-/// The key of the Service that stands for the API. Only it gets the first address.
+/// The key of the Service through which pods reach the API. Only this Service gets the first cluster IP.
 pub const API_SERVICE: &str = "default/kubernetes";
 /// The ports that Services get on the nodes, as in Kubernetes.
 const NODE_PORTS: Range<u32> = 30_000..32_768;
-/// Number of addresses that one read of the store tries.
+/// Number of candidate addresses that are checked with one read of the store.
 const TRIED_AT_ONCE: usize = 16;
 
 /// The cluster IPs: a network without its first and last address.
@@ -65,7 +66,8 @@ fn held(service: Option<&Object>) -> BTreeSet<String> {
     ports.chain(spec["clusterIP"].as_str().filter(|ip| *ip != "None").map(str::to_owned)).collect()
 }
 
-/// Adds the keys of the addresses that a change of a Service takes and frees to its transaction.
+/// Adds guards and writes to the transaction (`to`) that changes the Service `key`. They reserve the addresses that the
+/// Service gains, and free those that it gives up.
 pub(super) fn reserve(key: &str, old: Option<&Object>, new: Option<&Object>, to: (&mut Vec<Guard>, &mut Vec<Write>)) {
     let ((guards, writes), old, new) = (to, held(old), held(new));
     for taken in new.difference(&old).map(|address| keys::service_address(address)) {
@@ -75,7 +77,8 @@ pub(super) fn reserve(key: &str, old: Option<&Object>, new: Option<&Object>, to:
     writes.extend(old.difference(&new).map(|freed| Write::Delete(keys::service_address(freed))));
 }
 
-/// Keeps the addresses of a stored Service that its new manifest leaves out, and drops those that its new type lacks.
+/// Keeps the addresses of a stored Service that its new manifest leaves out, and drops those that the Service's new
+/// type cannot have.
 pub(super) fn carry_over(old: &Document, new: &mut Document) {
     let (old, mut json) = (old.to_json()["spec"].take(), new.to_json());
     let Some(spec) = json["spec"].as_object_mut() else { return };
@@ -106,7 +109,8 @@ impl Registry {
     pub(super) async fn insert_service(&self, key: String, given: Object) -> Result<Stored, ApiError> {
         let kind = Kind::Service;
         for _ in 0..ATTEMPTS {
-            // A Service that exists may have the requested address itself, and the error must not blame the address.
+            // Check for an existing Service first. It may hold the requested address itself, and the error must then
+            // say that the Service exists, not that the address is taken.
             if self.read(kind, &key).await?.is_some() {
                 return Err(ApiError::Exists { kind, key });
             }
@@ -180,7 +184,8 @@ impl Registry {
         }
     }
 
-    /// A free address. The lowest ones come last, so that they stay free for Services that name their address.
+    /// Chooses a free address, starting at a random place in the range. The lowest addresses are tried last, so that
+    /// they stay free for Services that ask for a specific address.
     async fn choose(
         &self,
         what: &str,

@@ -1,4 +1,5 @@
-//! Prepares and validates objects before they are written. Pure, except that it reads priority classes from the cache.
+//! Prepares and validates objects before they are written. No I/O, but it generates random uids and names, and reads
+//! priority classes from the cache.
 
 use minipod_proto::{
     Kind, defaults, node_loss, resources,
@@ -19,8 +20,8 @@ const BUILT_IN_CLASSES: [(&str, i32); 2] =
 /// Reason and message of the condition PodScheduled of a pod with scheduling gates (as in Kubernetes).
 pub(super) const GATED: (&str, &str) = ("SchedulingGated", "Scheduling is blocked due to non-empty scheduling gates");
 
-/// Characters of generated names. There are no vowels, so that no words appear, and no characters that look like
-/// others.
+/// Characters of generated names. There are no vowels, so that no words appear, and no characters that are easily
+/// confused.
 const NAME_LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// Number of random characters that are appended to generateName.
 const SUFFIX_LENGTH: usize = 5;
@@ -82,7 +83,7 @@ pub fn prepare(object: &mut Object, now: Time) -> Result<Kind, ApiError> {
     Ok(kind)
 }
 
-/// Sets the defaults of an object. Those of a custom resource come from its definition, and are not set here.
+/// Sets the defaults of an object. The defaults of a custom resource come from its definition, and are not set here.
 pub fn set_defaults(object: &mut Object) {
     defaults::apply(object);
     documents::prepare(object);
@@ -95,7 +96,8 @@ fn generated_name(stem: &str, random: &[u8; 16]) -> String {
     stem + &random.iter().take(SUFFIX_LENGTH).map(letter).collect::<String>()
 }
 
-/// Validates a new object. The error has all problems.
+/// Validates a new object. The error lists all problems that `validate::create` finds. Only if there are none does
+/// `documents::check` run.
 ///
 /// # Errors
 /// When there are problems.
@@ -107,7 +109,7 @@ pub fn validate(object: &Object) -> Result<(), ApiError> {
     problems(&found)
 }
 
-/// Validates a change of an object. The error has all problems.
+/// Validates a change of an object, in the same two stages as `validate`.
 ///
 /// # Errors
 /// When there are problems.

@@ -1,5 +1,5 @@
-//! Deletes objects. An object that cannot go at once is only *marked*: it gets a `metadata.deletionTimestamp`. For
-//! example, a running pod is marked with the end of its grace period, and removed when its node has stopped it.
+//! Deletes objects. An object that cannot be removed at once is only *marked*: it gets a `metadata.deletionTimestamp`.
+//! For example, a running pod is marked with the end of its grace period, and removed when its node has stopped it.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -19,13 +19,13 @@ use crate::{entry::Entry, error::ApiError, keys, storage::Guard};
 /// The options of a deletion.
 #[derive(Debug, Default)]
 pub struct Deletion {
-    /// The time between TERM and KILL; `None`: that of the pod.
+    /// The time between SIGTERM and SIGKILL; `None`: the pod's own grace period.
     pub grace_period_seconds: Option<i64>,
     /// The uid that the object must have; empty: any.
     pub uid: String,
     /// The resourceVersion that the object must have; empty: any.
     pub resource_version: String,
-    /// Whether nothing may change.
+    /// Whether the deletion is a dry run, which stores nothing.
     pub dry_run: bool,
     /// Tells the garbage collector how to treat the object's dependents.
     pub propagation: Propagation,
@@ -51,7 +51,7 @@ impl Registry {
         self.delete_by_key(kind, &key, &deletion).await
     }
 
-    /// As [`Registry::delete`].
+    /// As [`Registry::delete`], with the key and the options already parsed.
     pub(crate) async fn delete_by_key(
         &self,
         kind: Kind,
@@ -86,8 +86,8 @@ impl Registry {
         Ok(DeleteResponse { object: Some(object), gone })
     }
 
-    /// Deletes an object by its name, like a request of a client. Returns the error, if there is one. An object that is
-    /// gone already is no error.
+    /// Deletes the object of a cache entry by its key, as a client's request would. Returns the error, if there is one.
+    /// An object that is already gone is not an error.
     pub(crate) async fn delete_seen(&self, kind: Kind, entry: Arc<Entry>) -> Option<ApiError> {
         let deleted = self.delete_by_key(kind, &entry.key, &Deletion::default()).await;
         deleted.err().filter(|error| !matches!(error, ApiError::NotFound { .. }))
@@ -156,14 +156,15 @@ impl Registry {
     }
 }
 
-/// Whether containers of the pod may run on a node. Then only the node's agent can report that they have ended.
+/// Whether containers of the pod may be running on a node, and the deletion is not forced. Then the pod stays until the
+/// node's agent reports that the containers have ended.
 fn waits_for_node(object: &Object) -> bool {
     let is_forced = object.meta().deletion_grace_period_seconds == Some(0);
     object.as_pod().is_some_and(|pod| pod.node_name().is_some() && !pod.is_terminal() && !is_forced)
 }
 
-/// Whether something must be removed before an object that is being deleted: the containers of a pod, the objects in a
-/// namespace or of a custom kind, or the data of a claim. The part of the system that does this then also removes the
+/// Whether something else must be removed before this object can be: the containers of a pod, the objects in a
+/// namespace or of a custom kind, or the data of a claim. The component that removes these things then also removes the
 /// object.
 pub(super) fn goes_last(object: &Object) -> bool {
     match &object.kind {
@@ -201,8 +202,9 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<V
     }
 }
 
-/// Removes a pod without waiting for its node. If a finalizer keeps the pod, it gets the phase `Failed`, so that its
-/// owner can count it. `disruption` says why the pod has ended, if the cause is outside of it.
+/// Decides to remove a pod without waiting for its node. If a finalizer keeps the pod, a pod that has not ended gets
+/// the phase `Failed`, so that its owner can count it. `disruption` is the message of the `DisruptionTarget` condition,
+/// if something outside the pod has caused its end.
 pub(crate) fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> Verdict {
     let Some(mut pod) = object.as_pod().filter(|_| !object.meta().finalizers.is_empty()).cloned() else {
         return Verdict::Remove;
@@ -218,7 +220,7 @@ pub(crate) fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> V
     if object.as_pod() == Some(&pod) { Verdict::Keep } else { Verdict::put(pod) }
 }
 
-/// Marks an object for deletion. If it has a mark already, its time can only become earlier.
+/// Marks an object for deletion. If the object is marked already, its deadline can only move earlier.
 fn mark(object: &Object, grace: i64, now: Time) -> Verdict {
     let deadline = now.plus_seconds(grace);
     let old_deadline = object.meta().deletion_timestamp;

@@ -2,9 +2,9 @@
 //! budgets.
 //!
 //! A budget (PodDisruptionBudget) allows a number of evictions at a time. An eviction sets the pod's
-//! `deletionTimestamp` and updates the budget's status in one transaction, which fails if either has changed since it
-//! was read. So two concurrent evictions never exceed the budget, even at different API servers: the second transaction
-//! fails, and its next attempt sees that one more pod is terminating.
+//! `deletionTimestamp` and updates the budget's status in one transaction, which fails if the pod or the budget has
+//! changed since it was read. So two concurrent evictions never exceed the budget, even at different API servers: the
+//! second transaction fails, and its next attempt sees that one more pod is terminating.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evicted through
 /// The decision on an eviction.
 #[derive(Debug)]
 struct Plan {
-    /// The decision on the pod.
+    /// What happens to the pod.
     verdict: Verdict,
     /// Key and revision of each budget that selects the pod. The transaction fails if one of them has changed.
     budget_revisions: Vec<(String, i64)>,
@@ -119,7 +119,7 @@ impl Registry {
     /// schedulers nominate nodes for the same pod, only the first succeeds.
     ///
     /// # Errors
-    /// When the pod does not wait any more, or does not have the nomination that the scheduler knew.
+    /// When the pod is no longer pending, or its nomination is no longer the one that the scheduler has seen.
     pub async fn nominate(&self, nominee: &Nominee) -> Result<(), ApiError> {
         let key = keys::object_key(Kind::Pod, &nominee.namespace, &nominee.pod)?;
         keys::check_name("node", &nominee.node)?;
@@ -147,7 +147,8 @@ impl Registry {
     }
 }
 
-/// Decides on the deletion of a pod with its own grace period. Sets the condition that gives users the reason.
+/// Decides on the deletion of a pod with its own grace period, or with none if `lacks_node`. A pod that is marked gets
+/// the condition `DisruptionTarget`, with `why` as its reason and message.
 pub(super) fn delete_with_reason(
     object: &Object,
     lacks_node: bool,
@@ -174,7 +175,7 @@ fn decide(object: &Object, budgets: &[Budgeted], grace: Option<i64>, now: Time) 
     let (mut budget_revisions, mut budget_updates, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
     for (entry, pods) in budgets.iter().filter(|_| !disruption::goes_freely(pod)) {
         let Some(budget) = entry.object.as_budget() else { continue };
-        // Validation refuses a budget with an invalid selector.
+        // A budget with an invalid selector is skipped. Validation normally keeps such a budget out of the store.
         if !Scope::of(budget).is_ok_and(|scope| scope.has(pod)) {
             continue;
         }

@@ -1,5 +1,5 @@
-//! Takes pods from nodes that are lost (silent for too long) or tainted. Each call makes one attempt. If the pod or a
-//! key in the caller's guards has changed meanwhile, it writes nothing and returns [`Verdict::Keep`].
+//! Removes pods from nodes that are lost (silent for too long) or tainted. Each call makes one attempt. If the pod or a
+//! key in the caller's guards has changed meanwhile, the call writes nothing and returns [`Verdict::Keep`].
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use crate::{
 };
 
 impl Registry {
-    /// Replaces a pod by a new one without a node, and frees its resources on the old node. A pod that is being deleted
-    /// gets no successor. Returns the change that it has written.
+    /// Replaces a pod with a new one that has no node, and frees its resources on the old node. A pod that is being
+    /// deleted gets no successor. Returns the change that was written.
     pub(crate) async fn move_pod(&self, entry: &Arc<Entry>, guards: &[Guard]) -> Result<Verdict, ApiError> {
         let entry = &Arc::clone(entry).complete();
         let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating()) else {

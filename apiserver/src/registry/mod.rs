@@ -1,10 +1,11 @@
 //! Creates, changes and deletes objects: sets defaults, validates, and writes an object only if it has not changed
 //! meanwhile (compare-and-swap).
 //!
-//! The caller gives a function that decides from the present state of an object what happens to it ([`Verdict`]).
-//! [`commit`] writes the result. The same transaction updates the affected *ledger*, the record of a node's allocatable
-//! and used resources. If the object has changed meanwhile, the function decides again. The first attempt uses the
-//! state in the cache. After an error or [`Verdict::Keep`], the function decides again with the state in the store.
+//! The caller passes a function that looks at the current state of an object and decides what happens to it
+//! ([`Verdict`]). [`commit`] writes the result. The same transaction updates the affected *ledger*, the record of a
+//! node's allocatable and used resources. If the object has changed meanwhile, the function decides again. The first
+//! attempt uses the state in the cache, which may lag. So if that attempt returns an error or [`Verdict::Keep`], the
+//! function decides again with the state in the store.
 
 mod accounts;
 pub mod addresses;
@@ -112,11 +113,11 @@ impl Changed {
 /// The result of a write.
 #[derive(Debug)]
 pub struct Written {
-    /// The object in its present state, or in its last one if it is gone.
+    /// The object in its current state, or in its last state if it was removed.
     pub object: Object,
     /// The revision of that state.
     pub revision: i64,
-    /// The object was removed from the store.
+    /// Whether the object was removed from the store.
     pub gone: bool,
 }
 
@@ -127,7 +128,7 @@ pub struct Stored {
     pub kind: Kind,
     /// `namespace/name` or `name`.
     pub key: String,
-    /// Its metadata.uid.
+    /// The object's `metadata.uid`.
     pub uid: String,
     /// The encoded inner message (such as a Pod, without the `Object` around it), without resourceVersion.
     value: Vec<u8>,
@@ -146,7 +147,7 @@ impl Stored {
         if self.revision == 0 { self.value.into() } else { entry::with_revision(&self.value, self.revision) }
     }
 
-    /// Its resourceVersion; empty for a dry run.
+    /// The object's resourceVersion; empty for a dry run.
     pub fn resource_version(&self) -> String {
         if self.revision == 0 { String::new() } else { self.revision.to_string() }
     }
@@ -177,7 +178,7 @@ pub struct Registry {
     write_batcher: Arc<write_batcher::WriteBatcher>,
     /// The wall clock, for times that users read.
     clock: fn() -> Time,
-    /// The Pod Security Standard of namespaces that name none.
+    /// The enforced Pod Security level of namespaces that have no label for it.
     pod_security: Level,
     /// The cluster IPs of Services.
     pub service_range: addresses::ServiceRange,
@@ -201,8 +202,8 @@ impl Registry {
         (self.clock)()
     }
 
-    /// Writes `part` in one transaction with other writes that wait at the moment. The part succeeds or fails by
-    /// itself.
+    /// Writes `part` in one transaction together with other pending writes. Each part succeeds or fails independently
+    /// of the others.
     pub(crate) async fn write_batched(&self, part: Part) -> Result<Outcome, StoreError> {
         self.write_batcher.txn(part).await
     }
@@ -250,7 +251,8 @@ impl Registry {
         )))
     }
 
-    /// Defaults, validates and writes an object. Each call generates a new name, if one has to be generated.
+    /// Applies the defaults to an object, validates it and writes it. With `generateName`, each call generates a new
+    /// name.
     async fn create_once(&self, object: Object, dry_run: bool, guard: Option<Guard>) -> Result<Stored, ApiError> {
         let (kind, key, object) = self.admitted(object).await?;
         if dry_run {
@@ -285,7 +287,7 @@ impl Registry {
         Ok((kind, key, object))
     }
 
-    /// Reads an object, linearizable.
+    /// Reads an object from the store. The read is linearizable: it sees every write that was acknowledged before it.
     ///
     /// # Errors
     /// When the object does not exist, or the store cannot be read.
@@ -294,7 +296,7 @@ impl Registry {
         self.get_by_key(kind, &keys::object_key(kind, &request.namespace, &request.name)?).await
     }
 
-    /// As [`Registry::get`].
+    /// As [`Registry::get`], with the key already built.
     pub(crate) async fn get_by_key(&self, kind: Kind, key: &str) -> Result<Object, ApiError> {
         let entry = self.read(kind, key).await?;
         entry.map(|entry| entry.object).ok_or_else(|| ApiError::NotFound { kind, key: key.to_owned() })
@@ -313,7 +315,7 @@ impl Registry {
 }
 
 /// Merges a node's report into the status of a pod. It works like [`merge_status`], but takes only those conditions
-/// that the node owns. The node may know an older state of the others, such as readiness gates.
+/// that the node owns. The node's copies of the other conditions, such as readiness gates, may be outdated.
 pub fn merge_report(
     pod: &minipod_proto::v1::Pod,
     mut reported: minipod_proto::v1::PodStatus,
@@ -323,7 +325,7 @@ pub fn merge_report(
 }
 
 /// Merges a new status into the status of a pod. A terminal phase never changes, and values that only the API server
-/// knows stay.
+/// knows are kept.
 pub fn merge_status(
     pod: &minipod_proto::v1::Pod,
     mut reported: minipod_proto::v1::PodStatus,

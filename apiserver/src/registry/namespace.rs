@@ -1,4 +1,5 @@
-//! The namespaces of new objects: no object appears in a namespace that is missing or being deleted.
+//! Checks the namespace of each new object, so that no object appears in a namespace that is missing or being deleted.
+//! Creates the well-known namespaces on demand.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ pub async fn ensure_default(registry: &Registry) -> Result<(), ApiError> {
 
 async fn ensure(registry: &Registry, name: &str) -> Result<(), ApiError> {
     // `encryption` must run before `default` is created. It turns on the encryption of Secrets in a new cluster, and it
-    // takes a cluster for new only while this namespace is missing.
+    // considers a cluster new only while `default` is missing.
     registry.storage.encryption().await?;
     let mut namespace = Namespace::default();
     namespace.metadata.get_or_insert_default().name = name.into();
@@ -39,7 +40,8 @@ async fn ensure(registry: &Registry, name: &str) -> Result<(), ApiError> {
 }
 
 impl Registry {
-    /// A guard on the namespace of a new object, which fails if the namespace is deleted meanwhile.
+    /// Checks that the namespace of a new object exists and is not being deleted. A missing namespace in `WELL_KNOWN`
+    /// is created. Returns a guard that fails if the namespace changes meanwhile; `None` for a cluster-scoped object.
     pub(crate) async fn namespace_guard(&self, kind: Kind, key: &str) -> Result<Option<Guard>, ApiError> {
         let Some(namespace) = keys::namespace_of(kind, key) else { return Ok(None) };
         let mut known = self.cache.get(Kind::Namespace, namespace);

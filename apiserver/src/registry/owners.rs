@@ -1,7 +1,7 @@
-//! Keeps the record of who owns which field of an object, which server-side apply needs.
+//! Maintains `managedFields`, the *record* of who owns which field of an object. Server-side apply needs this record.
 //!
-//! The record is often larger than its object. So the server begins one only for an object that is created through
-//! Kubernetes' HTTP API and is not of a kind that comes by the thousand. Any other object gets one at its first apply.
+//! The record is often larger than its object. So a new object gets a record only if it is created through Kubernetes'
+//! HTTP API and its kind is not in `WITHOUT_RECORD`. Any other object gets a record at its first apply.
 
 use minipod_kube_custom::Version;
 use minipod_kube_schema::{
@@ -16,7 +16,7 @@ use serde_json::{Value as Json, json};
 
 use super::{Changed, admission};
 
-/// The kinds that come by the thousand, or that change every few seconds.
+/// The kinds that have thousands of objects, or whose objects change every few seconds.
 const WITHOUT_RECORD: [Kind; 4] = [Kind::Pod, Kind::Node, Kind::Event, Kind::Lease];
 
 /// The schema by which objects of a kind are merged. `custom` is the version of a custom kind.
@@ -61,7 +61,7 @@ pub fn note(
     new.meta_mut().into_iter().for_each(|meta| meta.managed_fields_json = owners.to_text());
 }
 
-/// The record for the new state of an object. A client that sends none keeps the stored one.
+/// The record for the new state of an object. If the client sends no record, the stored one is kept.
 pub(super) fn replacing(old: &ObjectMeta, new: &ObjectMeta) -> String {
     match new.managed_fields_json.as_str() {
         given if given.is_empty() || given == old.managed_fields_json => old.managed_fields_json.clone(),
@@ -69,7 +69,8 @@ pub(super) fn replacing(old: &ObjectMeta, new: &ObjectMeta) -> String {
     }
 }
 
-/// A client's record in the server's own form, which is valid JSON; empty if it has no owner or is broken.
+/// Normalizes a record from a client into the server's own form, which is valid JSON. The result is empty if the record
+/// has no owner or cannot be parsed.
 pub(super) fn cleaned(record: &str) -> String {
     Owners::parse(record)
         .filter(|owners| *owners != Owners::default())
@@ -77,7 +78,8 @@ pub(super) fn cleaned(record: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Whether two states of an object differ at most in the times of their records. Such a change is not worth a write.
+/// Whether two states of an object are equal apart from the timestamps in their records. Such a change is not worth a
+/// write.
 pub(super) fn is_same_but_for_times(old: &Object, new: &Object) -> bool {
     let (before, after) = (&old.meta().managed_fields_json, &new.meta().managed_fields_json);
     if before == after {

@@ -1,4 +1,5 @@
-//! Checks new pods against the Pod Security Standard of their namespace.
+//! Checks new and changed pods against the Pod Security Standard of their namespace. Also warns about the pod templates
+//! of workloads, and validates the Pod Security labels of namespaces.
 
 use std::sync::Arc;
 
@@ -62,7 +63,8 @@ impl Registry {
         namespace.map_or(Ok(()), |namespace| self.check_in(&namespace.object, new))
     }
 
-    /// Warns if the pods of a workload would violate the standard. Its author never sees the refusals of these pods.
+    /// Warns if the pods of a workload would violate the standard. A controller creates these pods, so the workload's
+    /// author would not get their errors.
     fn warn_of_template(&self, workload: &Object) {
         let Some(example) = workload.as_document().and_then(minipod_kube_schema::rules::example_pod) else { return };
         if let (Some(pod), Some(namespace)) =

@@ -1,7 +1,7 @@
 //! Changes the CPU and memory of an existing pod. The new resources are always written into the spec. If they fit on
 //! the node, the same transaction *grants* them: it records them as allocated in the pod's status, and in the node's
 //! *ledger* of used resources. Otherwise the resize waits. The task that serves the node's agent calls `grant_resize`
-//! when enough is free.
+//! when the node has enough free resources.
 
 use minipod_proto::{
     Kind, resize,
@@ -52,7 +52,8 @@ impl Registry {
         written.map(|Written { object, .. }| object)
     }
 
-    /// Grants a waiting resize if it fits now. Returns whether the resize does not wait any more.
+    /// Grants a deferred resize if it fits now. Returns `false` if the resize still has to wait, and `true` if it was
+    /// granted or there is nothing to grant.
     ///
     /// # Errors
     /// When the store cannot be read or written.
@@ -111,8 +112,8 @@ fn allocate(pod: &mut Pod) {
 /// [`ApiError::NoRoom`] if they do not fit on the node.
 fn decide_grant(old: &Object, request: &ResizeRequest) -> Result<Verdict, ApiError> {
     let Some(mut new) = with_requested_resources(old, request)? else { return Ok(Verdict::Keep) };
-    // Only a bound pod has allocated resources. Its status keeps the old resources as those in force until the node
-    // reports the new ones.
+    // Only a bound pod has allocated resources. Its status continues to show the old resources as being in effect until
+    // the node reports the new ones.
     if let Some(old_pod) = old.as_pod().filter(|pod| pod.node_name().is_some()) {
         let status = new.status_mut();
         if resize::pending(old_pod).is_none() {

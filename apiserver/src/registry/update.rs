@@ -9,7 +9,8 @@ use super::{Changed, MayWrite, Registry, Verdict, Written, admission, documents,
 use crate::{error::ApiError, keys};
 
 impl Registry {
-    /// Replaces everything except the status. If the given object has a resourceVersion, that must be the newest.
+    /// Replaces everything except the status. If the given object has a resourceVersion, it must equal that of the
+    /// stored object.
     ///
     /// # Errors
     /// When the given object is invalid, or the object does not exist or has changed.
@@ -18,8 +19,8 @@ impl Registry {
         self.rewrite((kind, &key, Changed::Spec), (request.dry_run, may_write), |_| Ok(given.clone())).await
     }
 
-    /// Replaces a part of an object with that of the object which `edit` makes of it. If the object has changed
-    /// meanwhile, `edit` is called again.
+    /// Calls `edit` with the stored object, and takes `part` (such as the spec or the status) from the result. If the
+    /// stored object changes meanwhile, `edit` is called again.
     ///
     /// # Errors
     /// When `edit` fails, its result is invalid, or the object does not exist.
@@ -69,13 +70,15 @@ impl Registry {
             });
         }
         let Written { mut object, gone, .. } = self.modify(kind, key, decide).await?;
-        // An update removes an object only by taking its last finalizer.
+        // An update removes an object only when it deletes the last finalizer. `object` is the last stored state, which
+        // still has that finalizer.
         object.meta_mut().into_iter().filter(|_| gone).for_each(|meta| meta.finalizers.clear());
         Ok(object)
     }
 }
 
-/// The kind and the key of an object in a request.
+/// Returns the kind and the key of the object in a request, and the object. An empty namespace becomes `default` if the
+/// kind has namespaces.
 pub(crate) fn target(object: Option<Object>) -> Result<(Kind, String, Object), ApiError> {
     let mut object = object.ok_or_else(|| ApiError::Invalid("object: missing".into()))?;
     let kind = object.kind_of().filter(|kind| *kind != Kind::Custom);
@@ -225,12 +228,14 @@ fn with_new_status(old: &Object, new: Object) -> Result<Verdict, ApiError> {
             pod.status = Some(super::merge_status(pod, new.status.unwrap_or_default()));
         }
         (Some(object::Kind::Node(node)), Some(object::Kind::Node(new))) => node.status = new.status,
-        // The caller has put the new status into the stored content, because it knows the definition.
+        // The caller has already merged the new status into the stored content, because only the caller knows the
+        // kind's definition.
         (Some(object::Kind::Document(stored)), Some(object::Kind::Document(new))) if kind == Kind::Custom => {
             (stored.api_version, stored.content) = (new.api_version, new.content);
         }
         (Some(object::Kind::Document(stored)), Some(object::Kind::Document(new))) if kind.has_status() => {
-            // The controller of Deployments writes the number of the revision together with the status.
+            // The annotations are taken too, because the controller of Deployments writes its revision annotation
+            // together with the status.
             stored.meta_mut().annotations.clone_from(&new.meta().annotations);
             documents::set_status(stored, documents::status(&new));
             admission::validate_update(old, &object)?;

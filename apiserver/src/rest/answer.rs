@@ -37,7 +37,8 @@ pub fn whole(code: u16, media_type: &'static str, body: impl Into<Bytes>) -> Ans
     with_body(code, media_type, Body::new(http_body_util::Full::new(body.into())))
 }
 
-/// An answer whose body comes in pieces. An error breaks the answer off, so that the client does not take it for whole.
+/// An answer whose body is streamed in pieces. An error aborts the answer, so that the client does not mistake it for a
+/// complete one.
 pub fn streamed(
     media_type: &'static str,
     pieces: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
@@ -50,7 +51,7 @@ fn with_body(code: u16, media_type: &'static str, body: Body) -> Answer {
     *answer.status_mut() = http::StatusCode::from_u16(code).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
     let headers = answer.headers_mut();
     headers.insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static(media_type));
-    // A browser must not take a container's log for a page.
+    // A browser must not interpret a container's log as an HTML page.
     headers.insert(http::header::X_CONTENT_TYPE_OPTIONS, http::HeaderValue::from_static("nosniff"));
     answer
 }
@@ -117,7 +118,7 @@ impl Failure {
         Failure { code, reason, message: message.into(), details: None }
     }
 
-    /// The request has a wrong form.
+    /// The request is malformed.
     pub fn bad_request(message: impl Into<String>) -> Failure {
         Failure::new(400, "BadRequest", message)
     }
@@ -138,7 +139,8 @@ impl Failure {
         Failure::new(404, "NotFound", format!("this server has nothing at {path}"))
     }
 
-    /// The failure of a write of an object. If the object is invalid, each line of the error names a field.
+    /// The failure of a write of an object. For `ApiError::Invalid`, each line of the error has the form
+    /// `FIELD: PROBLEM` and becomes one entry of `causes`.
     #[must_use]
     pub fn of_write(error: ApiError, (group, kind): (&str, &str), name: &str) -> Failure {
         let ApiError::Invalid(message) = error else { return error.into() };
@@ -196,7 +198,7 @@ impl From<Status> for Failure {
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Failure {
-        // These two messages have Kubernetes' words, because scripts look for them.
+        // The messages for `NotFound` and `Exists` use Kubernetes' wording, because scripts look for it.
         let about = |kind: Kind, key: &str, (code, reason), words: &str| {
             let name = key.rsplit('/').next().unwrap_or(key);
             let (group, plural) = match key.split('/').collect::<Vec<_>>()[..] {

@@ -42,7 +42,8 @@ pub async fn bytes(body: Body) -> Result<Bytes, Failure> {
     }
 }
 
-/// The object in the body of a request, which must be of this kind or name none. An empty body is an empty object.
+/// Parses the object in the body of a request. If the object has a field `kind`, that must equal `kind`. An empty body
+/// is an empty object.
 ///
 /// # Errors
 /// As [`bytes()`], and when the body is no such object.

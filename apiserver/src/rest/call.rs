@@ -1,4 +1,4 @@
-//! Reads from the method and the URL of a request what it wants to do to which objects.
+//! Parses the method and the URL of a request into a `Call`: what the request wants to do, and to which objects.
 
 use minipod_proto::Kind;
 use percent_encoding::percent_decode_str;
@@ -21,13 +21,13 @@ pub struct Call {
     pub resource: String,
     /// The part of the object, such as `log`; empty for the whole object.
     pub subresource: &'static str,
-    /// Empty for all namespaces, and for objects without one.
+    /// The namespace; empty for all namespaces, and for cluster-scoped objects.
     pub namespace: String,
-    /// Empty if the call is not about one object.
+    /// The object's name; empty if the call is not about one object.
     pub name: String,
     /// For the subresource `proxy`: the rest of the path after it, as the client has sent it.
     pub rest: String,
-    /// The parameters.
+    /// The query parameters.
     pub query: Query,
 }
 
@@ -60,7 +60,7 @@ impl Call {
         };
         let query = Query::parse(uri.query().unwrap_or_default());
         let verb = match (method.as_str(), name.is_empty()) {
-            // A WebSocket begins with GET, but the right to read must not be enough to run programs.
+            // A WebSocket request uses GET, but a user who may only read must not be able to run programs.
             ("GET", _) if is_stream(subresource) => "create",
             ("GET", _) if query.is_on("watch") && subresource.is_empty() => "watch",
             ("GET", true) => "list",
@@ -106,7 +106,7 @@ impl Call {
     }
 }
 
-/// Splits `/api/v1/namespaces/NS/pods/NAME/proxy/REST` before `/REST`. Any other path has no rest.
+/// Splits `/api/v1/namespaces/NS/pods/NAME/proxy/REST` before `/REST`. For any other path, the second part is empty.
 fn split_at_proxy(path: &str) -> (&str, &str) {
     let split = path.match_indices('/').nth(7).map(|(slash, _)| path.split_at(slash));
     split.filter(|(path, _)| path.starts_with("/api/v1/namespaces/") && path.ends_with("/proxy")).unwrap_or((path, ""))

@@ -1,4 +1,4 @@
-//! A file of limited size. Full files get a number after their name, and `NAME.1` is the newest of them.
+//! A log file that is rotated at a size limit. Rotated files get a number after their name; `NAME.1` is the newest.
 
 use std::{
     fs::{self, File},
@@ -11,9 +11,9 @@ use std::{
 pub struct RotatingFile {
     path: PathBuf,
     file: File,
-    /// The size at which a new file begins; 0: no limit.
+    /// The size at which the file is rotated; 0: no limit.
     limit_bytes: u64,
-    /// The number of full files to keep; 0: all.
+    /// The number of rotated files to keep; 0: all.
     backups: usize,
 }
 

@@ -3,7 +3,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `targets.rs` | finds the objects of a request, and keeps the content of Secrets out |
-//! | `policy.rs` | decides how much the log says about each of them |
+//! | `policy.rs` | decides how much the log says about each object |
 //! | `record.rs` | follows a request to its end, and makes the events |
 //! | `file.rs` | appends to the file, and rotates it |
 
@@ -52,7 +52,7 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
-    /// Opens the log; `None` if the flags ask for none.
+    /// Opens the log; `None` if `--audit-log-path` is not set.
     ///
     /// # Errors
     /// When the policy is invalid, or a file cannot be opened.
@@ -75,7 +75,7 @@ impl AuditLog {
         Ok(Some(AuditLog { policy, out: Mutex::new(out), is_failing: AtomicBool::new(false) }))
     }
 
-    /// Writes one event. There is no queue, so that the end of the process loses nothing.
+    /// Writes one event synchronously. There is no queue, so no event is lost when the process ends.
     fn write(&self, event: &serde_json::Value) {
         let line = format!("{event}\n");
         let written = self.out.lock().unwrap_or_else(PoisonError::into_inner).write_all(line.as_bytes());

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use crate::auth::table::Right;
 
-/// How much an event says.
+/// How much detail an event contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Level {
     None,
@@ -15,7 +15,7 @@ pub enum Level {
     RequestResponse,
 }
 
-/// The moment of an event.
+/// The point in the handling of a request at which an event is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     RequestReceived,
@@ -39,7 +39,7 @@ pub struct Policy {
     _omit_managed_fields: bool,
 }
 
-/// A rule matches a request if each of its lists does. An empty list matches everything.
+/// A rule matches a request if each of the rule's lists matches. An empty list matches everything.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct Rule {
@@ -104,7 +104,7 @@ impl Policy {
         Ok(policy)
     }
 
-    /// The level of a request, and the stages without an event; `None` if the request stays out of the log.
+    /// Returns the level of a request, and the stages that get no event; `None` if the request is not logged.
     pub fn decide(&self, request: &RequestAttributes) -> Option<(Level, Vec<Stage>)> {
         let rule = self.rules.iter().find(|rule| rule.matches(request))?;
         let level = rule.level.filter(|level| *level != Level::None)?;

@@ -31,9 +31,10 @@ use crate::{
     rest::answer,
 };
 
-/// Most objects of one request in the log. The services refuse a request with more.
+/// Maximum number of objects that are logged for one request. The services refuse a request with more objects.
 const MAX_TARGETS: usize = 8_192;
-/// Most objects of a refused request in the log, so that a user without rights cannot flood it with few requests.
+/// Maximum number of objects that are logged for a refused request, so that a user without rights cannot flood the log
+/// with a few requests.
 const MAX_REFUSED_TARGETS: usize = 8;
 /// Texts that come from the caller, such as names, are truncated to this many characters.
 const MAX_CHARS: usize = 1_024;
@@ -44,7 +45,7 @@ pub(in crate::auth) struct Record {
     /// The fields that all events of the request have.
     common: Json,
     entries: Vec<Entry>,
-    /// A long call also has an event when its answer begins.
+    /// Whether the call is a long one, such as a watch. Such a call gets an additional event when its answer begins.
     is_long: bool,
     /// The present value of `responseStatus`.
     status: Json,
@@ -55,7 +56,7 @@ pub(in crate::auth) struct Record {
 
 /// A target that the policy wants in the log.
 struct Entry {
-    /// The target's position in the request, which is also that of its result in the answer to CreateMany.
+    /// The target's position in the request. In the answer to `CreateMany`, the target's result has the same position.
     index: usize,
     target: Target,
     level: Level,
@@ -71,7 +72,8 @@ enum AnswerType {
 }
 
 impl AuditLog {
-    /// Begins the record of a request; `None` if the policy wants none. `refusal`: the guard's error, if it has one.
+    /// Begins the record of a request; `None` if the policy logs nothing of the request. `refusal` is the guard's
+    /// error, if the guard has refused the request.
     pub(in crate::auth) fn begin(
         self: &Arc<Self>,
         head: &Parts,
@@ -111,7 +113,7 @@ impl AuditLog {
 }
 
 impl AnswerType {
-    /// `call`: a call of the service Objects.
+    /// `call` is the name of a method of the service `Objects`, such as `Get`.
     fn of(call: &str) -> AnswerType {
         match call {
             "Create" | "Get" | "Update" | "UpdateStatus" | "UpdateEphemeralContainers" | "Patch" | "Resize" => {
@@ -153,7 +155,8 @@ fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal
 }
 
 impl Record {
-    /// Notes the beginning of the answer. Returns the answer with a body that notes its end.
+    /// Records the status of the answer. If a gRPC answer has its status in the trailers, this wraps the body, so that
+    /// the last events are written when the body ends. Otherwise they are written at once.
     pub fn follow(mut self: Box<Self>, answer: Response<Body>, is_grpc: bool) -> Response<Body> {
         if !is_grpc {
             self.status = json!({"metadata": {}, "code": answer.status().as_u16()});
@@ -260,7 +263,7 @@ fn now() -> MicroTime {
     Time::from(SystemTime::now()).into()
 }
 
-/// The body of an answer in gRPC. Its trailers have the outcome.
+/// The body of a gRPC answer. It passes the data and the final status from the trailers to the record.
 struct AuditedBody {
     body: Body,
     record: Option<Box<Record>>,

@@ -21,13 +21,13 @@ pub struct Target {
 }
 
 impl Target {
-    /// The object or the patch that the caller has sent, if the log may have it.
+    /// The object or the patch that the caller has sent, if it may be logged.
     pub fn sent(&self) -> Option<Json> {
         self.object.as_ref().and_then(shown).or_else(|| self.patch.clone())
     }
 }
 
-/// The targets of a request by its rights alone. There is at least one.
+/// Makes one target for each right that a request needs. Without rights, it makes one empty target.
 pub fn of_rights(rights: Vec<Right>) -> Vec<Target> {
     if rights.is_empty() {
         return vec![Target::default()];
@@ -67,13 +67,13 @@ pub fn of_message(call: &str, message: &[u8], right: &Right) -> Option<Vec<Targe
     })
 }
 
-/// An object as JSON, if the log may have it.
+/// An object as JSON, if its content may be logged.
 pub fn shown(object: &Object) -> Option<Json> {
     may_log(object.kind_of()).then(|| serde_json::to_value(object).ok()).flatten()
 }
 
-/// Whether the log may have the content of this kind. Secrets stay out, and so does an unknown kind, which may be a
-/// misspelt `Secret`.
+/// Whether the content of objects of this kind may be logged. Secrets may not. Neither may an unknown kind, which could
+/// be a misspelt `Secret`.
 fn may_log(kind: Option<Kind>) -> bool {
     kind.is_some_and(|kind| kind != Kind::Secret)
 }

@@ -5,13 +5,13 @@ use serde_json::Value as Json;
 
 use super::OidcArgs;
 
-/// How far the provider's clock may be ahead, seconds.
+/// How far the provider's clock may be ahead of this server's clock, in seconds.
 const CLOCK_SKEW_S: i64 = 300;
-/// Tokens cannot give users or groups with this prefix, which the cluster reserves. Otherwise anybody who can create a
-/// group at the provider could become a node or an administrator.
+/// The cluster reserves this prefix: a token's user name with it is refused, and groups with it are dropped. Otherwise
+/// anybody who can create a group at the provider could become a node or an administrator.
 const RESERVED: &str = "system:";
 
-/// The user, or the reason why the token is no login.
+/// Returns the user, or the reason why the token is not accepted.
 pub fn user(args: &OidcArgs, claims: &Json, now_s: i64) -> Result<User, String> {
     check(args, claims, now_s)?;
     let groups = match &args.oidc_groups_claim {
@@ -58,7 +58,7 @@ fn name(args: &OidcArgs, claims: &Json) -> Result<String, String> {
     Ok(name)
 }
 
-/// The values of a claim that is missing, a text, or a list of texts.
+/// The strings of a claim that is a string or a list of strings. Empty if the claim is missing; `None` for other types.
 fn texts(claim: &Json) -> Option<Vec<&str>> {
     match claim {
         Json::Null => Some(Vec::new()),

@@ -46,7 +46,7 @@ impl Jwt<'_> {
 }
 
 impl Key {
-    /// Reads a key; `None` if it is not one for signatures with RS256 or ES256.
+    /// Parses a JSON Web Key; `None` if it is malformed, or is not for signatures with RS256 or ES256.
     pub fn parse(key: &Json) -> Option<Key> {
         let bytes = |name: &str| decode(key[name].as_str()?.trim_end_matches('='));
         // Some providers write numbers with a leading zero, which ring refuses.

@@ -1,4 +1,5 @@
-//! Fetches the public keys of the provider (OpenID Connect Discovery), and again when they may have changed.
+//! Checks the signatures of tokens with the provider's public keys. Fetches the keys by OpenID Connect Discovery, and
+//! fetches them again when they may have changed.
 
 use std::{
     path::Path,
@@ -23,7 +24,7 @@ const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_AGE: Duration = Duration::from_secs(300);
 /// Time limit for each answer of the provider.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Largest answer of the provider, bytes. A key has about 2 KiB.
+/// Maximum size of an answer of the provider. One key takes about 2 KiB.
 const LIMIT_BYTES: usize = 1 << 20;
 
 /// The keys of a provider.
@@ -56,7 +57,7 @@ impl Keys {
 
     /// Checks that the provider has signed a token.
     pub async fn verify(&self, token: &Jwt<'_>) -> Result<(), Status> {
-        // Other requests go on with the known keys while one fetches.
+        // While one request fetches the keys, other requests do not wait but use the known keys.
         if let Ok(mut last_fetch) = self.last_fetch.try_lock() {
             self.refresh(&mut last_fetch, MAX_AGE).await;
         }

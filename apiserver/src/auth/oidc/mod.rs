@@ -60,14 +60,15 @@ fn required_claim(text: &str) -> Result<(String, String), &'static str> {
     Ok((claim.to_owned(), value.to_owned()))
 }
 
-/// The provider whose tokens are logins.
+/// The OpenID Connect provider whose tokens this server accepts as logins.
 pub struct Provider {
     args: OidcArgs,
     keys: Keys,
 }
 
 impl Provider {
-    /// The provider that the flags name, if any. The server first calls it when a token of it arrives.
+    /// The provider that the flags name, if any. The server does not contact the provider before the first of its
+    /// tokens arrives.
     ///
     /// # Errors
     /// When the address or the file with the CA is invalid.

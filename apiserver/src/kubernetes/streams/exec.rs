@@ -1,4 +1,4 @@
-//! exec and attach. The client and the server share five channels, see [`Channel`].
+//! Serves exec and attach. One connection carries up to five channels, see [`Channel`].
 //!
 //! With WebSocket, the first byte of each message is the number of its channel. With SPDY, the client opens a stream
 //! for each channel that it needs, and the header `streamtype` names it.
@@ -28,7 +28,7 @@ const V4: &str = "v4.channel.k8s.io";
 const V5: &str = "v5.channel.k8s.io";
 /// A message of this byte and the number of a channel closes that channel.
 const CLOSE: u8 = 255;
-/// Time limit for a client of SPDY to open its streams.
+/// Time limit for an SPDY client to open its streams.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a piece of input on its way to the node.
 const INPUT_BYTES: usize = 32 << 10;
@@ -81,7 +81,7 @@ impl KubernetesApi {
     }
 }
 
-/// The running program.
+/// The program that runs in the container, with its input and output.
 struct Program {
     /// The channels that the client has asked for.
     channels: Vec<Channel>,
@@ -158,7 +158,8 @@ impl Program {
     }
 }
 
-/// Waits until the client has opened a stream for each channel. Returns their ids.
+/// Waits until the client has opened a stream for each channel. Returns the id of each channel's stream; `None` if the
+/// connection ends or a stream has an unknown type.
 async fn open_streams(reader: &mut SpdyReader, channels: &[Channel]) -> Option<HashMap<Channel, u32>> {
     let mut streams = HashMap::new();
     while channels.iter().any(|channel| !streams.contains_key(channel)) {
@@ -176,7 +177,8 @@ async fn open_streams(reader: &mut SpdyReader, channels: &[Channel]) -> Option<H
     Some(streams)
 }
 
-/// The next bytes for the client. Those of [`Channel::Outcome`] are the last ones.
+/// Waits for the next bytes for the client, and returns them with their channel. Nothing follows the bytes of
+/// [`Channel::Outcome`].
 async fn next_output(output: &mut Output<ExecFrame>) -> (Channel, Bytes) {
     let outcome = loop {
         match output.next().await.map(|next| next.map(|next| next.frame)) {
@@ -208,7 +210,7 @@ fn exit_status(code: i32) -> Json {
 /// Passes the client's input to the node.
 struct Input {
     to_node: ToNode<ExecFrame>,
-    /// The beginning of a size whose end has not come yet.
+    /// Buffers an incomplete JSON message of the resize channel until the rest arrives.
     sizes: Vec<u8>,
 }
 
@@ -240,7 +242,8 @@ impl Input {
     }
 
     async fn send(&self, frame: Frame) {
-        // This fails when the program has ended. Its output must still reach the client.
+        // Sending fails when the program has ended. The error is ignored, because the program's output must still reach
+        // the client.
         let _ = self.to_node.send(Ok(ExecFrame { frame: Some(frame) })).await;
     }
 }

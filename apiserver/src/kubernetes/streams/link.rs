@@ -31,15 +31,17 @@ use crate::{
 };
 
 const SPDY: &str = "SPDY/3.1";
-/// The header in which a client of SPDY offers protocols, and the server names its choice.
+/// The header in which an SPDY client offers protocols, and the server names its choice.
 const SPDY_PROTOCOL: &str = "x-stream-protocol-version";
 /// The constant with which a server shows that it speaks WebSocket (RFC 6455, section 1.3).
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Maximum size of a WebSocket message from a client. Python's client sends all that it is given as one message.
+/// Maximum size of a WebSocket message from a client. Kubernetes' Python client sends each write as one message,
+/// however large it is.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
 /// The server sends a ping after this time of silence. So it notices a client that is gone.
 const PING_AFTER: Duration = Duration::from_secs(30);
-/// How long the server reads on after its last byte. If it closed at once, the client could lose the last output.
+/// How long the server keeps reading after it has sent its last byte. If it closed the connection at once, the client
+/// could lose the last output.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Marks a request whose connection can switch to another protocol.
@@ -56,7 +58,8 @@ pub struct Upgrade {
 }
 
 impl Upgrade {
-    /// Accepts the wish of a request. `in_websocket` and `in_spdy` are the server's protocols, the best one first.
+    /// Checks an upgrade request, and chooses the protocol. `in_websocket` lists the protocols that the server supports
+    /// within WebSocket, the preferred one first. `in_spdy` is its protocol within SPDY.
     pub fn accept(
         mut request: Request,
         in_websocket: &[&'static str],
@@ -93,7 +96,8 @@ impl Upgrade {
         })
     }
 
-    /// Returns the answer that makes the switch. After it, a task runs `serve` on the connection.
+    /// Returns the answer that switches the protocol. Spawns a task that runs `serve` on the connection after the
+    /// switch.
     pub fn then<F>(self, serve: impl FnOnce(Link) -> F + Send + 'static) -> Answer
     where
         F: Future<Output = ()> + Send,
@@ -110,7 +114,7 @@ impl Upgrade {
             };
             let serve = async {
                 serve(Link { incoming, outgoing }).await;
-                // `carry` ends when it has sent the rest.
+                // Do not end the `select!` here. `carry` ends it after it has sent the remaining output.
                 std::future::pending().await
             };
             tokio::select! {
@@ -159,7 +163,7 @@ impl SpdyReader {
         SpdyReader { link, decoder: spdy::Decoder::default(), encoder: spdy::Encoder::default() }
     }
 
-    /// The next frame about a stream; `None` when the connection has ended or is broken.
+    /// The next frame that is not a ping; `None` when the connection has ended or is broken.
     pub async fn next(&mut self) -> Option<Frame> {
         loop {
             match self.decoder.next_frame().inspect_err(|error| tracing::debug!(%error, "a client is dropped")).ok()? {
@@ -190,7 +194,7 @@ async fn carry_messages(
     let read = async {
         while let Some(Ok(message)) = reader.next().await {
             if message.is_binary() || message.is_text() {
-                // After the end of the link, the rest of the input is dropped.
+                // Once the `Link` is dropped, the rest of the input is discarded.
                 let _ = received.send(message.into_data()).await;
             }
         }
@@ -218,7 +222,7 @@ async fn carry_bytes(connection: TokioIo<Upgraded>, received: mpsc::Sender<Bytes
             if !reader.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
                 return;
             }
-            // After the end of the link, the rest of the input is dropped.
+            // Once the `Link` is dropped, the rest of the input is discarded.
             let _ = received.send(buffer.split().freeze()).await;
         }
     };
@@ -227,7 +231,8 @@ async fn carry_bytes(connection: TokioIo<Upgraded>, received: mpsc::Sender<Bytes
             writer.write_all(&next.unwrap_or_else(|_| spdy::ping(2))).await.ok()?;
             writer.flush().await.ok()?;
         }
-        // The client closes first: kubectl drops the frames that it has not handled when the connection ends.
+        // Give the client time to close first. When the connection ends, kubectl drops the frames that it has not
+        // handled yet.
         tokio::time::sleep(LINGER).await;
         writer.shutdown().await.ok()
     };

@@ -1,4 +1,4 @@
-//! exec, attach and port-forward. Their requests switch the connection to WebSocket or to SPDY.
+//! Serves exec, attach and port-forward. Their requests switch the connection to WebSocket or to SPDY.
 //!
 //! `link.rs` makes the switch, and carries the bytes. `exec.rs` and `ports.rs` translate between these bytes and the
 //! messages of the tunnel to the node.
@@ -17,7 +17,7 @@ use crate::tunnels::streams::READY;
 /// Sends a client's messages on to a node.
 type ToNode<T> = mpsc::Sender<Result<T, Status>>;
 
-/// A sender of messages to a node, and the other end for the service that opens the tunnel.
+/// Makes a channel for messages to a node. The receiving end is for the service that opens the tunnel.
 fn to_node<T>() -> (ToNode<T>, ReceiverStream<Result<T, Status>>) {
     let (sender, receiver) = mpsc::channel(READY);
     (sender, ReceiverStream::new(receiver))

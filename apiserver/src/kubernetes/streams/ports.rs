@@ -1,8 +1,8 @@
-//! port-forward. Each connection to a port of the pod has a channel for its data, and one for the text of an error.
+//! Serves port-forward. Each connection to a port of the pod has one channel for data, and one for an error message.
 //!
-//! With SPDY, the client opens two streams for each connection, at any time. kubectl may send its SPDY within a
-//! WebSocket. Client libraries use WebSocket alone: the URL names the ports, each gets one connection, and the first
-//! byte of each message is the number of its channel.
+//! With SPDY, the client opens two streams for each connection, at any time. kubectl may tunnel SPDY through a
+//! WebSocket. Client libraries use WebSocket alone: the URL names the ports, each port gets one connection, and the
+//! first byte of each message is the number of its channel.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -27,9 +27,9 @@ use crate::{
 const IN_SPDY: &str = "portforward.k8s.io";
 const SPDY_IN_WEBSOCKET: &str = "SPDY/3.1+portforward.k8s.io";
 const CHANNELS: &str = "v4.channel.k8s.io";
-/// Maximum number of ports in a URL. The number of a channel has one byte.
+/// Maximum number of ports in a URL. Each port takes two channels, and the number of a channel must fit into one byte.
 const MAX_PORTS: usize = 127;
-/// Maximum number of open connections of one client of SPDY.
+/// Maximum number of open connections of one SPDY client.
 const MAX_CONNECTIONS: usize = 4_096;
 /// Maximum size of a piece of data on its way to the node.
 const INPUT_BYTES: usize = 32 << 10;
@@ -98,7 +98,8 @@ impl Pod {
     async fn over_spdy(self, link: Link) {
         let (outgoing, mut reader) = (link.outgoing.clone(), SpdyReader::new(link));
         let mut connections = JoinSet::new();
-        // The stream for errors comes first. It waits here, by its header `requestid`, for the stream with the data.
+        // The client opens the error stream first. Its id is kept here, under its header `requestid`, until the data
+        // stream with the same `requestid` opens.
         let mut error_streams: HashMap<String, u32> = HashMap::new();
         let mut open: HashMap<u32, (ToNode<PortFrame>, tokio::task::AbortHandle)> = HashMap::new();
         while let Some(frame) = reader.next().await.filter(|_| open.len() + error_streams.len() < MAX_CONNECTIONS) {
@@ -128,7 +129,7 @@ impl Pod {
         }
     }
 
-    /// Serves one connection on two streams of SPDY, and returns the id of the one with the data.
+    /// Serves one connection on two SPDY streams, and returns the id of the data stream.
     async fn connect_streams(
         self,
         port: u16,
@@ -136,7 +137,7 @@ impl Pod {
         (stream, errors): (u32, u32),
         outgoing: mpsc::Sender<Bytes>,
     ) -> u32 {
-        // The pod's end of the data also ends the stream for errors, because kubectl waits for both.
+        // When the pod closes its side, both the data stream and the error stream end, because kubectl waits for both.
         let end =
             |why: &str| Bytes::from([spdy::data(stream, &[], true), spdy::data(errors, why.as_bytes(), true)].concat());
         let mut has_ended = false;
@@ -152,7 +153,8 @@ impl Pod {
         stream
     }
 
-    /// Serves one connection until it ends. `encode` makes the message for data from the pod, or for their end.
+    /// Serves one connection until it ends. `encode` makes the client's message from the pod's data. It is called with
+    /// `None` when the pod has closed its side, and returns `None` if the protocol has no message for that.
     async fn connect(
         &self,
         port: u16,
@@ -166,7 +168,7 @@ impl Pod {
             let message = match next.map_err(|status| status.message().to_owned())?.frame {
                 Some(Frame::Data(data)) => encode(Some(&data)),
                 Some(Frame::Closed(_)) => encode(None).or_else(|| {
-                    // The protocol cannot end one direction alone.
+                    // This protocol cannot close only one direction, so the whole connection ends.
                     output.close();
                     None
                 }),
@@ -183,7 +185,7 @@ impl Pod {
 async fn send_data(to_node: &ToNode<PortFrame>, mut bytes: Bytes) {
     while !bytes.is_empty() {
         let piece = bytes.split_to(bytes.len().min(INPUT_BYTES));
-        // This fails when the connection has ended. Its task tells the client.
+        // Sending fails when the connection has ended. The connection's task reports that to the client.
         let _ = to_node.send(Ok(PortFrame { frame: Some(Frame::Data(piece)) })).await;
     }
 }
