@@ -1,16 +1,17 @@
 //! Makes the certificates with which API servers recognise each other as members of the embedded store.
 //!
-//! The store accepts every certificate of its authority. So that authority must not be the cluster's CA, which also
-//! signs for nodes and users. Its key is derived from the CA's key: every API server can compute it, and no further
-//! secret has to be passed on or saved.
+//! The store accepts every certificate that the members' authority has signed. So that authority must not be the
+//! cluster's CA, which also signs certificates for nodes and users. The key of the members' authority is derived from
+//! the CA's key. Thus every API server can compute it, and no additional secret has to be distributed or saved.
 
 use std::time::SystemTime;
 
 use crate::authority::{Authority, AuthorityError, KeyAndCertificate, Subject, YEAR};
 
-/// The name of the members' authority, and the label of the derivation. Servers of all versions must agree on it.
+/// The name of the members' authority. It is also an input of the key derivation, so servers of all versions must use
+/// the same name.
 const AUTHORITY: &str = "minipod joined members";
-/// A member makes its certificate when its process starts, and never saves or renews it.
+/// The lifetime is long because a member makes its certificate when its process starts, and never saves or renews it.
 const LIFETIME_YEARS: u32 = 20;
 
 /// The certificates of one member.
