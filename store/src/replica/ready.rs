@@ -171,6 +171,7 @@ impl<M: Machine, W> Core<M, W> {
         self.machine.restore(&mut reader).map_err(|source| ReplicaError::Restore { index: meta.index, source })?;
         self.applied = meta.index;
         self.snapshot_index = meta.index;
+        (_, self.snapshot_bytes) = self.snapshots.raw(meta.index, meta.term)?;
         self.log_bytes = 0;
         self.conf = meta.conf.as_ref().map(ConfState::from).unwrap_or_default();
         self.members = super::members::Membership::new(
