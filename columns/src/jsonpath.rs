@@ -204,12 +204,12 @@ impl Step {
             }
             Step::Element(place) => {
                 let all = value.as_array().map(Vec::as_slice).unwrap_or_default();
-                all.get(from_end(*place, all.len())).into_iter().collect()
+                from_end(*place, all.len()).and_then(|index| all.get(index)).into_iter().collect()
             }
             Step::Slice(from, to, step) => {
                 let all = value.as_array().map(Vec::as_slice).unwrap_or_default();
-                let from = from.map_or(0, |place| from_end(place, all.len()));
-                let to = to.map_or(all.len(), |place| from_end(place, all.len())).min(all.len());
+                let from = from.and_then(|place| from_end(place, all.len())).unwrap_or(0);
+                let to = to.map_or(all.len(), |place| from_end(place, all.len()).unwrap_or(0)).min(all.len());
                 all.get(from..to).unwrap_or_default().iter().step_by(*step).collect()
             }
             Step::All => children(value),
@@ -236,11 +236,11 @@ fn children(value: &Value) -> Vec<&Value> {
     }
 }
 
-/// Converts an index of a path, which counts from the end if it is negative, to an index of the list. An index before
-/// the first element becomes `usize::MAX`, which is beyond the end of every list.
-fn from_end(place: i64, length: usize) -> usize {
+/// Converts an index of a path, which counts from the end if it is negative, to an index of the list. `None` for an
+/// index before the first element.
+fn from_end(place: i64, length: usize) -> Option<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
-    usize::try_from(if place < 0 { place.saturating_add(length) } else { place }).unwrap_or(usize::MAX)
+    usize::try_from(if place < 0 { place.saturating_add(length) } else { place }).ok()
 }
 
 fn is_true(one: &Value, left: &Operand, relation: Option<&(Relation, Operand)>) -> bool {
@@ -502,6 +502,7 @@ mod tests {
             (".kind", "List"),
             ("{$.kind}: {.items[0].metadata.name}!", "List: a!"),
             ("{.items[*].metadata.name}", "a b c"),
+            ("{.items[:-9].metadata.name}|{.items[-9:].metadata.name}", "|a b c"),
             ("{.items[-1].metadata.name}{'\\n'}", "c\n"),
             ("{.items[0:2].metadata.name}", "a b"),
             ("{.items[::2].metadata.name}", "a c"),
