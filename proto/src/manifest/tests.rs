@@ -233,6 +233,7 @@ fn limits() {
     let mut text_bomb = format!("a: &a {}\nb:\n", "x".repeat(100_000));
     text_bomb += &"- *a\n".repeat(1000);
     assert!(refused(&text_bomb).contains("aliases counted"));
+    assert!(refused("a: &a text\nb: {<<: *a}").contains("<< wants a map"));
     // A chain of aliases cannot exceed the maximum depth either.
     let mut chain = "a0: &a0 [x]\n".to_owned();
     (1..100).for_each(|level| chain += &format!("a{level}: &a{level} [*a{}]\n", level - 1));

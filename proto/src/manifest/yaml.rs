@@ -170,8 +170,7 @@ impl Reader {
         }
         self.charge(nodes, bytes, line)?;
         let Some(node) = self.anchors.get(&id).map(|anchored| anchored.node.clone()) else { return Ok(()) };
-        self.place(node);
-        Ok(())
+        self.place(node, line)
     }
 
     /// Counts values and copied bytes against the limits, before the copy is made.
@@ -238,27 +237,23 @@ impl Reader {
             let height = node.height();
             self.anchors.insert(anchor, Anchored { node: node.clone(), nodes, bytes, height });
         }
-        if let Some(Open { content: Content::Map { key: Some(MapKey::Merge), .. }, .. }) = self.stack.last()
-            && !is_mergeable(&node)
-        {
-            return Err(at(line, "<< wants a map or a list of maps"));
-        }
-        self.place(node);
-        Ok(())
+        self.place(node, line)
     }
 
-    fn place(&mut self, node: Node) {
+    fn place(&mut self, node: Node, line: usize) -> Result<(), Problem> {
         match self.stack.last_mut().map(|open| &mut open.content) {
             None if node.tree == Tree::Null => {}
             None => self.documents.push(node),
             Some(Content::List(items)) => items.push(node),
             Some(Content::Map { pairs, key, merges }) => match key.take() {
                 Some(MapKey::Name(key)) => pairs.push((key, node)),
-                Some(MapKey::Merge) => merges.extend(maps(node)),
+                Some(MapKey::Merge) if is_mergeable(&node) => merges.extend(maps(node)),
+                Some(MapKey::Merge) => return Err(at(line, "<< wants a map or a list of maps")),
                 // This cannot happen: scalar() handles the keys.
                 None => {}
             },
         }
+        Ok(())
     }
 }
 
