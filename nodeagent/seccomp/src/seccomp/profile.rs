@@ -228,16 +228,15 @@ impl Profile {
     }
 
     fn is_for(&self, architecture: &str) -> bool {
+        // The node's own architecture always counts, because no program could run without it.
+        if architecture == KNOWN[0].name {
+            return true;
+        }
         if !self.arch_map.is_empty() {
             let own = self.arch_map.iter().find(|family| family.architecture == KNOWN[0].name);
-            return own.is_some_and(|family| {
-                family.architecture == architecture || family.sub_architectures.iter().any(|sub| sub == architecture)
-            });
+            return own.is_some_and(|family| family.sub_architectures.iter().any(|sub| sub == architecture));
         }
-        // The node's own architecture always counts, because no program could run without it.
-        self.architectures.is_empty()
-            || architecture == KNOWN[0].name
-            || self.architectures.iter().any(|name| name == architecture)
+        self.architectures.is_empty() || self.architectures.iter().any(|name| name == architecture)
     }
 }
 
@@ -379,6 +378,13 @@ mod tests {
         let table = first(text, able).expect("a profile");
         assert_eq!((rules(&table, "chroot"), rules(&table, "ptrace")), (vec![Action::Allow], vec![]));
         assert_eq!(Profile::parse(text.as_bytes()).expect("read").tables(NONE).expect("tables").len(), 2);
+    }
+
+    #[test]
+    fn the_architecture_of_the_node_has_a_table_even_if_the_profile_omits_it() {
+        let text = r#"{"defaultAction": "SCMP_ACT_ALLOW", "archMap": [{"architecture": "SCMP_ARCH_S390X"}]}"#;
+        let table = first(text, NONE).expect("a table");
+        assert_eq!(table.architecture, KNOWN[0].audit);
     }
 
     #[test]
