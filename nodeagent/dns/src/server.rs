@@ -81,7 +81,12 @@ impl Server {
                     tokio::spawn(async move { server.udp.send_to(&server.answer(&question, false).await?, client).await.ok() });
                 }
                 accepted = self.tcp.accept() => {
-                    let Some(((stream, _), permit)) = accepted.ok().zip(Arc::clone(&connections).try_acquire_owned().ok()) else { continue };
+                    let Ok((stream, _)) = accepted else {
+                        // An error such as "too many open files" comes again at once.
+                        tokio::time::sleep(Duration::from_millis(10)).await;
+                        continue;
+                    };
+                    let Ok(permit) = Arc::clone(&connections).try_acquire_owned() else { continue };
                     tokio::spawn(async move { (server.converse(stream).await, permit).0 });
                 }
             }
