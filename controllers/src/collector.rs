@@ -7,11 +7,7 @@ use minipod_proto::{
     v1::{Object, OwnerReference},
 };
 
-use crate::{
-    Change, Held, Moment, Plan, Propagation, Target, View, Write,
-    job::TRACKING,
-    owner::{Owner, controller_of},
-};
+use crate::{Change, Held, Moment, Plan, Propagation, Target, View, Write, job::TRACKING, owner::Owner};
 
 /// The finalizer that keeps a deleted object until its dependents are gone.
 pub const FOREGROUND: &str = "foregroundDeletion";
@@ -73,7 +69,7 @@ pub(crate) fn plan(kind: Kind, key: &str, moment: &Moment) -> Plan {
         view.dependents(&meta.uid).into_iter().filter(|dependent| view.obeys_owners(&dependent.meta().uid)).collect()
     };
     // If a pod's Job is gone, no Job will count the pod any more, so the finalizer `TRACKING` must be removed.
-    let job = || controller_of(meta).filter(|job| job.kind == Kind::Job.name());
+    let job = || meta.controller().filter(|job| job.kind == Kind::Job.name());
     if has_finalizer(&object, TRACKING)
         && view.obeys_owners(&meta.uid)
         && job().is_none_or(|job| state(view, job, &meta.namespace) == State::Gone)

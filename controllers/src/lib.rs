@@ -42,7 +42,6 @@ mod view;
 
 pub use conditions::Conditions;
 use minipod_proto::Kind;
-pub use owner::controller_of;
 pub use plan::{Change, Plan, Propagation, Target, Write};
 pub use triggers::{Task, Triggers};
 pub use view::{Held, Moment, View};

@@ -61,7 +61,7 @@ impl Owner {
         children.retain(|child| {
             child.kind_of() == Some(kind)
                 && child.meta().namespace == self.meta().namespace
-                && controller_of(child.meta()).is_some_and(|owner| owner.uid == self.meta().uid)
+                && child.meta().controller().is_some_and(|owner| owner.uid == self.meta().uid)
         });
         children
     }
@@ -87,7 +87,7 @@ impl Owner {
         for orphan in view.select(kind, &self.meta().namespace, &selector) {
             let has_ended = orphan.meta().deletion_timestamp.is_some()
                 || (self.kind != Kind::StatefulSet && orphan.as_pod().is_some_and(|pod| pod.is_terminal()));
-            if controller_of(orphan.meta()).is_none() && !has_ended && is_ours(&orphan) {
+            if orphan.meta().controller().is_none() && !has_ended && is_ours(&orphan) {
                 let adoption = Change::AddOwner(reference_to(&self.object));
                 plan.writes.push(Write::Change(Target::unchanged(&orphan), adoption));
             }
@@ -122,12 +122,6 @@ pub(crate) fn document(kind: Kind, meta: ObjectMeta, content: Json) -> Object {
     let mut document = Document { metadata: Some(meta), ..Document::empty(kind) };
     document.set_content(content);
     document.into()
-}
-
-/// The owner that controls an object. There is at most one.
-#[must_use]
-pub fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
-    meta.owner_references.iter().find(|owner| owner.controller == Some(true))
 }
 
 /// Builds the entry of `ownerReferences` that names `owner` as the controller.

@@ -121,7 +121,7 @@ impl Set<'_> {
                 if let Some((wrong, _)) = owners.iter().find(|(owner, is_wanted)| !is_wanted && has(owner)) {
                     plan.change(&claim, Change::RemoveOwner(wrong.meta().uid.clone()));
                 } else if let Some((missing, _)) = owners.iter().find(|(owner, is_wanted)| *is_wanted && !has(owner))
-                    && crate::owner::controller_of(claim.meta()).is_none()
+                    && claim.meta().controller().is_none()
                 {
                     plan.change(&claim, Change::AddOwner(reference_to(missing)));
                 }

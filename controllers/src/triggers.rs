@@ -14,7 +14,6 @@ use crate::{
     collector::{self, FOREGROUND, ORPHAN},
     endpoints::public_address,
     job::TRACKING,
-    owner::controller_of,
     quota,
 };
 
@@ -129,11 +128,11 @@ impl Triggers {
             let kind = kind.filter(|kind| CONTROLLED.contains(kind))?;
             Some((kind, format!("{}/{}", meta.namespace, owner.name)))
         };
-        let controller = controller_of(meta);
+        let controller = meta.controller();
         if let Some((owner_kind, key)) = controller.and_then(task_of) {
             // A Deployment with the strategy Recreate waits for the end of its old pods.
             if owner_kind == Kind::ReplicaSet && meta.deletion_timestamp.is_some() {
-                let deployment = view.get(owner_kind, &key).and_then(|set| task_of(controller_of(set.meta())?));
+                let deployment = view.get(owner_kind, &key).and_then(|set| task_of(set.meta().controller()?));
                 tasks.extend(deployment.map(|(kind, key)| Task::Control(kind, key)));
             }
             tasks.push(Task::Control(owner_kind, key));

@@ -166,7 +166,7 @@ pub fn leaves_at(pod: &Pod, node: &Node, taint: &Taint) -> Result<Time, Stays> {
 
 /// The controller that replaces this pod when its node is lost, if it has one.
 pub fn replacer(pod: &Pod) -> Option<(Kind, &OwnerReference)> {
-    let owner = pod.meta().owner_references.iter().find(|owner| owner.controller == Some(true))?;
+    let owner = pod.meta().controller()?;
     let kind = Kind::from_name(&owner.kind).filter(|kind| kind.api_version() == owner.api_version)?;
     matches!(kind, Kind::ReplicaSet | Kind::ReplicationController | Kind::Job).then_some((kind, owner))
 }

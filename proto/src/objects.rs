@@ -57,6 +57,14 @@ pub trait Resource: prost::Message + Default + Clone + Into<Object> + TryFrom<Ob
     }
 }
 
+impl ObjectMeta {
+    /// The owner that controls the object. There is at most one.
+    #[must_use]
+    pub fn controller(&self) -> Option<&crate::v1::OwnerReference> {
+        self.owner_references.iter().find(|owner| owner.controller == Some(true))
+    }
+}
+
 fn key(meta: &ObjectMeta) -> String {
     if meta.namespace.is_empty() { meta.name.clone() } else { format!("{}/{}", meta.namespace, meta.name) }
 }

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use minipod_controllers::controller_of;
 use minipod_proto::{
     Kind, Resource,
     disruption::{Amount, Counted, Scope},
@@ -35,7 +34,7 @@ struct Controller {
 
 impl Controller {
     fn of(meta: &ObjectMeta) -> Option<Controller> {
-        let OwnerReference { kind, name, uid, .. } = controller_of(meta)?;
+        let OwnerReference { kind, name, uid, .. } = meta.controller()?;
         let kind = Kind::ALL.into_iter().find(|known| known.has_scale() && known.name() == kind)?;
         Some(Controller { kind, key: format!("{}/{name}", meta.namespace), uid: uid.clone() })
     }

@@ -1,14 +1,10 @@
-//! Tips for commands that users know from Docker or kubectl, and that minictl does not have.
+//! Tips for commands that users know from Docker, and that minictl does not have.
 
 use clap::error::{ContextKind, ContextValue};
 
 /// An unknown command, and the tip for it.
-const TIPS: [(&str, &str); 4] = [
-    ("ps", "to list pods: minictl get pods"),
-    ("rm", "to remove a pod: minictl delete pod NAME"),
-    ("explain", "the fields are those of Kubernetes; to check a manifest: minictl apply --dry-run -f FILE"),
-    ("api-resources", "docs/kubernetes-differences.md lists the kinds"),
-];
+const TIPS: [(&str, &str); 2] =
+    [("ps", "to list pods: minictl get pods"), ("rm", "to remove a pod: minictl delete pod NAME")];
 
 /// If the error is about an unknown command that is in `TIPS`, replaces clap's suggestion by the tip.
 pub(super) fn add(error: &mut clap::Error) {

@@ -174,14 +174,17 @@ impl Drain<'_> {
             pods.extend(self.connection.client.list::<Pod>(&query).await?.items);
         }
         // Pods of DaemonSets stay, because their DaemonSet would create them again on the same node.
-        let is_of_daemon_set = |pod: &Pod| {
-            pod.meta().owner_references.iter().any(|it| it.kind == "DaemonSet" && it.controller == Some(true))
-        };
-        if pods.iter().any(is_of_daemon_set) {
+        let daemon_set =
+            |pod: &Pod| pod.meta().controller().filter(|it| it.kind == "DaemonSet").map(|it| it.uid.clone());
+        if pods.iter().any(|pod| daemon_set(pod).is_some()) {
             // A cluster from version 0.1.0 can have pods whose DaemonSet does not exist. Such pods are evicted.
-            let sets = self.connection.client.list_objects(Kind::DaemonSet, &Query::all()).await.map(|list| list.items);
-            let exists = |uid: &str| sets.as_ref().is_ok_and(|sets| sets.iter().any(|set| set.meta().uid == uid));
-            pods.retain(|pod| !pod.meta().owner_references.iter().any(|owner| exists(&owner.uid)));
+            let sets = match self.connection.client.list_objects(Kind::DaemonSet, &Query::all()).await {
+                Ok(list) => list.items,
+                // A server of version 0.1.0 does not know the kind.
+                Err(ClientError::Invalid { .. }) => Vec::new(),
+                Err(error) => return Err(error.into()),
+            };
+            pods.retain(|pod| daemon_set(pod).is_none_or(|uid| sets.iter().all(|set| set.meta().uid != uid)));
         }
         Ok(pods)
     }

@@ -72,7 +72,7 @@ pub async fn run(connection: &Connection, options: &EventsArgs) -> Result<(), Cl
 /// The events about an object.
 pub async fn about(connection: &Connection, object: &Object) -> Result<Vec<Event>, CliError> {
     let meta = object.meta();
-    let kind = object.kind_of().map_or("", Kind::name);
+    let kind = object.as_document().map_or_else(|| object.kind_of().map_or("", Kind::name), |document| &document.kind);
     // Events of objects without namespace are in `default`, as in Kubernetes.
     let namespace = if meta.namespace.is_empty() { "default" } else { &meta.namespace };
     let mut fields = format!("involvedObject.kind={kind},involvedObject.name={}", meta.name);
