@@ -5,7 +5,7 @@
 pub struct Message {
     /// Name in the .proto file, for example `PodSpec`.
     pub name: &'static str,
-    /// In the order of declaration.
+    /// The fields, in the order of their declaration.
     pub fields: &'static [Field],
 }
 
@@ -27,7 +27,7 @@ pub enum Cardinality {
     One,
     /// A JSON array.
     List,
-    /// A JSON object with free keys.
+    /// A JSON object with arbitrary keys.
     Map,
 }
 
@@ -43,9 +43,9 @@ pub enum Value {
     Bytes,
     /// A string or a number.
     Quantity,
-    /// RFC 3339.
+    /// A timestamp in the format of RFC 3339.
     Time,
-    /// RFC 3339 with microseconds.
+    /// A timestamp in the format of RFC 3339, with microseconds.
     MicroTime,
     IntOrString,
     Message(&'static Message),
@@ -53,7 +53,7 @@ pub enum Value {
 
 include!(concat!(env!("OUT_DIR"), "/schema.rs"));
 
-/// The message of that name.
+/// The message with this name, for example `PodSpec`.
 pub fn message(name: &str) -> Option<&'static Message> {
     MESSAGES.iter().copied().find(|message| message.name == name)
 }

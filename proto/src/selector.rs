@@ -1,4 +1,5 @@
-//! Selectors: label selectors, from text or from messages, and field selectors, from text.
+//! Parses and evaluates label selectors (`app=web`) and field selectors (`spec.nodeName=node-a`). A label selector
+//! comes from text or from a protobuf message, a field selector only from text.
 
 use std::{borrow::Cow, collections::BTreeMap, fmt};
 
@@ -67,17 +68,17 @@ pub enum SelectorError {
 /// How a requirement tests a label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Operator {
-    /// The label is there and has one of the values.
+    /// The label exists and has one of the values.
     In,
     /// The label is absent or has none of the values.
     NotIn,
-    /// The label is there.
+    /// The label exists.
     Exists,
     /// The label is absent.
     DoesNotExist,
-    /// The label is there and is a larger integer than the value.
+    /// The label exists, and its value is an integer greater than the requirement's value.
     Gt,
-    /// The label is there and is a smaller integer than the value.
+    /// The label exists, and its value is an integer less than the requirement's value.
     Lt,
 }
 
@@ -107,7 +108,7 @@ impl Operator {
         }
     }
 
-    /// Checks whether the operator can have these values.
+    /// Checks that the values suit the operator. For example, `In` needs at least one value, and `Exists` takes none.
     pub fn check_values(self, values: &[String]) -> names::Check {
         match self {
             Operator::In | Operator::NotIn if values.is_empty() => Err("needs at least one value"),
@@ -120,8 +121,8 @@ impl Operator {
         }
     }
 
-    /// Whether a label meets the operator. `actual`: the label's value, `None` if the label is absent. If `values` are
-    /// invalid for the operator, no label meets it.
+    /// Whether a label satisfies the operator with these `values`. `actual` is the label's value, or `None` if the
+    /// label is absent. If `values` are invalid for the operator, the result is always `false`.
     pub fn met(self, actual: Option<&str>, values: &[String]) -> bool {
         let listed = |actual: &str| values.iter().any(|value| value == actual);
         let compare = |larger: bool| match (actual.map(str::parse::<i64>), values) {
@@ -148,11 +149,11 @@ fn not_a_label(what: &'static str, value: &str, wanted: &'static str) -> Selecto
 /// One condition of a [`LabelSelector`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Requirement {
-    /// The label.
+    /// The key of the label.
     pub key: String,
     /// How the label is tested.
     pub operator: Operator,
-    /// Sorted, every value once.
+    /// The values to compare the label with, sorted and without duplicates.
     pub values: Vec<String>,
 }
 
@@ -204,7 +205,7 @@ pub struct LabelSelector {
 }
 
 impl LabelSelector {
-    /// From text: `a=b,c!=d,e in (x,y),f notin (z),g,!h,i>1,j<2`. Empty text selects everything.
+    /// Parses text such as `a=b,c!=d,e in (x,y),f notin (z),g,!h,i>1,j<2`. Empty text selects everything.
     ///
     /// # Errors
     /// A syntax error, or a key or value that no label can have.
@@ -265,7 +266,7 @@ impl LabelSelector {
         &self.requirements
     }
 
-    /// Whether it selects everything.
+    /// Whether the selector has no requirements, and so selects every object.
     pub fn is_everything(&self) -> bool {
         self.requirements.is_empty()
     }
@@ -398,7 +399,7 @@ impl<'a> Parser<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldSelector {
     kind: Kind,
-    /// Field, value, and whether the field must equal the value (true) or must differ from it (false).
+    /// The comparisons, each as `(field, value, equal)`. `equal` is true for `=` and `==`, and false for `!=`.
     terms: Vec<(String, String, bool)>,
 }
 
@@ -461,7 +462,8 @@ fn fields(kind: Kind) -> Vec<(&'static str, FieldReader)> {
     fields
 }
 
-/// A field in the content of a document, as text; empty if it is absent.
+/// Reads the field at `path` (such as `spec.type`) from a document, which is an object that is stored as JSON. Returns
+/// the value as text; empty if the field is absent.
 fn content_field(object: &Object, path: &str) -> String {
     let content = object.as_document().and_then(|document| document.fields().ok()).unwrap_or_default().into();
     match path.split('.').fold(&content, |value: &serde_json::Value, name| &value[name]) {
@@ -482,8 +484,8 @@ fn event_source(event: &v1::Event) -> &str {
 }
 
 impl FieldSelector {
-    /// From text: `spec.nodeName=node-a,status.phase!=Running`. In a value, a backslash stands before each ',', '=' and
-    /// '\'. Empty text selects everything.
+    /// Parses text such as `spec.nodeName=node-a,status.phase!=Running`. In a value, a backslash must escape each ',',
+    /// '=' and '\'. Empty text selects everything.
     ///
     /// # Errors
     /// A syntax error, or a field that this kind cannot be selected by.
@@ -497,7 +499,8 @@ impl FieldSelector {
         FieldSelector::parse_for_documents(kind, text, paths)
     }
 
-    /// As [`FieldSelector::parse`]. `paths` are further fields in the content of a document, such as `spec.color`.
+    /// Like [`FieldSelector::parse`], for objects that are stored as JSON. `paths` names additional selectable fields
+    /// in that JSON, such as `spec.color`.
     ///
     /// # Errors
     /// As [`FieldSelector::parse`].
@@ -530,7 +533,7 @@ impl FieldSelector {
         Ok(FieldSelector { kind, terms })
     }
 
-    /// Whether it selects everything.
+    /// Whether the selector has no comparisons, and so selects every object of its kind.
     pub fn is_everything(&self) -> bool {
         self.terms.is_empty()
     }
@@ -572,7 +575,7 @@ fn syntax(text: &str, at: usize, found: &str, wanted: &'static str) -> SelectorE
     SelectorError::Syntax { text: text.to_owned(), at, found: found.to_owned(), wanted }
 }
 
-/// Splits at the commas that have no backslash before them.
+/// Splits at the commas that are not escaped with a backslash.
 fn split_terms(text: &str) -> Vec<&str> {
     let mut escaped = false;
     text.split(|c| {
@@ -583,7 +586,7 @@ fn split_terms(text: &str) -> Vec<&str> {
     .collect()
 }
 
-/// The first operator, with its byte offset.
+/// Finds the first operator that is not escaped. Returns its byte offset and its text.
 fn operator(term: &str) -> Option<(usize, &'static str)> {
     let mut escaped = false;
     for (position, c) in term.char_indices() {

@@ -1,4 +1,4 @@
-//! Fields of Kubernetes that minipod does not support. It does not ignore them: it refuses the object, and
+//! Fields of Kubernetes that minipod does not support. minipod does not ignore such a field: it refuses the object, and
 //! the error names the field and the reason.
 //!
 //! There are two tables of fields. [`REFUSED`] has the fields of core.proto that minipod does not support yet. A change
@@ -20,7 +20,7 @@ pub struct Row {
     pub message: &'static str,
     /// Field of the message.
     pub field: &'static str,
-    /// The reason, and an alternative if there is one.
+    /// The reason for the refusal, and an alternative if there is one.
     pub why: &'static str,
     accepted: Accepted,
 }
@@ -52,10 +52,11 @@ pub const REFUSED: &[Row] = &[
 
 /// A value that is checked for support. It comes from a manifest (`Node`) or from an object (`Json`).
 pub(crate) trait Seen: Sized {
-    /// Whether the value counts as absent. An empty map does not, because it can choose something (`emptyDir: {}`).
+    /// Whether the value counts as absent: null, an empty list or an empty string. An empty map does not count, because
+    /// it can have a meaning (`emptyDir: {}`).
     fn is_nothing(&self) -> bool;
-    /// Like `is_nothing`, for fields where an empty map chooses nothing. A map without any set field counts as absent
-    /// too.
+    /// Like `is_nothing`, for fields where an empty map has no meaning. Here a map also counts as absent if none of its
+    /// fields is set.
     fn is_unset(&self) -> bool;
 }
 
@@ -106,7 +107,8 @@ pub(crate) fn refused<V: Seen>(message: &str, field: &str, value: &V) -> Option<
     (!accepted).then_some(row.why)
 }
 
-/// Reports the refused fields of an object. This is for objects that did not come from a manifest.
+/// Reports the refused fields of an object. The manifest parser makes the same check, but not every object comes from a
+/// manifest.
 pub fn check(object: &Object) -> Vec<Problem> {
     // All rows are about pods.
     let Some(spec) = object.as_pod().and_then(|pod| pod.spec.as_ref()) else { return Vec::new() };
@@ -122,8 +124,8 @@ pub fn check(object: &Object) -> Vec<Problem> {
     problems
 }
 
-/// Whether one of the refused fields is set. This test is fast, because it runs whenever an object is created, and few
-/// pods have such a field. Only for those, [`check`] finds out whether the value is refused.
+/// Whether one of the refused fields may be set. This test must be fast, because it runs for every pod that is
+/// validated. Few pods have such a field, and only for those pods does [`check`] examine the values.
 fn may_be_refused(spec: &PodSpec) -> bool {
     let containers = spec.init_containers.iter().chain(&spec.containers);
     let of_pod = spec.security_context.as_ref();
@@ -143,7 +145,7 @@ fn may_be_refused(spec: &PodSpec) -> bool {
         })
 }
 
-/// A path that becomes text only if there is a problem.
+/// The path of a field, as a linked list towards the root. It is formatted as text only if there is a problem.
 struct Place<'a> {
     name: &'a str,
     index: Option<usize>,
@@ -266,7 +268,7 @@ const FOREIGN: &[(&str, &[&str], &str)] = &[
     ("NamespaceStatus", &["conditions"], STATUS_ONLY),
 ];
 
-/// The reason why core.proto lacks a field of Kubernetes; `None` if Kubernetes has no such field.
+/// The reason why core.proto lacks a field of Kubernetes; `None` if `FOREIGN` does not list the field.
 pub(crate) fn foreign(message: &str, field: &str) -> Option<&'static str> {
     let rows = FOREIGN.iter();
     rows.filter(|(of, ..)| *of == message).find(|(_, fields, _)| fields.contains(&field)).map(|(.., why)| *why)
@@ -277,8 +279,8 @@ pub(crate) fn is_of_server(message: &str, field: &str) -> bool {
     foreign(message, field).is_some_and(|why| [SERVER_SIDE, STATUS_ONLY].contains(&why))
 }
 
-/// Whether core.proto lacks this field of Kubernetes and the value chooses nothing. Such a field can be left out. In a
-/// volume an empty map does choose something: the type of the volume.
+/// Whether core.proto lacks this field of Kubernetes and the value is empty. Such a field can be left out. In a volume
+/// an empty map does not count as empty, because it selects the type of the volume (`nfs: {}`).
 pub(crate) fn says_nothing<V: Seen>(message: &str, field: &str, value: &V) -> bool {
     let is_choice = matches!(message, "Volume" | "VolumeProjection");
     foreign(message, field).is_some() && if is_choice { value.is_nothing() } else { value.is_unset() }

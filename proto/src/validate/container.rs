@@ -22,12 +22,12 @@ const MAX_RESTART_RULES: usize = 20;
 /// Maximum number of exit codes of one rule (KEP-5307).
 const MAX_EXIT_CODES: usize = 255;
 
-/// The list of the pod that a container is in.
+/// Which of the pod's three lists of containers has the container.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ContainerKind {
     Init,
     App,
-    /// Added to a running pod (`ephemeralContainers`).
+    /// A container that is added to a running pod (`ephemeralContainers`).
     Debug,
 }
 
@@ -85,7 +85,7 @@ fn ephemeral(walk: &mut Walk, debug: &EphemeralContainer, spec: &PodSpec) {
         walk.bad("targetContainerName", &debug.target_container_name, "want the name of a container of the pod");
     }
     let mut plain = debug.as_container();
-    // Clears fields that were refused above, so that problems inside them are not reported too.
+    // Clear the fields that were refused above, so that problems inside them are not reported as well.
     plain.ports.clear();
     plain.restart_policy.clear();
     plain.restart_policy_rules.clear();
@@ -175,7 +175,7 @@ fn port(walk: &mut Walk, port: &ContainerPort, host_network: bool) {
     walk.form_if_set("hostIP", &port.host_ip, ip);
 }
 
-/// Reports a problem unless exactly one of these fields is set.
+/// Reports a problem unless exactly one of the `fields` is set. Each entry has a field's name and whether it is set.
 pub(super) fn exactly_one(walk: &mut Walk, fields: &[(&str, bool)]) {
     let names = || fields.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
     let set: Vec<&str> = fields.iter().filter(|(_, set)| *set).map(|(name, _)| *name).collect();
@@ -253,7 +253,8 @@ fn file_ref(walk: &mut Walk, file: &FileKeySelector, spec: &PodSpec) {
     walk.form("key", &file.key, env_name);
 }
 
-/// Checks a reference to a field of the pod. Labels and annotations have the form `metadata.labels['KEY']`.
+/// Checks a reference to a field of the pod. The path must be one of `allowed`, or name a single label or annotation,
+/// as in `metadata.labels['KEY']`.
 pub(super) fn field_ref(walk: &mut Walk, field: &ObjectFieldSelector, allowed: &[&str]) {
     walk.word("apiVersion", &field.api_version, &["v1"]);
     let path = field.field_path.as_str();
@@ -345,7 +346,7 @@ fn volume_mount(walk: &mut Walk, mount: &VolumeMount) {
     }
 }
 
-/// Checks that a container that never restarts does not have to restart for a resize.
+/// Refuses the resize policy `RestartContainer` in a container whose restart policy is `Never`.
 fn resize_policies(walk: &mut Walk, container: &Container, spec: &PodSpec) {
     let own = if container.restart_policy.is_empty() { &spec.restart_policy } else { &container.restart_policy };
     if own != "Never" {
@@ -513,8 +514,8 @@ fn hook(walk: &mut Walk, handler: &LifecycleHandler, (container, spec): (&Contai
     }
 }
 
-/// Whether this is the name of a Linux signal, with SIG. Real-time signals have names such as SIGRTMIN+3 and
-/// SIGRTMAX-3.
+/// Whether this is the name of a Linux signal, including the prefix `SIG`. Real-time signals have names such as
+/// `SIGRTMIN+3` and `SIGRTMAX-3`.
 fn is_signal(name: &str) -> bool {
     const NAMES: [&str; 33] = [
         "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "IOT", "BUS", "FPE", "KILL", "USR1", "SEGV", "USR2", "PIPE",

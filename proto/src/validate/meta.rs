@@ -33,7 +33,7 @@ pub(super) fn object(walk: &mut Walk, object: &Object, kind: Kind) {
             }
         }
         match (kind.namespaced(), meta.namespace.is_empty()) {
-            // The definition of a custom resource says whether it has a namespace.
+            // A custom resource may lack a namespace: its CustomResourceDefinition says whether it needs one.
             (true, true) if kind == Kind::Custom => {}
             (true, true) => walk.missing("namespace", "want the name of a namespace"),
             (true, false) => walk.form("namespace", &meta.namespace, dns_label),

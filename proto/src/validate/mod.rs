@@ -1,5 +1,5 @@
-//! Checks whether an object may be stored. Reports all problems at once, each with its path, the value and what would
-//! be valid.
+//! Checks whether an object may be stored. The checks do not stop at the first problem. Each problem has the field's
+//! path, the value, and a description of what would be valid.
 //!
 //! Call [`crate::defaults::apply`] first. A field that is still empty is checked as if it had its default.
 
@@ -41,7 +41,7 @@ pub fn create(object: &Object) -> Vec<Problem> {
     walk.problems
 }
 
-/// The checks for both new and changed objects.
+/// Runs the checks that apply to both new and changed objects.
 fn checked(object: &Object) -> Walk {
     let mut walk = Walk::default();
     let Some(kind) = object.kind_of() else {

@@ -18,8 +18,8 @@ pub(super) fn create(walk: &mut Walk, pod: &Pod) {
     }
 }
 
-/// Checks an update, which must not add or change the annotation. It may remove the annotation only from a pod that is
-/// not movable, where the annotation has no effect.
+/// Checks an update, which must not add or change the annotation. An update may remove the annotation only from a pod
+/// that is not movable, because the annotation has no effect on such a pod.
 pub(super) fn update(walk: &mut Walk, old: &Pod, new: &Pod) {
     match wish(new) {
         value if value == wish(old) => {}

@@ -1,4 +1,5 @@
-//! Checks the spec of a pod. The other modules check its parts.
+//! Checks the spec of a pod. This module checks the names, the DNS settings and a few small fields. It calls the other
+//! modules for containers, volumes, scheduling, security and resources.
 //!
 //! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
@@ -39,7 +40,7 @@ pub(super) fn pod(walk: &mut Walk, pod: &Pod) {
     });
 }
 
-/// The checks for new pods only.
+/// Runs the checks that apply only to new pods.
 pub(super) fn create(walk: &mut Walk, pod: &Pod) {
     let spec = pod.spec();
     if !spec.node_name.is_empty() && !spec.scheduling_gates.is_empty() {
@@ -89,7 +90,7 @@ fn dns_config(walk: &mut Walk, config: &PodDnsConfig) {
     }
     walk.each("searches", &config.searches, |walk, search| {
         // A search domain may end with a dot, and may have underscores (as SRV records do). `dns_subdomain` allows
-        // neither, so they are removed for the check.
+        // neither, so the check drops the final dot and replaces underscores with hyphens.
         let name = search.strip_suffix('.').unwrap_or(search).replace('_', "-");
         if search != "." && dns_subdomain(name.trim_matches('-')).is_err() {
             walk.bad("", search, "want a DNS domain such as svc.example.com");

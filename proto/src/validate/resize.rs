@@ -11,7 +11,7 @@ use crate::{
     v1::{Container, Object, Pod, ResizeRequest, ResourceRequirements},
 };
 
-/// The problems of a resize. `new` is `old` with the changes in `request`.
+/// The problems of a resize. `new` is the pod `old` after the changes in `request` were applied.
 pub fn resize(old: &Pod, new: &Pod, request: &ResizeRequest) -> Vec<Problem> {
     let mut request_walk = Walk::default();
     check_request(&mut request_walk, old, request);
@@ -134,7 +134,7 @@ spec:
             ("a", &[("cpu", "2")], &[], "Running", ""),
             ("a", &[("memory", "2Gi")], &[("memory", "4Gi")], "Running", ""),
             ("s", &[("cpu", "500m")], &[], "Running", ""),
-            // A container without requests. The pod is Burstable before and after.
+            // Container `b` has no requests before the resize. The pod is Burstable before and after.
             ("b", &[("cpu", "500m")], &[], "Pending", ""),
             (
                 "c",

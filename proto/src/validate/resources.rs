@@ -16,12 +16,12 @@ fn is_huge_pages(name: &str) -> bool {
     name.starts_with("hugepages-")
 }
 
-/// Whether a node can overcommit this resource: the limits of its pods may add up to more than it has.
+/// Whether a node can overcommit this resource: the limits of its pods may add up to more than the node has.
 fn can_overcommit(name: &str) -> bool {
     matches!(name, CPU | MEMORY | EPHEMERAL_STORAGE)
 }
 
-/// Checks quantities by resource name.
+/// Checks the names and the quantities in a map of resources, such as `limits`.
 pub(super) fn quantities(walk: &mut Walk, field: &str, map: &BTreeMap<String, String>) {
     for (name, text) in map {
         let path = format!("{field}.{name}");
@@ -96,7 +96,8 @@ pub(super) fn container(walk: &mut Walk, container: &Container) {
     );
 }
 
-/// Checks the resources of the pod as a whole and its overhead, and that no sum of resources is too large.
+/// Checks the pod-level resources (`spec.resources`) and the overhead. Also checks that the sum of the pod's requests
+/// does not overflow.
 pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
     quantities(walk, "overhead", &spec.overhead);
     if let Err(error @ crate::resources::ResourceError::Overflow { .. }) = pod_requests(spec) {

@@ -1,5 +1,5 @@
-//! Checks the fields that limit where a pod may run: node selector, tolerations, affinity, spread constraints and
-//! scheduling gates.
+//! Checks the fields that control scheduling: node selector, tolerations, affinity, spread constraints, scheduling
+//! gates, priority class and preemption policy. Also checks the taints of nodes.
 //!
 //! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 

@@ -7,7 +7,7 @@ use crate::apparmor;
 use crate::names::Check;
 use crate::v1::{AppArmorProfile, Pod, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext};
 
-/// Largest user or group id. Some systems take larger ids for negative numbers.
+/// Largest user or group id. Some systems interpret larger ids as negative numbers.
 const MAX_ID: i64 = i32::MAX as i64;
 /// Maximum length of the name of an AppArmor profile, in bytes. The limit is that of Kubernetes.
 const MAX_PROFILE_BYTES: usize = 4095;
@@ -42,8 +42,7 @@ fn apparmor(walk: &mut Walk, profile: Option<&AppArmorProfile>) {
     }
 }
 
-/// Checks the name of an AppArmor profile. Many names look like paths (`/usr/bin/x`), but the rules for paths do not
-/// apply.
+/// Checks the name of an AppArmor profile. Many names look like paths (`/usr/bin/x`), but they need not be valid paths.
 fn profile_name(name: &str) -> Check {
     let ok = (1..=MAX_PROFILE_BYTES).contains(&name.len()) && name.trim() == name && !name.contains(char::is_control);
     if ok { Ok(()) } else { Err("want the name of a profile that the node has loaded, without white space around it") }
@@ -96,8 +95,9 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
     walk.within("securityContext", |walk| pod_context(walk, context, spec));
 }
 
-/// Checks a pod with a user namespace of its own. It may not join the node's namespaces, because its users have no
-/// rights there. It may not have image volumes, because their files cannot be mapped to the pod's user ids.
+/// Checks a pod that has its own user namespace (`hostUsers: false`). The pod may not join the node's namespaces,
+/// because its users have no rights there. The pod may not have image volumes either, because the owners of their files
+/// cannot be mapped to the pod's user ids.
 fn own_users(walk: &mut Walk, spec: &PodSpec) {
     for (field, node) in [("hostNetwork", spec.host_network), ("hostPID", spec.host_pid), ("hostIPC", spec.host_ipc)] {
         if node {

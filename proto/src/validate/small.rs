@@ -13,7 +13,7 @@ use crate::{
     v1::{ConfigMap, Document, Event, Node, PodDisruptionBudget, PriorityClass, Secret},
 };
 
-/// Maximum size of the values in a ConfigMap or Secret, in bytes. The store keeps the whole object as one value.
+/// Maximum total size of the values in a ConfigMap or Secret, in bytes. The store keeps the whole object under one key.
 const MAX_DATA_BYTES: usize = 1 << 20;
 /// Largest value of a user's PriorityClass. Larger values are reserved for the system.
 const MAX_USER_PRIORITY: i32 = 1_000_000_000;
@@ -47,7 +47,8 @@ pub(super) fn secret(walk: &mut Walk, secret: &Secret) {
     data(walk, stored.chain(secret.string_data.iter().map(|(key, value)| ("stringData", key, value.len()))));
 }
 
-/// Checks that a Secret has the keys that its type requires. Otherwise the programs that use it would fail, much later.
+/// Checks that a Secret has the keys that its type requires. Without this check, the mistake would show only much
+/// later, when a program uses the Secret.
 pub(super) fn secret_type(walk: &mut Walk, secret: &Secret) {
     let value = |key: &str| {
         let text = secret.string_data.get(key).map(|text| text.as_bytes());
@@ -151,8 +152,8 @@ pub(super) fn budget(walk: &mut Walk, budget: &PodDisruptionBudget) {
     });
 }
 
-/// Checks the fields of an object that is stored as JSON, and their types. The API server has further rules for some
-/// kinds.
+/// Checks the field names and value types of an object that is stored as JSON. The API server has additional rules for
+/// some kinds.
 pub(super) fn document(walk: &mut Walk, document: &Document, kind: Kind) {
     match document.fields() {
         Ok(fields) => walk.problems.extend(crate::manifest::problems(kind, fields.into())),

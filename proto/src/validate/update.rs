@@ -9,10 +9,10 @@ use crate::{
     v1::{ConfigMap, Object, PersistentVolumeClaim, Pod, PodSpec, PriorityClass, Secret, object},
 };
 
-/// Maximum number of changed fields that are reported. The user understands from these what has happened.
+/// Maximum number of changed immutable fields that are reported. This many are enough to show the user the mistake.
 const MAX_DIFFERENCES: usize = 10;
 
-/// The problems of an update from `old` to `new`: `new` must be valid, and the fixed fields must be equal.
+/// The problems of an update from `old` to `new`: `new` must be valid, and the immutable fields must be unchanged.
 ///
 /// The two statuses are not compared. Call [`carry_over`] first if `new` comes from a manifest.
 pub fn update(old: &Object, new: &Object) -> Vec<Problem> {
@@ -41,7 +41,7 @@ pub fn update(old: &Object, new: &Object) -> Vec<Problem> {
     walk.problems
 }
 
-/// Checks the update of a claim. Only its size can change, and only to a larger one.
+/// Checks the update of a PersistentVolumeClaim. Only its size can change, and the size can only grow.
 fn claim(walk: &mut Walk, old: &PersistentVolumeClaim, new: &PersistentVolumeClaim) {
     let size = |claim: &PersistentVolumeClaim| claims::size(claim).and_then(|text| text.parse::<Quantity>().ok());
     if let (Some(before), Some(now)) = (size(old), size(new))
@@ -88,8 +88,8 @@ pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
     walk.problems
 }
 
-/// Copies from `old` to `new` the fields that the system has set and that a manifest lacks: uid, times, generation, the
-/// pod's node, the priority, the service account and debug containers.
+/// Copies from `old` to `new` the fields that the system has set and that a manifest lacks: the uid, the timestamps and
+/// the generation, and for a pod also the node, the priority, the service account and the debug containers.
 pub fn carry_over(old: &Object, new: &mut Object) {
     let before = old.meta();
     if let Some(meta) = new.meta_mut() {
@@ -143,7 +143,7 @@ fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
         deadline(walk, old, new);
         tolerations(walk, old, new);
         gates(walk, old, new);
-        // Copies the fields that may change from the old spec. After that, both specs must be equal.
+        // `rest` is the new spec with every permitted change undone. So it must equal the old spec.
         let mut rest = new.clone();
         for (old, new) in [(&old.init_containers, &mut rest.init_containers), (&old.containers, &mut rest.containers)] {
             for (old, new) in old.iter().zip(new) {
@@ -173,8 +173,8 @@ fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
     });
 }
 
-/// Whether the node affinity of a gated pod only becomes stricter: the old pod has none, or each of its terms keeps its
-/// expressions and may get more.
+/// Whether the required node affinity stays the same or becomes stricter: the old pod has none, or each old term keeps
+/// its expressions and may get more. The affinity and anti-affinity to other pods must be unchanged.
 fn narrows(old: &PodSpec, new: &PodSpec) -> bool {
     use crate::scheduling::required_node_affinity;
     let without = |spec: &PodSpec| {
@@ -225,7 +225,7 @@ fn gates(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
     }
 }
 
-/// Reports the fixed fields that differ.
+/// Reports each field that differs between the two specs as a forbidden change.
 fn differences(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
     let json = |spec: &PodSpec| serde_json::to_value(spec).unwrap_or(Value::Null);
     let mut places = Vec::new();

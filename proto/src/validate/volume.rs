@@ -12,7 +12,7 @@ use crate::{
     v1::{DownwardApiVolumeFile, KeyToPath, PersistentVolumeClaim, PodSpec, ProjectedVolumeSource, Volume},
 };
 
-/// Fields that a downward API file can hold.
+/// Fields of the pod that a file in a downward API volume can contain.
 const FILE_FIELDS: [&str; 5] =
     ["metadata.annotations", "metadata.labels", "metadata.name", "metadata.namespace", "metadata.uid"];
 
@@ -78,7 +78,8 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
     }
 }
 
-/// Checks a claim. It gets a directory on one node, so requests for anything else are problems.
+/// Checks a PersistentVolumeClaim. Each claim gets a directory on one node, so a claim that asks for any other kind of
+/// storage is refused.
 pub(super) fn claim(walk: &mut Walk, claim: &PersistentVolumeClaim) {
     let spec = claim.spec.clone().unwrap_or_default();
     walk.within("spec", |walk| {

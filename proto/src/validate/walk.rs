@@ -1,4 +1,5 @@
-//! Collects the problems that the checks of an object find, with the paths of their fields.
+//! Collects the problems that the checks of an object find, with the paths of their fields. Also has the format checks
+//! for file paths and IP addresses.
 
 use std::{collections::HashSet, fmt};
 
@@ -26,18 +27,18 @@ impl Walk {
     }
 
     fn push(&mut self, problem: Problem) {
-        // Keeps one problem more than is shown, so that the output can say that there are more.
+        // Keep one problem more than is shown, so that the output can say that there are more.
         if self.problems.len() <= MAX_PROBLEMS {
             self.problems.push(problem);
         }
     }
 
-    /// Reports a wrong value. An empty `field` stands for the current path.
+    /// Reports a wrong value. `wanted` describes what would be valid. An empty `field` stands for the current path.
     pub fn bad(&mut self, field: &str, value: impl fmt::Display, wanted: impl fmt::Display) {
         self.push(Problem::found(self.join(field), value.to_string(), wanted));
     }
 
-    /// Reports a problem that has no single value.
+    /// Reports a problem without quoting a value.
     pub fn wrong(&mut self, field: &str, message: impl Into<String>) {
         self.push(Problem::new(self.join(field), message));
     }
@@ -47,7 +48,7 @@ impl Walk {
         self.push(Problem::new(self.join(field), format!("is missing: {wanted}")));
     }
 
-    /// Calls `run` with the path of a field.
+    /// Appends `field` to the current path, calls `run`, and restores the path.
     pub fn within<T>(&mut self, field: &str, run: impl FnOnce(&mut Walk) -> T) -> T {
         let length = self.path.len();
         self.path = self.join(field);
@@ -68,21 +69,21 @@ impl Walk {
         }
     }
 
-    /// Checks the form of a text.
+    /// Checks the format of a string with `check`.
     pub fn form(&mut self, field: &str, value: &str, check: fn(&str) -> Check) {
         if let Err(wanted) = check(value) {
             self.bad(field, value, wanted);
         }
     }
 
-    /// Checks the form of a text if it is not empty.
+    /// Like `form`, but accepts an empty string.
     pub fn form_if_set(&mut self, field: &str, value: &str, check: fn(&str) -> Check) {
         if !value.is_empty() {
             self.form(field, value, check);
         }
     }
 
-    /// Checks that a text is one of the allowed words. It may be empty, because the field has a default.
+    /// Checks that a string is one of the allowed words, or empty. An empty string stands for the field's default.
     pub fn word(&mut self, field: &str, value: &str, allowed: &[&str]) {
         if !value.is_empty() {
             self.must_be(field, value, allowed);
@@ -96,15 +97,16 @@ impl Walk {
         }
     }
 
-    /// Checks that a number is within its bounds.
+    /// Checks that a number is between `min` and `max`, both inclusive.
     pub fn between(&mut self, field: &str, value: i64, min: i64, max: i64) {
         if !(min..=max).contains(&value) {
             self.bad(field, value, format!("want {min} to {max}"));
         }
     }
 
-    /// Checks that no two names in the list `field` are equal. `name_field` is the field of an item that has the name,
-    /// for the problem's path. It may be empty.
+    /// Checks that no two names in the list `field` are equal. Empty names are skipped. `name_field` is the item's
+    /// field that holds the name, and only appears in the problem's path. If `name_field` is empty, the path ends at
+    /// the item.
     pub fn unique<'a>(&mut self, field: &str, name_field: &str, names: impl IntoIterator<Item = &'a str>) {
         let mut seen = HashSet::new();
         for (index, name) in names.into_iter().enumerate() {

@@ -1,5 +1,5 @@
-//! Finds probable mistakes in valid objects, the same ones as Kubernetes. The API server accepts such objects, and
-//! minictl prints the warnings.
+//! Finds probable mistakes in valid objects, as Kubernetes does. The API server accepts such objects, and minictl
+//! prints the warnings.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -15,8 +15,8 @@ use crate::{
 /// Minimum memory limit with which a container can start, in bytes.
 const MIN_MEMORY_BYTES: i64 = 1 << 20;
 
-/// The probable mistakes in an object. Call this before the defaults are applied. They copy limits to requests, so a
-/// mistake in a limit would be reported twice.
+/// The probable mistakes in an object. Call this before the defaults are applied. Defaulting copies limits to requests,
+/// so afterwards a mistake in a limit would be reported twice.
 pub fn warnings(object: &Object) -> Vec<Problem> {
     let mut walk = Walk::default();
     match &object.kind {
@@ -83,8 +83,8 @@ fn amounts(walk: &mut Walk, field: &str, amounts: &BTreeMap<String, String>) {
     }
 }
 
-/// Warns of a number of bytes with a fraction. Often the suffix `m` is the reason: it means thousandths here, but
-/// megabytes in Docker's tools.
+/// Warns if a quantity is not a whole number of bytes. Often the suffix `m` is the reason: it means thousandths here,
+/// but megabytes in Docker's tools.
 fn bytes(walk: &mut Walk, field: &str, text: &str) {
     let Ok(amount) = text.parse::<Quantity>() else { return };
     if amount.is_whole_in(1) {
@@ -120,7 +120,7 @@ mod tests {
                 "spec.containers[0].env[1].name: found \"A\": is there already, the last one counts",
             ),
             (limit("128Mi"), ""),
-            // Kubernetes writes 123 MiB like this after some sums.
+            // Kubernetes can print 123 MiB in this form after it has added quantities.
             (limit("128974848000m"), ""),
             (limit("0"), ""),
             (
