@@ -26,15 +26,15 @@ use tonic::{Code, Streaming};
 use crate::claims::Claims;
 use crate::plan::{self, Inquiry, Planner, PodInfo, PodState, Progress, Reason};
 
-/// Maximum number of questions that wait for the loop, from all API servers together.
+/// Maximum number of questions that wait for the main loop, from all API servers together.
 const MAX_QUESTIONS: usize = 16;
-/// Number of verdicts on nodes that one slice converts into the API's form, which takes about a millisecond.
+/// Number of node verdicts that one slice converts into API messages. That takes about a millisecond.
 const NODES_PER_SLICE: usize = 500;
-/// Maximum number of answers that wait for the network, for each API server.
+/// Maximum number of answers that wait to be sent, for each API server.
 const MAX_ANSWERS: usize = 16;
 /// First and longest pause before the task opens a lost stream again.
 const RECONNECT_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
-/// Maximum number of copies in one `fit` question. The loop needs tens of milliseconds for them.
+/// Maximum number of copies of the given pods in one `fit` question. Placing this many takes tens of milliseconds.
 const MAX_COPIES: i32 = 10_000;
 
 /// A question with the channel for its answer.
@@ -58,7 +58,7 @@ pub fn listen(client: &Client, name: &str, shutdown: &Shutdown) -> mpsc::Receive
 async fn keep_stream(server: Client, name: String, questions: mpsc::Sender<Question>, shutdown: Shutdown) {
     let mut pause = RECONNECT_PAUSE.0;
     loop {
-        // Cancel safe: the process ends with the future that is dropped here.
+        // Cancel safe: `serve_stream` is only cancelled at shutdown, when the process is about to end.
         let ended = tokio::select! {
             ended = serve_stream(&server, &name, &questions, &mut pause) => ended,
             () = shutdown.asked() => return,
@@ -72,7 +72,8 @@ async fn keep_stream(server: Client, name: String, questions: mpsc::Sender<Quest
     }
 }
 
-/// Serves one stream until it ends, and returns the reason of the end.
+/// Serves one stream until it ends, and returns the reason why it ended. Resets the reconnect `pause` once the stream
+/// is open.
 async fn serve_stream(server: &Client, name: &str, questions: &mpsc::Sender<Question>, pause: &mut Duration) -> String {
     let (answers, outbound) = mpsc::channel(MAX_ANSWERS);
     let hello = SchedulerMessage { id: 0, message: Some(Message::Hello(Hello { name: name.to_owned() })) };
@@ -120,7 +121,7 @@ pub struct Answering {
     work: Work,
     /// Namespace, name and uid of the pod that the question is about, for messages.
     key: String,
-    /// How volume claims keep the pod waiting; empty when they do not.
+    /// Text that says how volume claims keep the pod waiting; empty if they do not.
     claims: String,
     reply: oneshot::Sender<Message>,
 }
@@ -129,7 +130,7 @@ pub struct Answering {
 enum Work {
     /// The planner finds a *verdict* for each node: the reason why the pod does not fit there.
     CheckNodes(Inquiry),
-    /// Converts the verdicts into messages of the API. `verdicts` has those that are done.
+    /// Converts the verdicts into messages of the API. `verdicts` has the messages that are converted so far.
     ConvertVerdicts { diagnosis: Box<Diagnosis>, verdicts: Vec<NodeVerdict> },
     /// Finds nodes for the pods of a `fit` question.
     PlaceCopies(Box<FitRequest>),
@@ -165,7 +166,8 @@ impl Answering {
         }
     }
 
-    /// Does the next slice with the planner's present knowledge. Returns `None` once the answer is sent.
+    /// Does the next slice of the work, using the planner's current state. `name` is the scheduler's name. Returns
+    /// `None` once the answer is sent, or if nobody waits for the answer any more.
     pub fn step(self, planner: &mut Planner, name: &str) -> Option<Answering> {
         let Answering { work, key, claims, reply } = self;
         if reply.is_closed() {
@@ -198,8 +200,8 @@ impl Answering {
                 }
                 let Diagnosis { why, tried, note, .. } = *diagnosis;
                 let mut answer = explanation(name, &why, verdicts, tried);
-                // `Claims::for_planner` added a gate for the missing claim. The user does not know that gate, so the
-                // answer leaves it out.
+                // `Claims::for_planner` added a scheduling gate for the unavailable volume claim. The user never wrote
+                // that gate, so the answer leaves it out.
                 if why.gates.contains(&claims) {
                     answer.gates.retain(|gate| *gate != claims);
                     answer.summary.clone_from(&claims);
@@ -210,7 +212,7 @@ impl Answering {
             }
             Work::PlaceCopies(request) => fit(planner, name, &request),
         };
-        // If the client has gone, nobody needs the answer.
+        // If the receiver is gone, nobody needs the answer.
         let _ = reply.send(message);
         None
     }

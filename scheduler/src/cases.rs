@@ -47,7 +47,7 @@ pub struct Verdict {
     pub difference: Option<String>,
 }
 
-/// A case, as a line of a file has it. The README describes the fields.
+/// One case, as read from a line of a file. `scheduler/testdata/README.md` describes the fields.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Case {
@@ -72,7 +72,7 @@ struct Args {
     text: String,
 }
 
-/// A disruption budget: `allowed` pods of those that `selector` selects may end.
+/// A disruption budget: of the pods that `selector` selects, at most `allowed` may be evicted.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct BudgetArg {
@@ -179,7 +179,8 @@ impl Case {
         Ok((core, id))
     }
 
-    /// Copies a pod, with only the properties that the case's plugin reads, and with `name` as its uid.
+    /// Copies a pod, with only the properties that the case's plugin reads. `name` becomes the uid, and also the name
+    /// if the pod has none.
     fn prepare_pod(&self, pod: &Pod, name: &str) -> Pod {
         let mut pod = pod.clone();
         strip_pod(&self.args.plugin, &mut pod);
@@ -241,8 +242,8 @@ impl Case {
             return Err("all nodes are refused and have no score".to_owned());
         }
         for (better, theirs, score) in &ours {
-            // Kubernetes rounds its scores. So equal scores say nothing about the order of two nodes, and different
-            // scores do.
+            // Kubernetes rounds its scores. So equal expected scores say nothing about the order of two nodes, and only
+            // nodes with different expected scores are compared.
             let worse = ours.iter().find(|(_, other, other_score)| theirs > other && score <= other_score);
             if let Some((worse, ..)) = worse {
                 return Err(format!("{better} must be better than {worse}"));
@@ -325,7 +326,7 @@ impl Case {
         }
     }
 
-    /// Checks how a quantity is read.
+    /// Checks the result of parsing a quantity.
     fn quantity(&self) -> Result<(), String> {
         let parsed = self.args.text.parse::<Quantity>();
         if self.expect.get("valid").and_then(Value::as_bool) == Some(false) {
@@ -346,8 +347,8 @@ impl Case {
     }
 }
 
-/// Removes everything from a node that the plugin does not read. If the plugin ignores resources, the node gets more
-/// than enough of them.
+/// Removes from a node everything that the plugin does not read. If the plugin ignores resources, the node gets more
+/// than enough resources for any pod.
 fn strip_node(plugin: &str, node: &mut Node) {
     if plugin.is_empty() {
         return;
@@ -367,7 +368,7 @@ fn strip_node(plugin: &str, node: &mut Node) {
     }
 }
 
-/// Removes everything from a pod that the plugin does not read.
+/// Removes from a pod everything that the plugin does not read.
 fn strip_pod(plugin: &str, pod: &mut Pod) {
     if plugin.is_empty() {
         return;

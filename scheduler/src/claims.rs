@@ -1,10 +1,10 @@
-//! Pods with volume claims. Such a pod must go to the node that has the data of its claims, and it waits for claims
-//! that do not exist.
+//! Schedules pods that use PersistentVolumeClaims. Such a pod must go to the node that has the data of its claims. The
+//! pod waits while one of its claims is missing, is being deleted, or is in exclusive use by another pod.
 //!
-//! The *planner*, which chooses the nodes, does not know volume claims. So this module gives it a modified pod: with a
-//! node affinity for the node that has the data, or with a scheduling gate that blocks the pod until the claim exists.
-//! The planner also gets the names of claims that have no data yet, because pods that are bound together and share such
-//! a claim must go to one node.
+//! The *planner*, which chooses the nodes, does not know volume claims. So this module gives the planner a modified
+//! pod: with a node affinity for the node that has the data, or with a scheduling gate that blocks the pod until the
+//! claim is available. The planner also gets the names of claims that have no data yet, because the members of a pod
+//! group that share such a claim must go to one node.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -14,15 +14,15 @@ use minipod_client::cache::Delta;
 use minipod_proto::v1::{NodeSelectorRequirement, PersistentVolumeClaim, Pod, PodSchedulingGate};
 use minipod_proto::{Resource, claims, scheduling};
 
-/// All volume claims, and the waiting pods that use some of them.
+/// All volume claims, and the pods that use them.
 #[derive(Debug, Default)]
 pub struct Claims {
     /// The node with the data of each claim, by the claim's `namespace/name`.
     locations: BTreeMap<String, DataLocation>,
     /// Claims that only one pod may use at a time (`ReadWriteOncePod`), as `namespace/name`.
     for_one_pod: BTreeSet<String>,
-    /// The pods that are bound with each claim and have not ended. The keys are the claim's `namespace/name` and the
-    /// pod's uid, and the value is the pod's name.
+    /// For each claim, the bound pods that use it and have not ended. The outer key is the claim's `namespace/name`,
+    /// the inner key is the pod's uid, and the value is the pod's name.
     users: BTreeMap<String, BTreeMap<String, String>>,
     /// The waiting pods with claims, by uid.
     pods: HashMap<String, Waiting>,
@@ -31,11 +31,11 @@ pub struct Claims {
 /// The node that has a claim's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum DataLocation {
-    /// No node has data yet. The first pod that is bound decides.
+    /// No node has data yet. The data will be on the node of the first pod that is bound with the claim.
     Undecided,
     /// The data is on this node.
     Node(String),
-    /// Somebody deletes the claim, so no further pod gets it.
+    /// The claim is being deleted, so no new pod may use it.
     Deleting,
 }
 
@@ -45,14 +45,14 @@ struct Waiting {
     pod: Arc<Pod>,
     /// Why the pod cannot get one of its claims, as text for users; empty when it can get all.
     claim_problem: String,
-    /// The nodes that have the data of the pod's claims, in words; empty when no node has any yet.
+    /// Text for users that names the nodes with the data of the pod's claims; empty if no node has any data yet.
     location: String,
 }
 
 /// A pod in the form that the planner gets.
 #[derive(Debug)]
 pub struct PlannerPod<'a> {
-    /// The pod.
+    /// The pod, with the node affinity and the scheduling gate that its claims require.
     pub pod: Cow<'a, Pod>,
     /// Why the pod cannot get one of its claims, if that was not reported yet.
     pub claim_problem: Option<String>,
@@ -88,8 +88,8 @@ impl Claims {
         if before == location { Vec::new() } else { self.pods_waiting_for(&[key]) }
     }
 
-    /// Records the claims of a changed or deleted pod. Returns the pods that wait for a claim which this pod has got or
-    /// given back.
+    /// Records whether a changed or deleted (`is_gone`) pod uses its claims. If the pod has just taken or released a
+    /// `ReadWriteOncePod` claim, returns the pods that wait for that claim.
     pub fn record_user(&mut self, pod: &Pod, is_gone: bool) -> Vec<Arc<Pod>> {
         let is_user = pod.node_name().is_some() && !pod.is_terminal() && !is_gone;
         let mut changed = Vec::new();
@@ -115,13 +115,15 @@ impl Claims {
         self.pods.values().filter(|waiting| uses_any(&waiting.pod)).map(|waiting| Arc::clone(&waiting.pod)).collect()
     }
 
-    /// The reason why a pod does not get a claim that only one pod may use; `None` if the claim is free.
+    /// The reason why the `ReadWriteOncePod` claim `key` is unavailable. `None` if no pod uses the claim, or if several
+    /// pods may use it.
     fn in_use_reason(&self, key: &str, name: &str) -> Option<String> {
         let user = self.users.get(key).filter(|_| self.for_one_pod.contains(key))?.values().next()?;
         Some(claims::taken(name, user))
     }
 
-    /// Returns the pod with the affinity or the gate that follows from its claims.
+    /// Returns the pod with the node affinity or the scheduling gate that follows from its claims. If the pod has
+    /// claims and no node, also records it as waiting.
     pub fn for_planner<'a>(&mut self, pod: &'a Arc<Pod>) -> PlannerPod<'a> {
         let names = claims::of_pod(pod);
         if names.is_empty() {
@@ -140,7 +142,7 @@ impl Claims {
             if matches!(location, Some(DataLocation::Undecided | DataLocation::Node(_)))
                 && let Some(reason) = self.in_use_reason(&key, name)
             {
-                // If another claim of the pod is missing, the pod gets that reason first.
+                // A claim that is missing or being deleted takes precedence over this reason.
                 in_use_problem.get_or_insert(reason);
                 continue;
             }
@@ -170,7 +172,7 @@ impl Claims {
         let waiting =
             Waiting { pod: Arc::clone(pod), claim_problem: claim_problem.clone(), location: locations_text.join(", ") };
         let before = self.pods.insert(pod.uid().to_owned(), waiting);
-        // A pod with closed gates of its own waits because of those, so the missing claim is not reported yet.
+        // A pod with its own scheduling gates waits because of those gates, so the claim problem is not reported yet.
         let is_gated = |pod: &Pod| !pod.spec().scheduling_gates.is_empty();
         let was_reported = before.is_some_and(|before| before.claim_problem == claim_problem && !is_gated(&before.pod));
         let needs_report = !claim_problem.is_empty() && !is_gated(pod) && !was_reported;
@@ -194,7 +196,7 @@ impl Claims {
         }
     }
 
-    /// The claim that a waiting pod still lacks, with the reason.
+    /// Text that says which claim a waiting pod cannot get, and why; `None` if there is no such claim.
     pub fn missing_claim(&self, uid: &str) -> Option<&str> {
         self.pods
             .get(uid)
@@ -213,7 +215,7 @@ fn keys(pod: &Pod) -> Vec<String> {
     claims::of_pod(pod).into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect()
 }
 
-/// Adds the node's name to every term of the pod's node affinity, because the terms are alternatives.
+/// Restricts the pod to one node. The terms of a node affinity are alternatives, so every term must require the node.
 fn require_node(pod: &mut Pod, node: &str) {
     let on_node = NodeSelectorRequirement {
         key: scheduling::FIELD_NODE_NAME.to_owned(),

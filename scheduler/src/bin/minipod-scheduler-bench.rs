@@ -1,6 +1,6 @@
 //! `minipod-scheduler-bench`: measures how many decisions the scheduler's core makes in a second, by workload and
-//! number of nodes. It measures one thread's CPU time for decisions and index updates, without an API server. It prints
-//! `key value` lines.
+//! number of nodes. It measures one thread's CPU time for decisions and index updates, without an API server. The
+//! workload `memory` measures the bytes per node and per pod instead. The output consists of `key value` lines.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ struct Flags {
     /// Workloads; all by default.
     #[arg(long, value_delimiter = ',')]
     workloads: Vec<String>,
-    /// A workload is stopped after so many seconds of measuring; its rate is that of what was done.
+    /// Seconds of CPU time after which a measurement stops. The rate then covers the pods placed so far.
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
     /// spread or pack.
@@ -43,7 +43,7 @@ const WORKLOADS: [&str; 10] = [
     "unschedulable",
     "memory",
 ];
-/// Maximum number of pods in a measurement. More pods do not change the result.
+/// Limit for the number of pods that a measurement places. More pods do not change the result.
 const PODS: u32 = 400_000;
 /// Number of zones in the cluster.
 const ZONES: u32 = 10;
@@ -108,7 +108,7 @@ impl Bench {
             "preemption" => self.preemption()?,
             "gangs" => self.gangs()?,
             "unschedulable" => self.unschedulable()?,
-            // Pods of mixed sizes. A node has room for about forty, so the cluster gets four fifths full.
+            // Pods of mixed sizes. About 40 fit on a node, so 32 per node fill four fifths of the cluster.
             "basic" => self.fill(self.nodes.saturating_mul(32), |index| sized_pod(&format!("p{index}"), index))?,
             "identical" => self.fill(self.nodes.saturating_mul(32), |index| sized_pod(&format!("p{index}"), 0))?,
             "node_affinity" => self.fill(self.nodes.saturating_mul(10), node_affinity)?,
@@ -128,8 +128,8 @@ impl Bench {
         Ok(core)
     }
 
-    /// Places pods one after the other, and returns the number of pods per second. The core knows all pods before the
-    /// measurement, as it does from the watch.
+    /// Places pods one after the other, and returns the number of pods placed per second. All pods are added to the
+    /// core before the measurement starts, as the watch adds them in a real scheduler.
     fn fill(&self, pods: u32, new_pod: impl Fn(u32) -> Pod) -> Result<f64, NeedsError> {
         let mut core = self.cluster()?;
         let mut ids = Vec::new();
@@ -152,7 +152,7 @@ impl Bench {
         Ok(f64::from(placed) / started.seconds())
     }
 
-    /// The cluster is full of pods of priority 0. Each new pod ends one of them and takes its place.
+    /// Measures preemption in a cluster that is full of pods of priority 0. Each new pod preempts one of those pods.
     fn preemption(&self) -> Result<f64, NeedsError> {
         let mut core = self.cluster()?;
         for index in 0..self.nodes.saturating_mul(8).min(8 * PODS) {
@@ -214,7 +214,8 @@ impl Bench {
         Ok(placed as f64 / started.seconds())
     }
 
-    /// A hundred classes of pods fit nowhere. The core tries all of them again after every two pods that it places.
+    /// Measures the cost of unschedulable pods. A hundred pods of different sizes fit nowhere. Each round places two
+    /// small pods, removes one of them again, and then retries the hundred pods.
     fn unschedulable(&self) -> Result<f64, NeedsError> {
         let mut core = self.cluster()?;
         let mut waiting = Vec::new();
@@ -293,7 +294,7 @@ fn pod(name: &str, cpu: &str, memory: &str) -> Pod {
     pod
 }
 
-/// Sixteen sizes, 800 milli and 3 GiB on average.
+/// A pod with one of sixteen sizes, which `index` selects. The average size is 0.8 CPUs and 3 GiB.
 fn sized_pod(name: &str, index: u32) -> Pod {
     let (cpu, memory) = (index % 4, index / 4 % 4);
     pod(name, ["200m", "500m", "1", "1500m"][cpu as usize], ["1Gi", "2Gi", "3Gi", "6Gi"][memory as usize])
@@ -334,7 +335,8 @@ fn spread(index: u32) -> Pod {
     pod
 }
 
-/// A pod with a rule about the pods of its own app: it must be in their zone, or with `anti` on a node without them.
+/// A pod that must run in the same zone as the other pods of its app. With `anti`, it must instead run on a node that
+/// has no pod of its app.
 fn pod_with_rule(index: u32, anti: bool) -> Pod {
     let mut pod = pod(&format!("p{index}"), "1", "2Gi");
     pod.meta_mut().labels.insert("app".into(), app(index));

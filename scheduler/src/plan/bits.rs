@@ -1,4 +1,4 @@
-//! A set of nodes with one bit for each node, so that searches combine the sets of 64 nodes in one operation.
+//! A set of node ids with one bit for each node. A search can intersect such sets for 64 nodes in one operation.
 
 /// A growable set of small numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -12,7 +12,7 @@ impl Bits {
         self.words.get(id as usize / 64).is_some_and(|word| word >> (id % 64) & 1 == 1)
     }
 
-    /// Puts `id` in or takes it out.
+    /// Adds `id` to the set if `member` is true, and removes it otherwise.
     pub fn set(&mut self, id: u32, member: bool) {
         let index = id as usize / 64;
         if index >= self.words.len() {
@@ -27,7 +27,7 @@ impl Bits {
         }
     }
 
-    /// Returns one word: the ids from `64 * index` on, one bit for each. It is 0 beyond the end.
+    /// The word with the bits of the 64 ids that start at `64 * index`. A word beyond the end of the set is 0.
     pub fn word(&self, index: usize) -> u64 {
         self.words.get(index).copied().unwrap_or(0)
     }

@@ -17,9 +17,9 @@ use super::topology::{Counted, Counter, Topology};
 pub enum Rule {
     /// At least one matching pod (required affinity).
     Affinity,
-    /// No matching pod (required anti-affinity, of this pod or of the others against it).
+    /// No matching pod (required anti-affinity: the pod's own, or that of other pods against this pod).
     AntiAffinity,
-    /// At most as many matching pods as the spread constraint allows, compared with the domain that has the fewest.
+    /// The number of matching pods may exceed that of the emptiest domain only as far as the spread constraint allows.
     Spread(Spread),
 }
 
@@ -32,23 +32,25 @@ pub struct Check {
     pub rule: Rule,
 }
 
-/// Marks the moment at which a class fitted on no node. The next search only tries the nodes that may have improved
-/// since then, for example because a pod has left them.
+/// Marks the moment at which the pods of a class fitted on no node. The next search only tries the nodes that may have
+/// improved since then, for example because a pod has left.
 #[derive(Debug, Clone, Copy)]
 pub struct NoFit {
     /// The end of `Core::log`, the log of improved nodes, at that moment.
     pub at: u64,
-    /// Sum of the versions of the counters in the class's checks. If it has changed, all nodes must be tried again.
+    /// Sum of the versions of the counters in the class's checks. If the sum has changed since, the next search must
+    /// try all nodes.
     pub versions: u64,
 }
 
-/// A class's choice of a partition: a grouping of the nodes, for example by zone, that speeds up searches (see
-/// `order`).
+/// The partition that a class has chosen for its searches. A partition is a grouping of the nodes, for example by zone,
+/// that speeds up searches (see `order`).
 #[derive(Debug, Clone, Default)]
 pub struct Route {
     /// Index of the partition.
     pub partition: usize,
-    /// `Core::partitions_version` at the time of the choice. If the two differ, the choice is outdated.
+    /// `Core::partitions_version` at the time of the choice. If the core has another version now, the choice is
+    /// outdated.
     pub version: u64,
 }
 
@@ -56,23 +58,24 @@ pub struct Route {
 pub struct Class {
     /// The needs that all pods of the class have.
     pub needs: Arc<Needs>,
-    /// Requested amounts, each with the index of its resource.
+    /// The requests of one pod, each as the index of the resource and the amount.
     pub requests: Vec<(usize, i64)>,
     /// Index into [`Statics::all`]: the nodes that the class's node selector, node affinity and tolerations allow.
     pub statics: usize,
-    /// Counters that count these pods.
+    /// Indexes of the counters whose selectors match the pods of this class.
     pub counted_by: Vec<usize>,
-    /// Counters of "pods that have this affinity or anti-affinity term", each with the weight that one pod adds.
+    /// For each affinity or anti-affinity term of the class: the counter of the pods that have this term, and the
+    /// weight that one pod adds to that counter.
     pub own_terms: Vec<(usize, i64)>,
     /// Conditions that the domains of a node must meet.
     pub checks: Vec<Check>,
-    /// Whether the pod matches its own required affinity. Then the first such pod may go anywhere.
+    /// Whether the pods match their own required affinity. If so, the first such pod need not find a matching pod.
     pub matches_own_affinity: bool,
     /// Counters of preferred affinity and anti-affinity, with the weight of each counted pod.
     pub preferred_affinity: Vec<(usize, i64)>,
     /// Counters of soft spread constraints (`ScheduleAnyway`).
     pub soft_spreads: Vec<usize>,
-    /// Set when the class fitted on no node.
+    /// Set if the last search found no node for the class.
     pub no_fit: Option<NoFit>,
     /// The partition that searches for the class use.
     pub route: Route,
@@ -99,7 +102,7 @@ impl Classes {
         self.ids.get(needs).copied()
     }
 
-    /// Makes a class. Returns its id and the counters that are new.
+    /// Creates a class and the counters that it needs. Returns the id of the class and the counters that are new.
     pub fn admit(
         &mut self,
         needs: &Arc<Needs>,
@@ -146,7 +149,8 @@ impl Classes {
 
 type Namespaces = std::collections::BTreeMap<String, std::collections::BTreeMap<String, String>>;
 
-/// Links a class with a counter whose selector matches it.
+/// If the counter's selector matches the class, links the two. Depending on the kind of counter, the counter then
+/// counts the class's pods, or the class gets a check or a preference that reads the counter.
 fn link_counter(class: &mut Class, index: usize, counter: &Counter, namespaces: &Namespaces) {
     let needs = Arc::clone(&class.needs);
     match &counter.counted {
@@ -187,11 +191,11 @@ impl CounterFinder<'_> {
         let all: Vec<Who> = needs.affinity.iter().map(|term| term.who.clone()).collect();
         class.matches_own_affinity = all.iter().all(|who| needs.matches(who, &self.topology.namespaces));
         for term in &needs.affinity {
-            // As in Kubernetes, a pod counts for one term only if all terms match it.
+            // As in Kubernetes, another pod counts for a term only if it matches all required affinity terms.
             let counter = self.counter(Counted::Matching(all.clone()), &term.topology_key);
             class.checks.push(Check { counter, rule: Rule::Affinity });
-            // A required affinity also works in the other direction, as a preference with weight 1: it attracts the
-            // pods that it matches.
+            // A required affinity also works in the other direction, as a preference with weight 1: this pod attracts
+            // the pods that the term matches.
             class.own_terms.push((self.counter(Counted::WithAffinity(term.who.clone()), &term.topology_key), 1));
         }
         for term in &needs.anti_affinity {

@@ -5,7 +5,7 @@
 //! preemption is making room for the pod there (the pod has a *promise*).
 //!
 //! - A *class* is all pods with equal needs, such as the replicas of one application.
-//! - A *counter* has the number of certain pods in each topology *domain*, for example in each zone.
+//! - A *counter* holds the number of matching pods in each topology *domain*, for example in each zone.
 //! - A *partition* groups the nodes by size and by some domains, so that a search checks a rule once for each group.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -44,7 +44,7 @@ pub enum Event {
     Namespace(Arc<str>, BTreeMap<String, String>),
     /// A namespace is gone.
     NamespaceGone(Arc<str>),
-    /// All disruption budgets. They replace the earlier ones.
+    /// The complete list of disruption budgets, which replaces the previous list.
     Budgets(Vec<Budget>),
 }
 
@@ -58,14 +58,14 @@ pub struct PodEntry {
     pub node: Option<NodeId>,
     /// Position of the pod in the node's list of pods.
     slot: u32,
-    /// The scheduler has chosen the node, and no event has confirmed the binding yet.
+    /// Whether the scheduler has chosen the node, but no event has confirmed the binding yet.
     pub assumed: bool,
-    /// The pod has only a promise for its node. It does not run there, so preemption cannot end it.
+    /// Whether the pod has only a promise for its node. Such a pod does not run yet, so preemption cannot end it.
     pub promised: bool,
 }
 
-/// The nodes that may have improved (more free room, or other labels), oldest first. A pod that fitted nowhere before
-/// can only fit on one of these.
+/// The nodes that may have improved (more free resources, or changed labels or taints), oldest change first. A pod that
+/// fitted nowhere only needs to try the nodes that were logged since then.
 #[derive(Default)]
 pub struct ChangeLog {
     nodes: VecDeque<NodeId>,
@@ -98,7 +98,7 @@ impl ChangeLog {
 pub struct Core {
     /// All nodes with their free amounts.
     pub(super) nodes: Nodes,
-    /// The nodes that pods may use, as far as readiness, labels and taints decide it.
+    /// The nodes that each pod may use, judging only by readiness, labels and taints.
     pub(super) statics: Statics,
     /// The number of pods in each topology domain.
     pub(super) topology: Topology,
@@ -110,7 +110,7 @@ pub struct Core {
     uids: HashMap<Arc<str>, PodId>,
     /// Pods that are bound to a node which the core does not know, by the node's name.
     orphans: HashMap<Arc<str>, Vec<PodId>>,
-    /// The first partition groups the nodes by size alone, and is never dropped.
+    /// The partitions. The first one groups the nodes by size alone, and is never dropped.
     pub(super) partitions: Vec<Partition>,
     /// Grows when partitions are dropped, so that every class chooses its partition again. Starts at 1.
     pub(super) partitions_version: u64,
@@ -128,7 +128,7 @@ pub struct Core {
     priorities: BTreeMap<i32, usize>,
     /// Pods that have only a promise for their node, the lowest priority first.
     pub(super) promises: BTreeSet<(i32, PodId)>,
-    /// Results of earlier preemption trials.
+    /// Cached results of simulated preemptions.
     pub(super) trials: Trials,
 }
 
@@ -160,8 +160,8 @@ impl Core {
         }
     }
 
-    /// Sets after how many nodes that do not fit a search changes to bitmaps (see `decide`). That changes how long a
-    /// decision takes, never its result.
+    /// Sets how many unsuitable nodes a search tries one by one before it switches to bitmaps (see `decide`). The limit
+    /// affects how long a decision takes, never its result.
     pub fn set_walk_limit(&mut self, limit: usize) {
         self.walk_limit = limit;
     }
@@ -229,7 +229,7 @@ impl Core {
         self.uids.len()
     }
 
-    /// The lowest priority among the pods that count on a node.
+    /// The lowest priority among all pods that count on any node.
     pub(super) fn lowest_priority(&self) -> Option<i32> {
         self.priorities.first_key_value().map(|(priority, _)| *priority)
     }
@@ -257,7 +257,8 @@ impl Core {
             if *old == info {
                 return;
             }
-            // Agents often report new allocatable amounts. These do not change the indexes by labels and taints.
+            // Agents often report new allocatable amounts. Such a change does not affect the indexes of labels and
+            // taints.
             let same_otherwise = old.labels == info.labels
                 && old.taints == info.taints
                 && (old.unschedulable, old.ready) == (info.unschedulable, info.ready);
@@ -319,7 +320,7 @@ impl Core {
         }
     }
 
-    /// Drops all partitions but the first if one of them uses a topology key that has got too many domains.
+    /// If any partition uses a topology key that now has too many domains, drops all partitions except the first.
     fn regroup_if_needed(&mut self) {
         let fine = |key: &usize| self.topology.keys[*key].fine;
         if self.partitions.iter().any(|partition| partition.keys.iter().any(fine)) {
@@ -395,8 +396,8 @@ impl Core {
         let same =
             entry.class == class && (entry.info.terminating, entry.info.lasting) == (info.terminating, info.lasting);
         if same {
-            // Preemption spares pods that have run longer, so a new start time invalidates its cached result for the
-            // node.
+            // Preemption spares pods that have run longer, so a new start time invalidates the cached preemption cost
+            // of the node.
             if let Some(node) = entry.node.filter(|_| entry.info.started_ms != info.started_ms) {
                 self.nodes.version[node as usize] += 1;
             }
@@ -433,15 +434,15 @@ impl Core {
         self.rebuild_if_mostly_idle();
     }
 
-    /// Counts a pod on the node that the scheduler has chosen, before an event confirms the binding. A pod that counts
-    /// on a node already stays there.
+    /// Counts a pod on the node that the scheduler has chosen, before an event confirms the binding. Does nothing if
+    /// the pod already counts on a node.
     pub fn assume(&mut self, pod: PodId, node: NodeId) {
         if self.node_of(pod).is_none() && self.entry(pod).is_some() && self.nodes.alive.contains(node) {
             self.add_to_node(pod, node, true);
         }
     }
 
-    /// Takes an assumption back. A pod that an event has confirmed stays on its node.
+    /// Undoes an assumption or a promise. A pod whose binding an event has confirmed stays on its node.
     pub fn forget(&mut self, pod: PodId) {
         if self.is_assumed(pod) {
             self.remove_from_node(pod);
@@ -471,11 +472,11 @@ impl Core {
         class
     }
 
-    /// Counts the bound pods for a new counter.
+    /// Fills a new counter with the matching pods that already count on nodes.
     fn count_all(&mut self, counter: usize) {
         let counts = |class: &Class| class.pods > 0 && class.counted_by.contains(&counter);
         let by_class: Vec<bool> = self.classes.all.iter().map(counts).collect();
-        // Most rules select pods of the same application. When the first pod of an application comes, no other class
+        // Most rules select pods of the same application. When the first pod of an application arrives, no existing pod
         // matches its rules, so there is nothing to count.
         if !by_class.contains(&true) {
             return;
@@ -638,7 +639,7 @@ impl Core {
         *self = fresh;
     }
 
-    /// Chooses the partition for the class's searches again if its last choice is outdated.
+    /// Chooses the partition for the class's searches, unless the previous choice is still valid.
     pub(super) fn refresh_route(&mut self, class: u32) {
         let partitions_version = self.partitions_version;
         let class = &mut self.classes.all[class as usize];

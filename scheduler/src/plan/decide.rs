@@ -2,8 +2,8 @@
 //! number of matching pods in a node's topology *domain*, for example in its zone.
 //!
 //! A *tier* has all nodes with the same score for their labels and taints (see `statics`). A search goes through the
-//! tiers, the best first. The class's *partition* divides the nodes into *groups* of one size and the same domains (see
-//! `order`). There are two methods to search a tier:
+//! tiers, the best first. The class's *partition* divides the nodes into *groups*. The nodes of a group have the same
+//! size and are in the same domains (see `order`). There are two methods to search a tier:
 //!
 //! - `walk` checks the rules about domains once for each group. Then it goes through the group's nodes, from the best
 //!   one down, until a node passes the other checks.
@@ -22,23 +22,25 @@ use super::statics::StaticScore;
 use super::topology::NO_DOMAIN;
 use super::{NodeId, PodId};
 
-/// After this many nodes of a group that do not fit, a search changes from `walk` to `score_all`. Checking them costs
-/// about as much as `score_all` does with a few thousand nodes.
+/// After this many nodes of a group that do not fit, a search switches from `walk` to `score_all`. Checking this many
+/// nodes costs about as much as running `score_all` on a few thousand nodes.
 pub(super) const WALK_LIMIT: usize = 48;
 /// Penalty of a node that has no label with the topology key of a soft spread constraint.
 const NO_LABEL_PENALTY: i64 = 1 << 40;
 
-/// The score of a node for a pod; a greater one is better. Earlier fields decide first.
+/// The score of a node for a pod; a greater score is better. Scores are compared field by field, from the top.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Score {
     /// Score of the node's own properties: taints to avoid and preferred labels.
     pub fixed: StaticScore,
-    /// Sum of the weights of preferred affinity and anti-affinity, both of the pod and of other pods about it.
+    /// Sum of the weights of the preferred affinity and anti-affinity terms that apply: the pod's own terms, and the
+    /// terms of other pods that match this pod.
     pub pull: i64,
     /// Weighted number of matching pods in the node's domains, for soft spread constraints.
     pub crowding: Reverse<i64>,
-    /// Free share of CPU and memory after the pod is placed (`spread`), or its negative (`pack`). Extended resources
-    /// only decide whether a pod fits, as with the defaults of Kubernetes' plugin NodeResourcesFit.
+    /// Free share of CPU and memory after the pod is placed (profile `spread`), or its negative (profile `pack`).
+    /// Extended resources do not affect the rank. They only decide whether a pod fits, as with the defaults of
+    /// Kubernetes' plugin NodeResourcesFit.
     pub rank: i64,
     /// Among equal nodes the one with the lowest id wins.
     pub first: Reverse<NodeId>,
@@ -100,7 +102,8 @@ impl Preference<'_> {
     }
 }
 
-/// Weight of one pod for a soft spread constraint, in thousandths. The more domains there are, the more a pod counts.
+/// Weight of one pod for a soft spread constraint: `ln(domains + 2)`, in thousandths. The more domains there are, the
+/// more a pod counts.
 fn soft_weight(domains: usize) -> i64 {
     // Rounded, because logarithms differ between platforms in their last digits.
     (((domains + 2) as f64).ln() * 1000.0).round() as i64
@@ -117,7 +120,7 @@ pub(super) struct Search<'a> {
     held_nodes: Option<&'a Bits>,
 }
 
-/// The best candidate so far; the order of the fields as in [`Score`].
+/// The score of the best candidate so far: domain score, rank and node id, compared in this order as in [`Score`].
 type Best = (DomainScore, i64, Reverse<NodeId>);
 
 impl<'a> Search<'a> {
@@ -141,8 +144,8 @@ impl<'a> Search<'a> {
         let preferences = affinities.chain(soft).filter_map(|(counter, weight, soft_spread)| {
             let counter = &topology.counters[counter];
             let key = &topology.keys[counter.key];
-            // A preference without matching pods changes no score. A soft spread constraint does: nodes without its
-            // label get a penalty.
+            // An affinity preference without matching pods changes no score, so it is skipped. A soft spread constraint
+            // is never skipped, because nodes without its label get a penalty.
             let idle = !soft_spread && counter.nonzero == 0;
             (!idle).then(|| Preference {
                 key: counter.key,
@@ -209,7 +212,7 @@ impl<'a> Search<'a> {
             let bound = nodes.rank_bound(group.shape, &class.requests);
             let mut failed = 0;
             for (rank, complement) in group.nodes.range(..=(bound, u32::MAX)).rev() {
-                // The group stores `!id`, so that the lowest id comes first among equal ranks.
+                // The group stores `!id`, so that this reverse iteration meets the lowest id first among equal ranks.
                 let node = !complement;
                 let candidate = (domain_score, rank.saturating_add(change), Reverse(node));
                 if best.is_some_and(|best| candidate < best) {
@@ -283,7 +286,7 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// The best of a few nodes.
+    /// The best node among `nodes_to_try`; `None` if the class fits on none of them.
     fn best_of(&self, nodes_to_try: impl Iterator<Item = NodeId>) -> Option<NodeId> {
         nodes_to_try.filter_map(|node| self.score(node)).max().map(|score| score.first.0)
     }
@@ -291,15 +294,15 @@ impl<'a> Search<'a> {
 
 impl Core {
     /// Finds the best node for a pod. `None` if the pod fits nowhere ([`Core::explain`] says why), has a node already,
-    /// or has a closed scheduling gate.
+    /// or has a scheduling gate.
     pub fn decide(&mut self, pod: PodId) -> Option<NodeId> {
         let entry = self.entry(pod).filter(|entry| entry.node.is_none() && entry.info.gates.is_empty())?;
         let class_id = entry.class;
         self.refresh_route(class_id);
         let class = self.class(class_id);
         let held_nodes = self.nodes_held_from(pod);
-        // Held nodes may be open to one pod of a class and closed to another. So during a hold, "fits nowhere" is
-        // neither read from the class nor saved in it.
+        // A held node may be allowed for one pod of a class and forbidden for another. So during a hold, the class's
+        // cached `no_fit` is neither used nor set.
         let no_fit = class.no_fit.filter(|_| self.hold.is_none());
         let search = Search::new(self, class, held_nodes);
         let versions = self.versions(class);

@@ -1,7 +1,7 @@
 //! Explains why a pod fits nowhere: the first reason against each node, with the exact shortfall.
 //!
 //! A *topology key* is a node label that a rule between pods names, such as `zone`. A node's *domain* is all nodes with
-//! the same value of that label. A pod's [`Class`] has its needs, shared with all equal pods.
+//! the same value of that label. A [`Class`] holds the needs that a set of equal pods share.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,8 @@ use super::statics::{self, StaticReason};
 use super::topology::NO_DOMAIN;
 use super::{NodeId, PodId};
 
-/// A summary names up to this many nodes. For more it counts the reasons.
+/// In a cluster of up to this many nodes, a summary names each node. In a larger cluster, it counts the nodes for each
+/// kind of reason.
 const MAX_NAMED_NODES: usize = 8;
 
 /// The reason why a pod cannot go to a node.
@@ -49,7 +50,7 @@ pub enum Reason {
         /// Value of this label on the node.
         domain: String,
     },
-    /// A pod in the node's domain and this pod exclude each other by anti-affinity.
+    /// An anti-affinity forbids this pod in the node's domain: either its own, or that of a pod in the domain.
     AntiAffinity {
         /// The topology key.
         key: String,
@@ -92,7 +93,8 @@ impl fmt::Display for Reason {
 }
 
 impl Reason {
-    /// The reason without the figures of a single node, so that nodes with the same kind of reason can be counted.
+    /// The reason as text without node-specific numbers and values, so that nodes with the same kind of reason can be
+    /// counted together.
     pub fn kind(&self) -> String {
         match self {
             Reason::Insufficient(all) => {
@@ -120,21 +122,21 @@ impl Reason {
 pub struct NodeReason {
     /// Name of the node.
     pub node: String,
-    /// `None` if the pod may go there.
+    /// The reason against the node; `None` if the pod may go there.
     pub reason: Option<Reason>,
 }
 
 /// The reasons why a pod waits.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Explanation {
-    /// Names of the closed scheduling gates. If there are any, the explanation's text names only them.
+    /// Names of the pod's scheduling gates. If there are any, the explanation's text names only the gates.
     pub gates: Vec<String>,
     /// All nodes, sorted by name.
     pub nodes: Vec<NodeReason>,
 }
 
 impl Explanation {
-    /// Sorts the nodes by name.
+    /// Creates an explanation, with the nodes sorted by name.
     pub(super) fn new(gates: Vec<String>, mut nodes: Vec<NodeReason>) -> Explanation {
         nodes.sort_unstable_by(|left, right| left.node.cmp(&right.node));
         Explanation { gates, nodes }
@@ -221,7 +223,7 @@ impl Core {
         NodeReason { node: self.nodes.name(node).to_owned(), reason }
     }
 
-    /// The first reason against a node.
+    /// The first reason why a pod of the class cannot go to the node; `None` if there is none. Ignores holds.
     pub(super) fn reason(&self, class: &Class, node: NodeId) -> Option<Reason> {
         let info = self.nodes.info.get(node as usize).and_then(Option::as_ref)?;
         if let Err(reason) = statics::judge(&class.needs.placement, info) {

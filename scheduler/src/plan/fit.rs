@@ -10,11 +10,11 @@ use super::remedy::Remedy;
 /// The nodes that the pods would get.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Fit {
-    /// Number of the copy (from 0), position among the pods, and the node.
+    /// For each placed pod: the number of its copy (from 0), its index among the given pods, and the node's name.
     pub placements: Vec<(usize, usize, String)>,
     /// The first pod that fits on no node.
     pub unplaced: Option<Unplaced>,
-    /// A pod group of which too few pods fit, in words. The scheduler would bind none of its pods.
+    /// Text about a pod group of which too few pods fit. The scheduler would bind no pod of that group.
     pub group: Option<String>,
 }
 
@@ -23,7 +23,7 @@ pub struct Fit {
 pub struct Unplaced {
     /// Number of the copy, from 0.
     pub copy: usize,
-    /// Position among the pods.
+    /// Index of the pod among the given pods.
     pub pod: usize,
     /// The reason against each node.
     pub why: Explanation,
@@ -34,12 +34,12 @@ pub struct Unplaced {
 }
 
 impl Core {
-    /// Places `count` copies of these pods, one after the other, and ends at the first pod that fits on no node.
-    /// Afterwards the cluster is as it was before.
+    /// Places `count` copies of these pods, one after the other, and stops at the first pod that fits on no node.
+    /// Afterwards it removes the temporary pods, so the cluster is as it was before.
     pub fn fit(&mut self, pods: &[PodInfo], count: usize) -> Fit {
         let (mut fit, mut temporary_uids) = (Fit::default(), Vec::new());
         'copies: for copy in 0..count {
-            // A pod whose affinity finds no partner yet may fit once later pods of the same copy have their places.
+            // A pod whose affinity matches no pod yet may fit once later pods of the same copy are placed.
             let mut deferred: Vec<(usize, PodId)> = Vec::new();
             for (position, info) in pods.iter().enumerate() {
                 // The uids of real pods have no slash, so this one is unique.
@@ -89,7 +89,7 @@ impl Core {
     }
 }
 
-/// The first group of which fewer pods fit than its minimum count, in words.
+/// Describes the first pod group that has fewer placed pods than its minimum count; `None` if there is no such group.
 fn incomplete_group(pods: &[PodInfo], fit: &Fit) -> Option<String> {
     let groups = pods.iter().filter_map(|info| Some((info.namespace(), info.group.as_ref()?)));
     let mut min_counts: std::collections::BTreeMap<(&str, &str), usize> = std::collections::BTreeMap::new();

@@ -1,10 +1,11 @@
-//! A *hold* keeps nodes free for one pod or *gang* (pods that must start together) that has waited long. Without it, a
-//! stream of small pods could take each bit of room as it becomes free. The waiting pods are the hold's *owners*.
+//! A *hold* keeps nodes free for one pod or *gang* (pods that must start together) that has waited long. Without a
+//! hold, a stream of small pods could take all resources as soon as they become free. The waiting pods are the hold's
+//! *owners*.
 //!
 //! A hold ends no pod. It only keeps new pods of the same or a lower priority away from the held nodes. This suits jobs
 //! that end by themselves within minutes: the nodes become free one after the other, and stay free. If a held node does
-//! not get emptier, the scheduler holds a different node. A hold cannot free the room of pods that run for ever; only
-//! preemption can.
+//! not get emptier, the scheduler holds a different node. A hold cannot free the resources of pods that run for ever;
+//! only preemption can.
 //!
 //! There is one hold at a time, so the owners of two holds never wait for each other's nodes.
 
@@ -19,7 +20,7 @@ use super::{NodeId, PodId};
 
 /// A hold: the nodes that are kept free, and the pods that may use them.
 pub struct Hold {
-    /// The nodes.
+    /// The held nodes.
     pub nodes: Bits,
     /// Uids of the pods that may use the nodes.
     pub owners: Vec<Arc<str>>,
@@ -33,7 +34,7 @@ pub struct Hold {
     excluded: Bits,
 }
 
-/// Amounts by index of the resource.
+/// Pairs of a resource's index and an amount.
 type Amounts = Vec<(usize, i64)>;
 
 impl Hold {
@@ -55,13 +56,13 @@ impl Hold {
 }
 
 impl Core {
-    /// Holds nodes on which all these pods would fit if all pods that end by themselves were gone. Returns `false` and
-    /// holds nothing if there are no such nodes: then waiting does not help.
+    /// Holds nodes on which all these pods would fit if all pods that end by themselves were gone. If there are no such
+    /// nodes, waiting does not help: the function returns `false` and changes nothing.
     pub fn hold_for(&mut self, pods: &[PodId]) -> bool {
         self.hold_except(pods, Bits::default())
     }
 
-    /// As [`Core::hold_for`], without the `excluded` nodes.
+    /// Like [`Core::hold_for`], but never chooses one of the `excluded` nodes.
     fn hold_except(&mut self, pods: &[PodId], excluded: Bits) -> bool {
         let mut planned: HashMap<NodeId, Amounts> = HashMap::new();
         // A node on which preemption is making room stays reserved for the preempting pod.
@@ -105,14 +106,14 @@ impl Core {
         true
     }
 
-    /// A number that grows as the held nodes get emptier. Each resource on each node adds the free part of the amount
-    /// that the owners need there, from 0 to 1,000.
+    /// A number that grows as the held nodes get emptier. It is a sum over all held nodes and resources. Each term says
+    /// how much of the amount that the owners need is free, in thousandths (0 to 1,000).
     pub fn hold_progress(&self) -> i64 {
         let Some(hold) = &self.hold else { return 0 };
         hold.planned.iter().map(|(node, planned)| self.free_permille(*node, planned)).sum()
     }
 
-    /// Whether all planned amounts are free.
+    /// Whether there is a hold, and its nodes have all the free resources that the owners need.
     pub fn is_hold_free(&self) -> bool {
         let Some(hold) = &self.hold else { return false };
         hold.planned.iter().all(|(node, planned)| self.is_free_for(*node, planned))
@@ -130,7 +131,8 @@ impl Core {
         shares.sum()
     }
 
-    /// Holds other nodes instead of those that are not free enough yet.
+    /// Chooses the held nodes again, and excludes those that are not free enough yet. Ends the hold if no nodes
+    /// qualify.
     pub fn hold_elsewhere(&mut self) {
         let Some(hold) = &self.hold else { return };
         let mut excluded = hold.excluded.clone();
@@ -147,8 +149,8 @@ impl Core {
     }
 
     /// Chooses the node to hold for one pod of the class. A node qualifies if the pod would fit once only the pods that
-    /// run for ever are left. Of these, the node with the most room now wins. The amounts `planned` for other owners
-    /// count as used.
+    /// run for ever are left. Among the qualifying nodes, the one with the most free resources now wins. The amounts
+    /// `planned` for other owners count as used.
     fn roomiest(
         &self,
         class: &Class,
@@ -171,7 +173,7 @@ impl Core {
         });
         let fitting = fitting.filter(|node| !checks_pod_rules || self.domain_reason(class, *node).is_none());
         fitting.max_by_key(|node| {
-            // The scarcest resource decides, in thousandths of the request.
+            // Each share is a free amount in thousandths of the request. The smallest share decides.
             let shares = requests.iter().map(|(resource, amount)| {
                 let free = self.nodes.columns[*resource].free[*node as usize] - planned_amount(*node, *resource);
                 i128::from(free) * 1000 / i128::from((*amount).max(1))

@@ -1,9 +1,10 @@
 //! Finds the nodes that have at least a given amount of a resource free, with bitmaps.
 //!
-//! There are four levels for each power of two, for example 16, 20, 24, 28 and 32. Row `l` has the bit of each node
-//! whose free amount reaches level `l`. A query rounds the request down to a level and returns the row of that level.
-//! So it misses no node, but may include nodes with slightly less than the request. The caller checks the exact
-//! amounts. An update changes the rows between a node's old level and its new one: for most placements none or one.
+//! There are four levels for each power of two, for example 16, 20, 24 and 28. Each level has a bitmap, its *row*, with
+//! the bit of each node whose free amount reaches the level. A query rounds the request down to a level and returns the
+//! row of that level. So the row misses no node, but may include nodes with slightly less than the request. The caller
+//! checks the exact amounts. An update changes the rows between a node's old level and its new level. For most
+//! placements that is at most one row.
 
 use super::bits::Bits;
 
@@ -15,7 +16,7 @@ const _: () = assert!(62 * STEPS <= 255);
 /// The bitmaps of one resource.
 #[derive(Debug, Clone)]
 pub struct Levels {
-    /// The first row is for amounts from 2^`lowest`. Smaller amounts reach no level.
+    /// The lowest level is 2^`lowest`. Smaller amounts reach no level.
     lowest: u32,
     rows: Vec<Bits>,
     /// For each node, the number of rows that have its bit.
@@ -34,7 +35,7 @@ impl Levels {
             return 0;
         }
         let octave = 63 - amount.leading_zeros();
-        // The two bits below the leading one are the step within the octave.
+        // An octave is the range between two powers of two. The two bits after the leading 1 give the step within it.
         let step = if octave >= 2 { (amount >> (octave - 2)) as u32 & 3 } else { 0 };
         (((octave - self.lowest) * STEPS + step) as usize + 1).min(self.rows.len())
     }
@@ -56,8 +57,8 @@ impl Levels {
         }
     }
 
-    /// The nodes with at least `amount` free, and perhaps a few with a little less. `None` if all nodes may have that
-    /// much.
+    /// The nodes with at least `amount` free, and perhaps some with less. `None` if `amount` is below the lowest level,
+    /// so that no node can be ruled out.
     pub fn at_least(&self, amount: i64) -> Option<&Bits> {
         self.level(amount).checked_sub(1).and_then(|row| self.rows.get(row))
     }

@@ -54,9 +54,9 @@ pub use preempt::{Budget, Preemption};
 pub use remedy::Remedy;
 pub use statics::StaticScore;
 
-/// Index of a node. The indexes are small numbers from 0. A new node may get the index of a deleted one.
+/// Index of a node. The indexes are small numbers from 0. A new node may reuse the index of a deleted node.
 pub type NodeId = u32;
-/// Index of a pod, as [`NodeId`].
+/// Index of a pod. Pod indexes are assigned and reused in the same way as a [`NodeId`].
 pub type PodId = u32;
 
 /// The nodes that the scheduler prefers among those that fit.

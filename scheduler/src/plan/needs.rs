@@ -1,8 +1,8 @@
 //! The parts of pods and nodes that matter for placement: [`Needs`] of a pod and [`NodeInfo`] of a node, read once from
 //! the API's types.
 //!
-//! Pods with equal needs form one class and share the work. A cluster of a hundred thousand pods has a few hundred
-//! classes.
+//! Pods with equal needs form one *class*, and share the preparation of the search for a node. A cluster of a hundred
+//! thousand pods typically has a few hundred classes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use minipod_proto::resources::{self, ResourceError, Resources};
 use minipod_proto::rules::{RuleError, Rules};
 use minipod_proto::v1::{self, Node, Pod, PodSpec, Taint};
 
-// The API server checks bindings with the same types, so both read a pod's rules alike.
+// The API server checks bindings with the same types, so it interprets a pod's rules exactly as the scheduler does.
 pub use minipod_proto::rules::{Inclusion, Placement, Spread, Term, Who};
 
 /// Annotation: the name of the group (gang) that a pod belongs to, within its namespace.
@@ -20,10 +20,11 @@ pub const GROUP: &str = "minipod.dev/pod-group";
 /// Annotation: how many pods of the group must be placed together for any of them to be placed.
 pub const GROUP_MIN_COUNT: &str = "minipod.dev/pod-group-min-count";
 
-/// Larger amounts are cut to this. It is more than any node has, and thousands of such amounts add up within 63 bits.
+/// Larger amounts of a resource are capped at this limit. It is more than any node has, and the sum of two thousand
+/// such amounts still fits in an `i64`.
 pub const AMOUNT_LIMIT: i64 = 1 << 52;
 
-/// CPU that scoring assumes for a pod that asks for none, so that such pods do not all go to one node (millis).
+/// CPU that scoring assumes for a pod that requests none, in millicores. Otherwise such pods would all go to one node.
 const ASSUMED_CPU_MILLI: i64 = 100;
 /// Memory that scoring assumes for a pod that asks for none (bytes).
 const ASSUMED_MEMORY: i64 = 200 * 1024 * 1024;
@@ -42,7 +43,7 @@ pub enum NeedsError {
     /// A rule about other pods is invalid.
     #[error(transparent)]
     Rule(#[from] RuleError),
-    /// The group's minimum is not a whole number in its range.
+    /// The group's minimum count is not a whole number from 1 to 100,000.
     #[error("pod {pod}: annotation {GROUP_MIN_COUNT} is {value:?}: want a whole number from 1 to 100000")]
     MinCount {
         /// The pod, as `namespace/name`.
@@ -78,13 +79,14 @@ pub struct Needs {
     pub namespace: String,
     /// The pod's labels, which selectors of other pods may match.
     pub labels: BTreeMap<String, String>,
-    /// Effective requests above 0 by resource name, with 1 of the resource `pods`. CPU in thousandths.
+    /// The effective requests that are above 0, by resource name. They include 1 of the resource `pods`. CPU is in
+    /// millicores.
     pub requests: Vec<(String, i64)>,
-    /// CPU (millis) and memory (bytes) for scoring.
+    /// CPU (millicores) and memory (bytes) for scoring: the requests, or a small default where the pod requests none.
     pub weight: [i64; 2],
     /// Host ports that the pod takes on its node.
     pub ports: Vec<HostPort>,
-    /// Selector, node affinity, tolerations.
+    /// The pod's node selector, node affinity and tolerations.
     pub placement: Placement,
     /// Required affinity: the node's domains must have pods that match all of these terms.
     pub affinity: Vec<Term>,
@@ -94,7 +96,7 @@ pub struct Needs {
     pub preferred: Vec<(i64, Term)>,
     /// Topology spread constraints.
     pub spread: Vec<Spread>,
-    /// The scheduler places higher priorities first. They may preempt lower ones.
+    /// The scheduler places pods of higher priority first. Such pods may preempt pods of lower priority.
     pub priority: i32,
     /// Whether the pod may preempt others.
     pub preempts: bool,
@@ -131,11 +133,11 @@ pub struct PodInfo {
     pub started_ms: i64,
     /// Whether the pod is marked for deletion.
     pub terminating: bool,
-    /// The pod has ended and uses nothing any more.
+    /// Whether the pod has ended, and so uses no resources any more.
     pub terminal: bool,
-    /// The pod never ends by itself: its containers always restart, and it has no deadline.
+    /// Whether the pod never ends by itself: its containers always restart, and it has no deadline.
     pub lasting: bool,
-    /// Scheduling gates that are still closed.
+    /// Names of the scheduling gates that still block the pod.
     pub gates: Vec<String>,
     /// The pod's gang, if it belongs to one.
     pub group: Option<Group>,
@@ -157,9 +159,9 @@ pub struct NodeInfo {
     pub taints: Vec<Taint>,
     /// spec.unschedulable.
     pub unschedulable: bool,
-    /// Not marked for deletion, and its condition Ready is True or missing.
+    /// Whether the node is not marked for deletion, and its condition Ready is True or missing.
     pub ready: bool,
-    /// Allocatable amounts by resource name. CPU in thousandths.
+    /// Allocatable amounts by resource name. CPU is in millicores.
     pub allocatable: Vec<(String, i64)>,
 }
 
@@ -167,7 +169,7 @@ impl NodeInfo {
     /// Reads a node of the API.
     ///
     /// # Errors
-    /// When an amount of its allocatable is no quantity.
+    /// When one of the node's allocatable amounts is not a valid quantity.
     pub fn new(node: &Node) -> Result<NodeInfo, NeedsError> {
         let all = resources::node_allocatable(node)
             .map_err(|source| NeedsError::Resources { object: format!("node {}", node.name()), source })?;
@@ -178,7 +180,7 @@ impl NodeInfo {
             taints: node.spec().taints.clone(),
             unschedulable: node.spec().unschedulable,
             ready: ready && node.meta().deletion_timestamp.is_none(),
-            // One below the limit, so that a request that was cut to the limit fits no node.
+            // One below the limit, so that a request that was capped at the limit fits no node.
             allocatable: amounts(&all, AMOUNT_LIMIT - 1),
         })
     }
@@ -198,8 +200,8 @@ impl PodInfo {
         PodInfo::with_needs(pod, Arc::new(Needs::new(pod)?))
     }
 
-    /// Reads the next state of a known pod. Most changes (a binding, or a report of the pod's node) leave the needs as
-    /// they are.
+    /// Reads the `new` state of a known pod. `known` holds the needs of the `old` state, and is reused where possible:
+    /// most changes (a binding, or a status report from the pod's node) do not affect the needs.
     ///
     /// # Errors
     /// As [`PodInfo::new`].
@@ -243,8 +245,8 @@ impl PodInfo {
     }
 }
 
-/// Whether two states of a pod have the same needs. Needs come from the labels, from the spec (a change of it raises
-/// the generation), and from the status of a resize.
+/// Whether two states of a pod certainly have the same needs. Needs come from the labels, from the spec (every change
+/// of the spec raises the generation), and from the status of a resize.
 fn same_needs(old: &Pod, new: &Pod) -> bool {
     let has_no_resize_status = |pod: &Pod| {
         let status = pod.status();
@@ -329,7 +331,7 @@ fn host_ports(spec: &PodSpec) -> Vec<HostPort> {
     let all = spec.host_ports().map(|port| HostPort {
         protocol: if port.protocol.is_empty() { "TCP".to_owned() } else { port.protocol.clone() },
         port: port.host_port,
-        // The pod network has IPv4 alone, so "::" means all addresses too.
+        // The pod network supports only IPv4, so "::" is treated like "0.0.0.0": all addresses.
         ip: if ["", "::"].contains(&port.host_ip.as_str()) { "0.0.0.0".to_owned() } else { port.host_ip.clone() },
     });
     let mut all: Vec<HostPort> = all.collect();

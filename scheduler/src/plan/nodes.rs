@@ -19,9 +19,9 @@ pub const CPU_INDEX: usize = 0;
 /// Index of memory.
 pub const MEMORY_INDEX: usize = 1;
 
-/// The fixed-point value of a share of 100%. Ranks are integers, and the sum of two such shares fits 63 bits.
+/// The fixed-point value of a share of 100%. Ranks are integers, and the sum of two such shares fits in an `i64`.
 const ONE: i64 = 1 << 60;
-/// The rank of each resource is limited to this, so that sums cannot overflow.
+/// Limit for the part that each resource adds to a rank, so that sums cannot overflow.
 const RANK_LIMIT: i128 = 1 << 60;
 
 /// The amounts of one resource on all nodes.
@@ -32,17 +32,17 @@ pub struct Column {
     pub allocatable: Vec<i64>,
     /// Free amount of each node. It is negative if the node's pods request more than the node has.
     pub free: Vec<i64>,
-    /// Amount that pods which never end by themselves request, for each node.
+    /// For each node, the sum of the requests of the pods that never end by themselves.
     pub lasting: Vec<i64>,
     /// Finds nodes by their free amount.
     pub levels: Levels,
 }
 
-/// The size of a node in CPU and memory, rounded. A pod takes the same share of all nodes of one shape. So it changes
-/// their ranks alike, and their order does not depend on the pod.
+/// The size of a node in CPU and memory, rounded. A pod takes the same share of all nodes of one shape, and would
+/// change all their ranks by the same amount. So the order of these nodes does not depend on the pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Shape {
-    /// Rank per unit of CPU and of memory.
+    /// How much one millicore and one byte of memory add to the rank.
     per_unit: [i64; 2],
 }
 
@@ -76,7 +76,7 @@ pub struct Nodes {
     free_ids: Vec<NodeId>,
     /// The nodes, by id. `None` if no node has the id.
     pub info: Vec<Option<NodeInfo>>,
-    /// The ids that nodes have now.
+    /// The ids that are in use.
     pub alive: Bits,
     /// The amounts of each resource, by the resource's index.
     pub columns: Vec<Column>,
@@ -88,17 +88,17 @@ pub struct Nodes {
     pub shape: Vec<u32>,
     /// All shapes that nodes have had.
     pub shapes: Vec<Shape>,
-    /// For each shape: how far `score_free` has ever been below the real free amounts on a node, as a rank.
-    /// [`Nodes::rank_bound`] adds this margin, so that it never excludes a node that has room.
+    /// For each shape: the largest gap so far between a node's real free amounts and its `score_free`, converted to a
+    /// rank. [`Nodes::rank_bound`] adds this margin, so that it never excludes a node on which the pod fits.
     pub slack: Vec<i64>,
     shape_ids: HashMap<Shape, u32>,
     /// The rank of each node.
     pub rank: Vec<i64>,
-    /// For each node: a number that grows with every change of the node and of its pods, from 1.
+    /// For each node: a number that starts at 1 and grows with every change of the node or of its pods.
     pub version: Vec<u64>,
-    /// The pods that take room on each node, including those whose binding is only planned.
+    /// The pods that use resources on each node, including those whose binding is only planned.
     pub pods: Vec<Vec<PodId>>,
-    /// Nodes where a pod has this port, by protocol and number.
+    /// For each host port (protocol and number), the nodes on which a pod uses that port.
     port_users: HashMap<(String, i32), Bits>,
     /// The host ports in use on each node.
     pub ports: Vec<Vec<HostPort>>,
@@ -147,7 +147,8 @@ impl Nodes {
         if let Some(index) = self.resource_ids.get(name) {
             return *index;
         }
-        // The levels reach from 16 thousandths to 1,000 CPUs, and from 16 MiB to 16 TiB: more than machines have.
+        // The levels cover 16 millicores to 1,000 CPUs, and 16 MiB to 16 TiB. The upper ends are more than machines
+        // have.
         let levels = match name {
             CPU => Levels::new(4, 16),
             MEMORY | EPHEMERAL_STORAGE => Levels::new(24, 20),
@@ -160,7 +161,7 @@ impl Nodes {
         self.columns.len() - 1
     }
 
-    /// Gives a new node its id. The caller sets everything but the name.
+    /// Assigns an id to a new node, and records only its name. The caller sets the node's other properties.
     pub fn add(&mut self, name: &Arc<str>) -> NodeId {
         let id = self.free_ids.pop().unwrap_or_else(|| {
             for column in &mut self.columns {
@@ -257,7 +258,8 @@ impl Nodes {
         self.refresh_rank(id);
     }
 
-    /// As [`Nodes::charge`], for the amounts of pods that never end by themselves.
+    /// Adds a pod's requests to the node's `lasting` amounts (`sign` 1), or subtracts them (-1). Call this, in addition
+    /// to [`Nodes::charge`], for pods that never end by themselves.
     pub fn charge_lasting(&mut self, id: NodeId, requests: &[(usize, i64)], sign: i64) {
         for (resource, amount) in requests {
             self.columns[*resource].lasting[id as usize] += sign * amount;
@@ -293,8 +295,8 @@ impl Nodes {
         }
     }
 
-    /// The highest rank at which a node of this shape may still have room for the requests. With `pack` the fullest
-    /// nodes rank highest, and a search uses the bound to skip them.
+    /// The highest rank at which a node of this shape may still have enough free resources for the requests. With
+    /// `pack` the fullest nodes rank highest, and a search uses the bound to skip nodes that are too full.
     pub fn rank_bound(&self, shape: u32, requests: &[(usize, i64)]) -> i64 {
         match self.profile {
             Profile::Spread => i64::MAX,
@@ -312,7 +314,7 @@ impl Nodes {
         requests.iter().all(|(resource, amount)| self.columns[*resource].free[id as usize] >= *amount)
     }
 
-    /// Marks the host ports of a pod as used on a node, or as free again.
+    /// Marks the host ports of a pod as used on a node (`take` is true), or as free again.
     pub fn take_ports(&mut self, id: NodeId, ports: &[HostPort], take: bool) {
         let used_ports = &mut self.ports[id as usize];
         for port in ports {
@@ -326,7 +328,7 @@ impl Nodes {
         }
     }
 
-    /// The first of these ports that another pod has on the node.
+    /// The first of these ports that conflicts with a host port in use on the node.
     pub fn port_conflict<'a>(&self, id: NodeId, ports: &'a [HostPort]) -> Option<&'a HostPort> {
         let used_ports = &self.ports[id as usize];
         if used_ports.is_empty() {
@@ -335,7 +337,7 @@ impl Nodes {
         ports.iter().find(|port| used_ports.iter().any(|other| other.conflicts(port)))
     }
 
-    /// Name of the node of that id; empty for a vacant one.
+    /// Name of the node with this id; empty if no node has the id.
     pub fn name(&self, id: NodeId) -> &str {
         self.info.get(id as usize).and_then(Option::as_ref).map_or("", |info| &info.name)
     }

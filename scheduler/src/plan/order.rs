@@ -16,7 +16,7 @@ use super::topology::Topology;
 
 /// Nodes with the same shape and the same domains.
 pub struct Group {
-    /// Index of their shape.
+    /// Index of the nodes' shape in `Nodes::shapes`.
     pub shape: u32,
     /// Domain of the nodes for each topology key of the partition.
     pub domains: Box<[u32]>,
@@ -32,7 +32,7 @@ pub struct Partition {
     /// The groups, by index.
     pub groups: Vec<Group>,
     ids: HashMap<(u32, Box<[u32]>), u32>,
-    /// By node id: the node's group, and the rank under which the group has it.
+    /// By node id: the index of the node's group, and the rank under which the node is stored in that group.
     positions: Vec<Option<(u32, i64)>>,
 }
 
@@ -46,7 +46,7 @@ impl Partition {
         partition
     }
 
-    /// Group of a node.
+    /// Index of the node's group.
     pub fn group(&self, node: NodeId) -> Option<u32> {
         self.positions.get(node as usize).copied().flatten().map(|(group, _)| group)
     }

@@ -1,14 +1,16 @@
 //! Preemption: finds the pods to end so that a pod of higher priority fits.
 //!
-//! Each node gets a *trial*, as in Kubernetes. It begins without the node's pods of lower priority. If the preempting
-//! pod then fits, the trial puts back as many of them as possible: first those whose end would violate a disruption
-//! budget, then those of higher priority. The others are the *victims*. The node whose victims cost least wins.
+//! Each node gets a *trial*, as in Kubernetes. The trial first removes the node's pods of lower priority. If the
+//! preempting pod then fits, the trial puts back as many of the removed pods as possible: first those whose end would
+//! violate a disruption budget, then the rest by descending priority. The pods that cannot be put back are the
+//! *victims*. The node whose victims cost least wins.
 //!
-//! A pod may have a *promise* on the node: room reserved by an earlier preemption. It loses that room to a higher
-//! priority, but is never a victim, because it does not run yet. A trial works on copies and does not change [`Core`].
+//! A pod may have a *promise* on the node: resources that an earlier preemption has reserved for it. Such a pod loses
+//! the resources to a pod of higher priority, but is never a victim, because it does not run yet. A trial works on
+//! copies and does not change the nodes in [`Core`].
 //!
 //! A [`Class`] stands for all pods with equal needs. Its *checks* are its rules about other pods. Each check limits the
-//! number of certain pods in the node's topology *domain*, for example in its zone.
+//! number of matching pods in the node's topology *domain*, for example in the node's zone.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -25,8 +27,8 @@ use super::needs::HostPort;
 use super::topology::{Counted, NO_DOMAIN};
 use super::{NodeId, PodId};
 
-/// Maximum number of entries in [`Trials::fit_nowhere`]. They take a few megabytes. A cluster has fewer kinds of
-/// waiting pods.
+/// Maximum number of entries in [`Trials::fit_nowhere`]. This many entries take a few megabytes, and a real cluster has
+/// fewer kinds of waiting pods.
 const MAX_FIT_NOWHERE: usize = 16_384;
 
 /// A disruption budget: the number of pods that may end now.
@@ -41,8 +43,8 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Reads a budget of the API; `None` when it selects no pods. A budget allows nothing while its status is older
-    /// than its spec.
+    /// Reads a PodDisruptionBudget; `None` if it selects no pods. While the status has not caught up with the latest
+    /// spec, the budget allows no disruption.
     ///
     /// # Errors
     /// When its selector is invalid.
@@ -66,7 +68,7 @@ pub struct Preemption {
     pub violations: usize,
 }
 
-/// The cost of a preemption; less is better. Earlier fields decide first.
+/// The cost of a preemption; less is better. Costs are compared field by field, from the top.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
     violations: usize,
@@ -80,7 +82,8 @@ struct Cost {
     node: NodeId,
 }
 
-/// The needs of a pod that matter for preemption. They are equal for pods that differ in their labels alone.
+/// The needs of a pod that matter for preemption. Pods that differ only in their labels have equal values here, unless
+/// rules between pods apply to them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct PreemptionNeeds {
     /// Index of the set of nodes that the pod's selectors and tolerations allow.
@@ -109,11 +112,11 @@ impl PreemptionNeeds {
 pub(super) struct Trials {
     /// The needs of the last pod that was tried. `costs` is only valid for equal needs.
     needs: Option<PreemptionNeeds>,
-    /// By node: the node's version at the trial, and the cost if preemption helped. A node is tried again only after a
-    /// change.
+    /// By node id: the node's version at its last trial, and the cost if preemption helped. A node is tried again only
+    /// after its version has changed.
     costs: Vec<(u64, Option<Cost>)>,
-    /// Needs that fit on no node even without all pods of lower priority, each with the state of the cluster at that
-    /// trial.
+    /// Needs that fit on no node even without all pods of lower priority. The value marks the moment of that trial, so
+    /// that only later changes need to be checked.
     fit_nowhere: HashMap<PreemptionNeeds, NoFit>,
 }
 
@@ -206,7 +209,7 @@ impl Core {
         }
     }
 
-    /// Whether any pod in the cluster has a low enough priority for this pod to preempt it.
+    /// Whether the pod's policy allows preemption, and any node has a pod of lower priority.
     pub fn may_preempt(&self, pod: PodId) -> bool {
         let Some(entry) = self.entry(pod) else { return false };
         let needs = &entry.info.needs;
@@ -275,7 +278,7 @@ impl Core {
     /// Whether a pod that preemption could not help still cannot be helped. Only nodes that have changed or lost a pod
     /// need a new trial: an added pod never makes more room.
     fn still_fits_nowhere(&self, class: &Class, no_fit: &NoFit) -> bool {
-        // With more changes than nodes, a new look at all nodes costs no more.
+        // If the log has more changes than there are nodes, checking all nodes again is cheaper.
         let is_worth_it = self.log.end() - no_fit.at <= self.node_count() as u64;
         let improved = self.log.since(no_fit.at).filter(|_| is_worth_it && no_fit.versions == self.versions(class));
         improved.is_some_and(|mut nodes| !nodes.any(|node| self.fits_without_lower(class, node)))
@@ -287,7 +290,8 @@ impl Core {
         is_allowed && self.start_trial(class, i64::from(class.needs.priority), node).0.fits()
     }
 
-    /// The pods to end on one node so that this pod fits there.
+    /// The pods to end on one node so that this pod fits there. `None` if ending pods there does not help or is not
+    /// needed.
     pub fn victims(&self, pod: PodId, node: NodeId) -> Option<Preemption> {
         let class = self.class(self.entry(pod)?.class);
         let allowed = self.statics.all[class.statics].score(node).is_some();
@@ -297,12 +301,12 @@ impl Core {
             .map(|(_, preemption)| preemption)
     }
 
-    /// The pods below a priority to end on one node so that a pod of the class fits there.
+    /// Finds the pods to end on one node so that a pod of the class fits there. Only pods below `priority` qualify.
     pub(super) fn victims_below(&self, class: &Class, priority: i64, node: NodeId) -> Option<Preemption> {
         self.victims_on(class, priority, node).map(|(_, preemption)| preemption)
     }
 
-    /// Starts a trial of a node without its pods below a priority, and returns those pods.
+    /// Starts a trial of a node with all pods below `priority` removed. Returns the trial and the removed pods.
     fn start_trial<'a>(
         &'a self,
         class: &'a Class,
@@ -321,7 +325,8 @@ impl Core {
         (trial, below)
     }
 
-    /// The pods to end on one node, and the cost.
+    /// The pods below `priority` to end on one node, and the cost. `None` if ending pods does not help or is not
+    /// needed.
     fn victims_on(&self, class: &Class, priority: i64, node: NodeId) -> Option<(Cost, Preemption)> {
         let (mut trial, below) = self.start_trial(class, priority, node);
         let mut lower: Vec<(PodId, &PodEntry)> = below.into_iter().filter(|(_, entry)| !entry.promised).collect();
@@ -363,9 +368,9 @@ impl Core {
         Some((cost, Preemption { node, victims, violations }))
     }
 
-    /// Positions of the pods that would violate a budget if they ended in this order.
+    /// Indexes into `pods` of the pods that would violate a budget if all `pods` ended in this order.
     fn over_budget(&self, pods: &[(PodId, &PodEntry)]) -> Vec<usize> {
-        // By the budget's position: the number of its pods that would end.
+        // `disruptions` maps the index of a budget to the number of its pods that would end.
         let (mut disruptions, mut violating) = (HashMap::<usize, i64>::new(), Vec::new());
         // Terminating pods are skipped, because `Budget::allowed` already accounts for them.
         for (index, (_, entry)) in pods.iter().enumerate().filter(|(_, (_, entry))| !entry.info.terminating) {

@@ -1,7 +1,7 @@
-//! Promises: when preemption ends pods on a node, the scheduler promises their room to the preempting pod. The API
+//! Promises: when preemption ends pods on a node, the scheduler promises their resources to the preempting pod. The API
 //! shows the promise as the pod's `status.nominatedNodeName`. From then on the pod *counts on* the node: its requests
-//! are subtracted from the node's free amounts, so that no other pod takes the room. A pod of higher priority ignores
-//! the promise.
+//! are subtracted from the node's free amounts, so that no other pod takes the resources. A pod of higher priority
+//! ignores the promise.
 
 use std::sync::Arc;
 
@@ -38,7 +38,8 @@ impl Core {
         self.entry(pod).is_some_and(|entry| entry.promised)
     }
 
-    /// Suspends the promises to pods below a priority. [`Core::promise`] restores one.
+    /// Suspends the promises to all pods below `priority`, and returns these pods with their nodes. Call
+    /// [`Core::promise`] to restore a promise.
     pub fn suspend_promises(&mut self, priority: i32) -> Vec<(PodId, NodeId)> {
         let below: Vec<PodId> = self.promises.range(..(priority, 0)).map(|(_, pod)| *pod).collect();
         let placed = below.into_iter().filter_map(|pod| Some((pod, self.node_of(pod)?)));

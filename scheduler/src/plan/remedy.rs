@@ -2,7 +2,8 @@
 //! This module adds a change that would make the pod fit there: the end of other pods, free resources, or another
 //! label, toleration or affinity term.
 //!
-//! Finding the pods to end takes a *trial*, a simulated preemption on one node. Trials are slow, so they are limited.
+//! Finding the pods to end takes a *trial*, a simulated preemption on one node. Trials are slow, so their number is
+//! limited.
 
 use minipod_proto::resources::{Shortfall, amount_text};
 use minipod_proto::scheduling;
@@ -17,11 +18,11 @@ use super::{NodeId, PodId};
 
 /// Maximum number of trials for one pod. A trial takes about a microsecond for each pod on the node and each rule.
 const MAX_TRIED_NODES: usize = 2000;
-/// Maximum number of pods in all trials together, which takes tens of milliseconds. The first node with pods is tried
-/// even if it alone exceeds the limit.
+/// Maximum number of pods in all trials together. This many take tens of milliseconds. The first node with pods is
+/// tried even if it alone exceeds the limit.
 const MAX_TRIED_PODS: usize = 20_000;
 
-/// A node on which the scheduler looks for pods to end. Nodes that lack little are sorted first.
+/// A node on which the scheduler looks for pods to end. The nodes that lack the fewest resources sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Trial {
     /// Missing amount of the scarcest resource, in thousandths of the request.
@@ -34,7 +35,7 @@ pub(super) struct Trial {
 /// The change that would make a pod fit on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Remedy {
-    /// In words; empty if the scheduler knows none.
+    /// The advice for users; empty if the scheduler has none.
     pub text: String,
     /// The pods whose end would be enough, the most important one first.
     pub evict: Vec<PodId>,
@@ -73,7 +74,7 @@ impl Core {
         (Remedy { text, ..Remedy::default() }, trial)
     }
 
-    /// Sorts the trials, those with the best prospects first, and drops those beyond the limits.
+    /// Sorts the trials, the most promising first, and drops those beyond `MAX_TRIED_NODES` and `MAX_TRIED_PODS`.
     pub(super) fn promising(&self, mut trials: Vec<Trial>) -> Vec<Trial> {
         trials.sort_unstable();
         let mut pods = 0;
@@ -114,7 +115,7 @@ impl Core {
         self.nodes.columns[resource].allocatable.get(node as usize).copied().unwrap_or(0)
     }
 
-    /// All that a node has of a resource, in the resource's unit (CPU in thousandths).
+    /// A node's allocatable amount of a resource (CPU in millicores); 0 if the node or the resource is unknown.
     pub fn allocatable_of(&self, node: &str, resource: &str) -> i64 {
         let column = self.nodes.columns.iter().position(|column| column.name == resource);
         column.zip(self.node_id(node)).map_or(0, |(column, node)| self.allocatable(column, node))
@@ -144,7 +145,7 @@ impl Core {
         }
     }
 
-    /// Names the long-waiting pods for which the scheduler keeps nodes free.
+    /// Names the first pod for which the scheduler holds nodes, and counts the others: `default/a and 3 more`.
     fn holder_names(&self) -> String {
         let keys = self.holders().iter().filter_map(|uid| self.pod_id(uid).and_then(|pod| self.pod(pod)));
         let mut keys = keys.map(super::needs::PodInfo::key);
@@ -212,8 +213,8 @@ fn static_advice(reason: &StaticReason, placement: &Placement, node: &NodeInfo) 
     }
 }
 
-/// The missing resource behind a taint, in words; `None` if the taint has another cause. The advice is not a
-/// toleration, because another pod would make the shortage worse.
+/// Advice for a taint that signals resource pressure on the node; `None` for other taints. The advice does not suggest
+/// a toleration, because an additional pod would make the shortage worse.
 fn missing_resource(taint: &str) -> Option<&'static str> {
     let (key, _) = taint.strip_prefix("node.kubernetes.io/")?.split_once([':', '='])?;
     match key {

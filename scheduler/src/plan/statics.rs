@@ -11,7 +11,7 @@ use super::NodeId;
 use super::bits::Bits;
 use super::needs::{NodeInfo, Placement};
 
-/// Score of a node's own properties. The first field decides first.
+/// Score of a node's own properties; a greater score is better. `preference` only breaks ties of `untolerated`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct StaticScore {
     /// Number of PreferNoSchedule taints that the pod does not tolerate. Fewer are better.
@@ -20,23 +20,23 @@ pub struct StaticScore {
     pub preference: i64,
 }
 
-/// The property of a node that forbids a pod.
+/// The property of a node that keeps a pod from running there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StaticReason {
-    /// The node's agent is silent, or the node is being deleted.
+    /// The node is not ready (for example, its agent has stopped reporting), or is being deleted.
     NotReady,
-    /// spec.unschedulable.
+    /// The node is cordoned (`spec.unschedulable`).
     Unschedulable,
-    /// A taint, as `key=value:effect`.
+    /// The pod does not tolerate this taint, given as `key=value:effect`.
     Taint(String),
     /// The node does not match the node selector or the required node affinity.
     Selector,
 }
 
-/// Judges one node for pods with this placement.
+/// Checks whether pods with this placement may run on the node, and returns the node's score.
 ///
 /// # Errors
-/// The first reason against it.
+/// The first reason against the node.
 pub fn judge(placement: &Placement, node: &NodeInfo) -> Result<StaticScore, StaticReason> {
     let spec = &placement.spec;
     if !node.ready {

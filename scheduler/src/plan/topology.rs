@@ -3,9 +3,10 @@
 //! A *topology key* is a node label, such as `zone`. A *domain* is all nodes with the same value of that label. A
 //! [`Counter`] has a number of pods for each domain of one key.
 //!
-//! Anti-affinity works in both directions, so one *term* (a selector with a topology key) needs two counters. For "not
-//! in a zone with `app=db`", one counts the pods with `app=db`, and keeps the term's owners away from them. The second
-//! counts the pods that have the term, and keeps new `app=db` pods away.
+//! Anti-affinity works in both directions, so one *term* (a selector with a topology key) needs two counters. Take the
+//! term "not in a zone with `app=db`". The first counter counts the pods with `app=db`, and keeps pods that have the
+//! term out of their zones. The second counter counts the pods that have the term, and keeps new `app=db` pods out of
+//! their zones.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use super::needs::{Inclusion, NodeInfo, Who};
 pub const NO_DOMAIN: u32 = u32::MAX;
 /// The label whose domains are single nodes.
 const HOSTNAME: &str = "kubernetes.io/hostname";
-/// A key with more domains than this is *fine*, others are *coarse*. Searches check the rules about fine keys for each
-/// node, not for groups of nodes.
+/// A key with more domains than this is *fine* (fine-grained), and so is `HOSTNAME`. Other keys are *coarse*. Searches
+/// check the rules about fine keys for each node, not for groups of nodes.
 const COARSE_LIMIT: usize = 512;
 
 /// A topology key that terms use.
@@ -41,7 +42,7 @@ impl Key {
         self.of_node.get(node as usize).copied().unwrap_or(NO_DOMAIN)
     }
 
-    /// Updates the node's domain. Returns `true` if this call has set `fine`.
+    /// Updates the node's domain. Returns `true` if this call has changed the key from coarse to fine.
     fn update_node(&mut self, node: NodeId, info: Option<&NodeInfo>) -> bool {
         if self.of_node.len() <= node as usize {
             self.of_node.resize(node as usize + 1, NO_DOMAIN);
@@ -91,13 +92,13 @@ fn includes(inclusion: &Inclusion, node: &NodeInfo) -> bool {
 
 /// The number of pods in each domain of a topology key.
 pub struct Counter {
-    /// The pods that it counts.
+    /// Which pods the counter counts.
     pub counted: Counted,
-    /// Index of its key.
+    /// Index of the counter's topology key in `Topology::keys`.
     pub key: usize,
     /// The count of each domain.
     pub counts: Vec<i64>,
-    /// Sum of all domains.
+    /// Sum of the counts of all domains.
     pub total: i64,
     /// Number of domains with a count other than 0.
     pub nonzero: usize,
@@ -127,12 +128,12 @@ impl Counter {
         }
     }
 
-    /// Pods in a domain.
+    /// The count of one domain.
     pub fn count(&self, domain: u32) -> i64 {
         self.counts.get(domain as usize).copied().unwrap_or(0)
     }
 
-    /// Pods in the emptiest domain with included nodes.
+    /// The lowest count among the domains with included nodes (spread only).
     pub fn least(&self) -> i64 {
         self.domains_by_count.first_key_value().map_or(0, |(count, _)| *count)
     }
@@ -157,7 +158,7 @@ impl Counter {
         }
     }
 
-    /// Counts an included node that comes into the domain or leaves it.
+    /// Records that a node which the spread constraint includes joins the domain (`is_added`) or leaves it.
     fn include(&mut self, domain: u32, is_added: bool) {
         let index = domain as usize;
         if self.included.len() <= index {
@@ -226,8 +227,8 @@ impl Topology {
         self.keys.len() - 1
     }
 
-    /// Returns the index of a counter, and adds the counter if it is new. `true` means that it is new: it has counted
-    /// its nodes, but no pods yet.
+    /// Returns the index of a counter, and whether this call has added the counter. A new counter already knows its
+    /// nodes, but the caller must count the pods for it.
     pub fn counter(&mut self, counted: Counted, key: usize, nodes: &[Option<NodeInfo>]) -> (usize, bool) {
         let id = (counted, key);
         if let Some(index) = self.counter_ids.get(&id) {

@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-/// The palette of Okabe and Ito, without yellow and black.
+/// The palette of Okabe and Ito, without yellow, and with grey instead of black.
 pub const COLOURS: [&str; 7] = ["#0072B2", "#D55E00", "#009E73", "#CC79A7", "#56B4E9", "#E69F00", "#666666"];
 const DASHES: [&str; 7] = ["", "7 3", "2 3", "9 3 2 3", "", "7 3", "2 3"];
 /// Width of every chart.
@@ -146,17 +146,17 @@ fn grouped(value: f64) -> String {
     text
 }
 
-/// The title and the kind of an axis.
+/// The label of an axis, and whether it is linear or logarithmic.
 #[derive(Debug, Clone)]
 pub struct Axis {
-    /// The axis's title, with the unit.
+    /// The axis's label, with the unit.
     pub label: String,
     /// Whether the axis is logarithmic.
     pub log: bool,
 }
 
 impl Axis {
-    /// An axis with equal steps.
+    /// A linear axis.
     pub fn linear(label: &str) -> Axis {
         Axis { label: label.into(), log: false }
     }
@@ -336,7 +336,7 @@ pub fn dots(title: &str, about: &str, x: &Axis, names: &[&str], rows: &[(String,
     svg.finish()
 }
 
-/// The name of a panel, and two shares for each time.
+/// The name of a panel, and its points. Each point has a time and two shares from 0 to 1.
 pub type Panel = (String, Vec<(f64, [f64; 2])>);
 
 /// Draws panels with two shares over time, as stacked areas.
@@ -387,14 +387,14 @@ pub fn areas(title: &str, about: &str, x: &str, names: [&str; 2], panels: &[Pane
 pub struct Bars {
     /// The panel's title, with the unit.
     pub title: String,
-    /// Greatest value of the panel's axis. `None`: the greatest value of the rows.
+    /// Upper end of the panel's axis. With `None`, the axis ends at the greatest value of the rows.
     pub end: Option<f64>,
     /// Name and value of each row.
     pub rows: Vec<(String, f64)>,
 }
 
-/// Draws panels of bars beside each other. All panels have the same rows. A value that is NaN has no bar, but the text
-/// "not reached".
+/// Draws panels of bars side by side. All panels have the same rows. For a value that is NaN or infinite, the chart
+/// shows the text "not reached" instead of a bar.
 pub fn bars(title: &str, about: &str, panels: &[Bars]) -> String {
     let mut svg = Svg::new(title, about);
     let rows = panels.first().map_or(0, |panel| panel.rows.len());

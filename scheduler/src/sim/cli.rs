@@ -17,7 +17,7 @@ use super::workload::{lublin, mix};
 use super::{figures, table};
 use crate::plan::Profile;
 
-/// Compares placement strategies in virtual time. Nothing is contacted; the same flags give the same figures.
+/// Compares placement strategies in virtual time. It contacts no server, and the same flags give the same results.
 #[derive(Debug, Args)]
 #[command(after_help = after_help())]
 pub struct Sim {
@@ -37,15 +37,15 @@ fn after_help() -> String {
 enum Study {
     /// Rigid parallel jobs after the model of Lublin and Feitelson (2003).
     Rigid(Rigid),
-    /// Services and batch: conflicts and busyness over decision time and number of schedulers.
+    /// Services and batch jobs: conflicts and scheduler load, by decision time and by number of schedulers.
     Mix(Mix),
-    /// App + LogCollector on Node_A and Node_B: how many interleavings end stuck.
+    /// App + LogCollector on Node_A and Node_B: how many random orders of events end in a deadlock.
     TwoNode(TwoNode),
-    /// How well minipod's profiles fill nodes, beside first fit and chance.
+    /// How well minipod's profiles fill nodes, compared with first fit and random placement.
     Packing(Packing),
     /// Rigid jobs of a log in the Standard Workload Format.
     Swf(Swf),
-    /// Pods and nodes of CSV files as GPU clusters publish them: the strategies, and packing.
+    /// Compares the strategies and the packing on pods and nodes from the CSV files of a GPU cluster.
     Trace(Trace),
     /// Everything that docs/scheduling-strategies.md shows.
     All(Common),
@@ -53,28 +53,28 @@ enum Study {
 
 #[derive(Debug, Clone, Args)]
 struct Common {
-    /// Strategies, separated by commas; those that the study is about by default.
+    /// Strategies to compare, separated by commas. Each study has its own default.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     strategies: Vec<String>,
-    /// Everything random comes from this number.
+    /// Seed for all random numbers.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Schedulers side by side, for the optimistic strategies and minipod (1 to 32).
+    /// Number of schedulers that run in parallel, for the optimistic strategies and minipod (1 to 32).
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=32))]
     schedulers: u16,
-    /// Seconds that a scheduler takes for each try at a job (Omega's paper: 0.1).
+    /// Seconds that a scheduler takes for each attempt to place a job (Omega's paper: 0.1).
     #[arg(long, default_value = "0.1", value_parser = seconds)]
     job_decision: u64,
-    /// Seconds for each try at a service; as for any job by default.
+    /// Seconds for each attempt to place a service. Default: the value of --job-decision.
     #[arg(long, value_parser = seconds)]
     service_decision: Option<u64>,
-    /// Seconds for each unit (task, pod) of the job beside that (Omega's paper: 0.005).
+    /// Additional seconds for each unit (task, pod) of the job (Omega's paper: 0.005).
     #[arg(long, default_value = "0.005", value_parser = seconds)]
     unit_decision: u64,
-    /// Seconds after which hoard-timeout gives back; 600, or 30 for two-node, by default.
+    /// Seconds after which hoard-timeout releases the resources of a waiting job. Default: 600, or 30 for two-node.
     #[arg(long, value_parser = seconds)]
     hoard_timeout: Option<u64>,
-    /// Seconds after which minipod keeps nodes for who waits.
+    /// Seconds that a job must wait before minipod keeps nodes free for it.
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=86_400))]
     hold_after: u32,
     /// Which nodes minipod's core prefers: pack or spread.
@@ -93,10 +93,10 @@ struct Rigid {
     /// Nodes, each of which runs one unit of a job.
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(8..=16_384))]
     nodes: u32,
-    /// Jobs.
+    /// Number of jobs.
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     jobs: u32,
-    /// Work that comes over what the nodes can do.
+    /// Offered load: the arriving work divided by the capacity of the nodes.
     #[arg(long, default_value = "0.9", value_parser = load)]
     load: f64,
     #[command(flatten)]
@@ -108,19 +108,20 @@ struct Mix {
     /// Nodes of 32 CPUs and 128 GiB.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=16_384))]
     nodes: u32,
-    /// Jobs.
+    /// Number of jobs.
     #[arg(long, default_value_t = 6_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     jobs: u32,
-    /// Work that comes over what the nodes can do.
+    /// Offered load: the arriving work divided by the capacity of the nodes.
     #[arg(long, default_value = "0.7", value_parser = load)]
     load: f64,
-    /// Seconds that a decision on a service takes, in turn; services have a scheduler of their own.
+    /// Seconds that a decision on a service takes, with one run for each value. Services have their own scheduler.
     #[arg(long, value_delimiter = ',', default_values = ["0.1", "0.3", "1", "3", "10", "30", "100"], value_parser = seconds)]
     service_decisions: Vec<u64>,
-    /// Numbers of schedulers, in turn, each of which takes --slow-decision for every job.
+    /// Numbers of schedulers, with one run for each value. Each scheduler takes --slow-decision for every job.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 2, 4, 8, 16, 32], value_parser = clap::value_parser!(u16).range(1..=32))]
     scheduler_counts: Vec<u16>,
-    /// Seconds for each try at a job when schedulers are many: so long that one cannot keep up.
+    /// Seconds for each attempt to place a job in the runs of --scheduler-counts. Choose it so long that a single
+    /// scheduler cannot keep up.
     #[arg(long, default_value = "10", value_parser = seconds)]
     slow_decision: u64,
     #[command(flatten)]
@@ -132,7 +133,7 @@ struct TwoNode {
     /// Numbers of pairs that come at the same moment.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 2, 4], value_parser = clap::value_parser!(u16).range(1..=100))]
     pairs: Vec<u16>,
-    /// Interleavings for each.
+    /// Number of runs, each with a random order of events, for each strategy and number of pairs.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     runs: u64,
     /// Seconds after which a run is over.
@@ -147,10 +148,10 @@ struct Packing {
     /// Nodes of 32 CPUs and 128 GiB.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=16_384))]
     nodes: u32,
-    /// Pods that are drawn from, and that are packed onto as few nodes as possible.
+    /// Number of pods to generate and to pack onto as few nodes as possible.
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pods: u32,
-    /// Orders of the pods; figures are means.
+    /// Number of random orders of the pods. The results are the means over these runs.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     runs: u64,
     #[command(flatten)]
@@ -161,13 +162,13 @@ struct Packing {
 struct Swf {
     /// The log.
     file: PathBuf,
-    /// Nodes; what the log's header says by default.
+    /// Number of nodes. Default: the number in the log's header.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     nodes: Option<u32>,
-    /// Of the log's jobs, so many from the beginning.
+    /// Use only the first COUNT jobs of the log.
     #[arg(long, value_name = "COUNT")]
     first: Option<usize>,
-    /// Space the arrivals so that the load is this; as in the log by default.
+    /// Scale the arrival times to reach this offered load. Default: the times in the log.
     #[arg(long, value_parser = load)]
     load: Option<f64>,
     #[command(flatten)]
@@ -182,17 +183,17 @@ struct Trace {
     /// CSV of pods: cpu_milli, memory_mib, num_gpu, gpu_milli; or cpu_request, memory_request, gpu_request.
     #[arg(long, value_name = "FILE")]
     pod_list: PathBuf,
-    /// Of the nodes, so many from the beginning: fewer make the cluster fuller.
+    /// Use only the first COUNT nodes. Fewer nodes make the cluster fuller.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     nodes: Option<u32>,
-    /// Orders of the pods for packing; figures are means.
+    /// Number of random orders of the pods for packing. The results are the means over these runs.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     runs: u64,
     #[command(flatten)]
     common: Common,
 }
 
-/// Reads seconds, and returns microseconds.
+/// Parses a number of seconds, and returns it in microseconds.
 fn seconds(text: &str) -> Result<u64, String> {
     let value = text.parse::<f64>().ok().filter(|value| (0.0..=1e9).contains(value));
     value
@@ -215,7 +216,7 @@ struct Findings {
 /// Runs a study, prints its table and writes its files.
 ///
 /// # Errors
-/// When a flag or a file is invalid.
+/// When a flag is invalid, an input file is unreadable or invalid, or an output file cannot be written.
 pub fn run(sim: Sim) -> Result<(), String> {
     let (findings, common) = match sim.study {
         Study::Rigid(study) => (study.run()?, study.common),
@@ -276,7 +277,8 @@ fn all(common: &Common) -> Result<Findings, String> {
 }
 
 impl Common {
-    /// Combines the common flags. `by_default` has the strategies for a command line that names none.
+    /// Builds the setup of a study from the common flags. `by_default` and `hoard_timeout_us` are the study's defaults
+    /// for `--strategies` and `--hoard-timeout`.
     fn setup(&self, by_default: &[&str], hoard_timeout_us: u64) -> Result<Setup, String> {
         let mut strategies = self.strategies.clone();
         if strategies.is_empty() {
@@ -304,7 +306,7 @@ impl Common {
         self.setup(&strategy::STANDARD, Options::default().hoard_timeout_us)
     }
 
-    /// The flags that change the figures, for the JSON file.
+    /// The main parameters of the study, for the JSON file.
     fn parameters(&self, setup: &Setup) -> Value {
         let (time, s) = (setup.options.time, |us: u64| us as f64 / SECOND_US as f64);
         json!({
@@ -412,8 +414,8 @@ impl Mix {
         };
         let times: Vec<f64> = self.service_decisions.iter().map(|at| *at as f64 / SECOND_US as f64).collect();
         let counts: Vec<usize> = self.scheduler_counts.iter().map(|count| usize::from(*count)).collect();
-        // This series needs a scheduler for services alone. minipod's schedulers get pods of both kinds, so only the
-        // optimistic strategies take part.
+        // The runs by decision time need a scheduler that handles only services. minipod's schedulers handle both
+        // services and batch jobs, so only the optimistic strategies take part.
         let kinds = Setup {
             strategies: apart.strategies.iter().filter(|name| name.starts_with("opt-")).cloned().collect(),
             ..apart

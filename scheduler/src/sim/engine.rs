@@ -12,18 +12,18 @@ pub trait Strategy {
     /// Name of the strategy, for tables.
     fn name(&self) -> String;
 
-    /// Handles an event. The strategy may claim room, start units and give room back.
+    /// Handles an event. The strategy may claim resources on nodes, start units, and give resources back.
     fn handle(&mut self, event: WorldEvent, world: &mut World);
 }
 
 /// Virtual time that a scheduler needs for a decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecisionTime {
-    /// For each attempt to place a batch job, microseconds.
+    /// Time for each attempt to place a batch job, in microseconds.
     pub job_us: u64,
-    /// For each attempt to place a service, microseconds.
+    /// Time for each attempt to place a service, in microseconds.
     pub service_us: u64,
-    /// In addition, for each unit in the attempt, microseconds.
+    /// Additional time for each unit in the attempt, in microseconds.
     pub unit_us: u64,
 }
 
@@ -42,14 +42,14 @@ impl DecisionTime {
 pub struct Span {
     /// Time at which the run ends at the latest, microseconds.
     pub end_us: u64,
-    /// Whether the run ends earlier when all jobs have ended.
+    /// Whether the run ends before `end_us` once all jobs have ended.
     pub stop_when_done: bool,
-    /// Number of equal stretches of time for which the run records the mean use of the nodes.
+    /// Number of equal time intervals into which the run is divided. The mean use of the nodes is recorded for each.
     pub stretches: usize,
 }
 
 impl Span {
-    /// The run ends with the last arrival, because later times say nothing about a cluster under load.
+    /// The run ends when the last job arrives. After that the cluster drains, which says nothing about it under load.
     pub fn arrivals(workload: &Workload) -> Span {
         Span { end_us: workload.last_submit_us().max(SECOND_US), stop_when_done: false, stretches: 200 }
     }
@@ -63,8 +63,8 @@ impl Span {
 /// Runs a workload with a strategy.
 ///
 /// # Panics
-/// When a node is overcommitted, or free and used amounts do not add up to the capacity. That is a bug of the
-/// simulator, and the figures would be worthless.
+/// When a node is overcommitted, or free and used amounts do not add up to the capacity. That would be a bug in the
+/// simulator, and the results would be worthless.
 pub fn run(workload: &Workload, strategy: &mut dyn Strategy, span: Span, seed: u64) -> Outcome {
     let mut world = World::new(workload, seed, span.end_us, span.stretches);
     let mut left = workload.jobs.len();

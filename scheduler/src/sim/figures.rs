@@ -7,7 +7,7 @@ use super::packing::{LOADS, Packing};
 use super::study::{Point, TwoNode};
 
 const DAY_S: f64 = 86_400.0;
-/// Shortest wait on a logarithmic axis, seconds. Shorter waits are drawn there too.
+/// Shortest wait on a logarithmic axis, in seconds. Shorter waits are drawn at this value.
 const LEAST_WAIT_S: f64 = 0.1;
 
 /// Charts of the use of capacity, in total and over time, and of the jobs' waiting times.
@@ -50,7 +50,8 @@ pub fn comparison(prefix: &str, workload: &str, outcomes: &[Outcome]) -> Vec<Cha
     ]
 }
 
-/// For the two-node experiment: the share of runs in which a pair of containers that need one node never finished.
+/// Chart for the two-node experiment: the share of runs in which a pair of containers never finished. The two
+/// containers of a pair must share a node.
 pub fn two_node(all: &[TwoNode]) -> Vec<Chart> {
     let mut pairs: Vec<usize> = all.iter().map(|one| one.pairs).collect();
     pairs.sort_unstable();
@@ -85,7 +86,7 @@ fn series(points: &[Point], metric: impl Fn(&Outcome) -> f64) -> Vec<Series> {
     all
 }
 
-/// Charts of conflicts and of the schedulers' load, by the time of a decision.
+/// Charts of conflicts and of the load on the services' scheduler, by the time that a decision on a service takes.
 pub fn decision_time(workload: &str, points: &[Point]) -> Vec<Chart> {
     let x = Axis::log("seconds to decide on a service (logarithmic)");
     let conflicts = series(points, |one| one.conflict_fraction_service);

@@ -70,14 +70,14 @@ impl std::iter::Sum for Amounts {
 /// must be on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Job {
-    /// Whether the job is a service, which runs long and for which a scheduler may take more time. The others are batch
-    /// jobs.
+    /// Whether the job is a service instead of a batch job. A service runs long, and a scheduler may take more time to
+    /// place it.
     pub service: bool,
     /// Time of arrival, microseconds.
     pub submit_us: u64,
     /// How long each unit runs, microseconds.
     pub duration_us: u64,
-    /// The request of each part of a unit, in the order in which a strategy claims room for single parts.
+    /// The request of each part of a unit. A strategy that places parts one by one takes them in this order.
     pub parts: Vec<Amounts>,
     /// Number of units.
     pub count: u32,
@@ -115,8 +115,8 @@ impl Workload {
         self.jobs.last().map_or(0, |job| job.submit_us)
     }
 
-    /// The jobs' work divided by the nodes' capacity until the last arrival, by resource; 0 for a resource that no node
-    /// has.
+    /// The offered load of each resource: the jobs' total work, divided by the work that the nodes could do until the
+    /// last arrival. It is 0 for a resource that no node has.
     pub fn load(&self) -> [f64; RESOURCES] {
         let (capacity, time) = (self.capacity(), self.last_submit_us().max(1) as f64);
         let mut work = [0.0; RESOURCES];
@@ -132,13 +132,13 @@ impl Workload {
         std::array::from_fn(share)
     }
 
-    /// Index of the resource with the highest load. If a figure is about one resource, it is this one.
+    /// Index of the resource with the highest load. Statistics that cover only one resource use this resource.
     pub fn main_resource(&self) -> usize {
         let load = self.load();
         (0..RESOURCES).max_by(|a, b| load[*a].total_cmp(&load[*b]).then(b.cmp(a))).unwrap_or(0)
     }
 
-    /// Spaces the arrivals so that the load of the main resource is `load`. The jobs stay the same.
+    /// Scales the arrival times so that the load of the main resource is `load`. The jobs stay the same otherwise.
     #[must_use]
     pub fn at_load(mut self, load: f64) -> Workload {
         let now = self.load()[self.main_resource()];

@@ -8,15 +8,15 @@
 //! |---|---|
 //! | `job` | amounts of resources, jobs, and workloads |
 //! | `rng` | random numbers, and the distributions that the workloads need |
-//! | `world` | the simulated nodes, the room that jobs have claimed on them, and the account of all capacity |
+//! | `world` | the simulated nodes, the resources that jobs have claimed, and a record of how the capacity was used |
 //! | `engine` | the trait that all strategies implement, and the event loop |
 //! | `strategy` | the strategies: hoarding, optimistic with rollback, atomic, and minipod's own planner |
 //! | `workload` | generated workloads: parallel jobs, a mix of services and batch jobs, the two-node case |
-//! | `read` | jobs and nodes from files: SWF, and CSV as operators of GPU clusters publish it |
-//! | `outcome` | the figures of a run |
+//! | `read` | jobs and nodes from files: the Standard Workload Format (SWF), and the CSV traces of GPU clusters |
+//! | `outcome` | the statistics of a run |
 //! | `packing` | measures how full nodes get |
 //! | `chart`, `figures` | charts as SVG |
-//! | `study` | the runs that answer one question |
+//! | `study` | experiments: each is a set of runs that answers one question |
 //! | `cli`, `table` | the command line, the printed tables, and the files |
 
 mod chart;

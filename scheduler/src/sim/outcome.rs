@@ -1,7 +1,8 @@
 //! The statistics of one run of the scheduling simulator, for tables, charts and JSON.
 //!
-//! A simulated *job* consists of equal *units* (pods). A unit *holds* room on a node while it waits for the rest of its
-//! job. A transaction has a *conflict* if the cluster refuses a unit because its node has changed since the decision.
+//! A simulated *job* consists of equal *units* (pods). A unit *holds* resources on a node while it waits for the rest
+//! of its job. A transaction has a *conflict* if the cluster refuses a unit because its node has changed since the
+//! decision.
 
 use serde::Serialize;
 
@@ -20,7 +21,7 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// Computes the figures from the waiting time of each job, in seconds.
+    /// Computes the statistics from the waiting time of each job, in seconds.
     pub fn of(mut waits: Vec<f64>) -> Wait {
         waits.sort_unstable_by(f64::total_cmp);
         let percentile = |share: f64| {
@@ -32,7 +33,8 @@ impl Wait {
     }
 }
 
-/// How one resource was used: shares of its capacity multiplied by the time. They add up to 1.
+/// How one resource was used over the whole run. Each field is a share of capacity times time, and the four add up to
+/// 1.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize)]
 pub struct Shares {
     /// Used by running units.
@@ -54,7 +56,7 @@ impl Shares {
     }
 }
 
-/// The figures of one run.
+/// The statistics of one run.
 #[derive(Debug, Clone, Serialize)]
 pub struct Outcome {
     /// Name of the strategy.
@@ -67,7 +69,8 @@ pub struct Outcome {
     pub started: usize,
     /// Number of jobs whose units have all ended.
     pub finished: usize,
-    /// Set if jobs waited at the end and nothing ran: the time when a unit last started or ended, seconds.
+    /// The time when a unit last started or ended, in seconds. Only set if the run ended stuck: jobs were still
+    /// waiting, and nothing was running.
     pub stuck_since_s: Option<f64>,
     /// The resource with the highest load.
     pub main_resource: &'static str,
@@ -80,18 +83,18 @@ pub struct Outcome {
     /// Number of transactions with a conflict, divided by the number of started jobs. With 1, a job needed two
     /// decisions on average.
     pub conflict_fraction: f64,
-    /// The same for services alone.
+    /// Like `conflict_fraction`, but only for services.
     pub conflict_fraction_service: f64,
     /// Number of transactions with a conflict, divided by the number of all transactions.
     pub conflict_share: f64,
     /// Number of refused units.
     pub refused_units: u64,
-    /// Number of times that a job gave back the room that it held.
+    /// Number of times that a job gave back the resources that it held.
     pub give_backs: u64,
     /// Share of the time that a scheduler spent on decisions, as the mean of all schedulers. It can be above 1 with the
-    /// `hoard` strategies, in which several jobs decide at the same time.
+    /// `hoard` strategies, because there several jobs decide at the same time and all count as one scheduler.
     pub busyness: f64,
-    /// The same share for each scheduler. If one scheduler is for services alone, it is the first.
+    /// Like `busyness`, but for each scheduler separately. If one scheduler handles only services, it comes first.
     pub busyness_by_scheduler: Vec<f64>,
     /// Share of the decision time that went into proposals of which nothing was accepted.
     pub decisions_lost: f64,
@@ -101,7 +104,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Computes the figures at the end of a run.
+    /// Computes the statistics at the end of a run.
     pub fn of(strategy: String, world: &World) -> Outcome {
         let (now_us, main) = (world.now_us(), world.main_resource());
         let arrived: Vec<u32> =

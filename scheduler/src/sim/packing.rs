@@ -8,7 +8,7 @@ use super::rng::Rng;
 use super::strategy::{node_info, pod_info};
 use crate::plan::{Core, Event, Profile};
 
-/// Loads at which the study looks for the largest pod that still fits.
+/// Loads (used shares of the capacity) at which the study looks for the largest pod that still fits.
 pub const LOADS: [f64; 4] = [0.5, 0.7, 0.8, 0.9];
 
 /// The algorithm that chooses the node.
@@ -16,9 +16,9 @@ pub const LOADS: [f64; 4] = [0.5, 0.7, 0.8, 0.9];
 pub enum Filler {
     /// minipod's core with this profile.
     Core(Profile),
-    /// The first node with room.
+    /// The first node on which the pod fits.
     FirstFit,
-    /// A random node with room.
+    /// A random node among those on which the pod fits.
     Random,
 }
 
@@ -69,7 +69,7 @@ impl Filling {
         self.free.push(node);
     }
 
-    /// Places a pod. Returns `false` if no node has room.
+    /// Places a pod. Returns `false` if it fits on no node.
     fn place(&mut self, pod: Amounts) -> bool {
         let node = match self.filler {
             Filler::Core(_) => self.decide(pod),
@@ -122,7 +122,8 @@ impl Filling {
         self.free.iter().zip(&self.capacity).map(of).fold(0.0, f64::max)
     }
 
-    /// For each resource: the free amount on nodes without room for `pod`, as a share of the capacity of all nodes.
+    /// For each resource: the free amount on the nodes where `pod` does not fit, as a share of the capacity of all
+    /// nodes.
     fn stranded(&self, pod: Amounts) -> [f64; RESOURCES] {
         let all: Amounts = self.capacity.iter().copied().sum();
         let stranded: Amounts = self.free.iter().filter(|free| !pod.fits(free)).copied().sum();
@@ -134,17 +135,17 @@ fn share(part: i64, all: i64) -> f64 {
     if all > 0 { part as f64 / all as f64 } else { 0.0 }
 }
 
-/// The figures of one filler.
+/// The results of one filler.
 #[derive(Debug, Clone, Serialize)]
 pub struct Packing {
     /// Name of the filler.
     pub filler: &'static str,
     /// Number of nodes that all pods needed, divided by [`lower_bound`]. `None` if the nodes differ in size.
     pub nodes_over_bound: Option<f64>,
-    /// Load when the first pod found no room. The load is the used share of the resource that is used most.
+    /// Load at the moment when a pod first fitted on no node. The load is the used share of the most used resource.
     pub load_at_first_refusal: f64,
-    /// For each resource: the free amount on nodes without room for the median pod, as a share of the capacity of all
-    /// nodes. It is measured at the end, when the requests of all offered pods are 1.5 times the capacity.
+    /// For each resource: the free amount on the nodes where the median pod does not fit, as a share of the capacity of
+    /// all nodes. It is measured at the end, when the requests of all offered pods are 1.5 times the capacity.
     pub stranded: [f64; RESOURCES],
     /// Load at the end.
     pub load_full: f64,
@@ -153,7 +154,7 @@ pub struct Packing {
     pub largest: [Option<f64>; LOADS.len()],
 }
 
-/// The smallest number of equal nodes that could have room for the pods, by the sums of their requests.
+/// A lower bound for the number of equal nodes that the pods need, computed from the sums of their requests.
 pub fn lower_bound(pods: &[Amounts], node: Amounts) -> usize {
     let all: Amounts = pods.iter().copied().sum();
     let need = |resource: usize| {
@@ -162,8 +163,8 @@ pub fn lower_bound(pods: &[Amounts], node: Amounts) -> usize {
     (0..RESOURCES).map(need).max().unwrap_or(0).max(1) as usize
 }
 
-/// Offers the pods to the nodes in a random order, again and again, until their requests are 1.5 times the capacity.
-/// Also measures how many nodes the pods need if each of them must have room.
+/// Offers the pods to the nodes in a random order, again and again, until the offered requests exceed 1.5 times the
+/// capacity. Also measures, separately, how many nodes are needed to place every pod once.
 pub fn fill(filler: Filler, pods: &[Amounts], nodes: &[Amounts], seed: u64) -> Packing {
     let mut rng = Rng::new(seed);
     let mut order = pods.to_vec();
@@ -226,7 +227,7 @@ fn median(pods: &[Amounts]) -> Amounts {
     }))
 }
 
-/// Means over the runs of one filler.
+/// The mean of each result over the runs of one filler; `None` if there are no runs.
 pub fn mean(all: &[Packing]) -> Option<Packing> {
     let first = all.first()?;
     let count = all.len() as f64;
@@ -268,7 +269,7 @@ mod tests {
 
     #[test]
     fn spread_strands_what_packing_keeps_whole() {
-        // Small pods first: spread puts one on each node, and no large one fits any more.
+        // With four small pods, the profile `spread` puts one on each node, so no node is left for a large pod.
         let filling = |filler| {
             let mut filling = Filling::new(filler, &[NODE; 4], 1);
             (0..4).for_each(|_| assert!(filling.place(Amounts([1000, 1000, 0]))));

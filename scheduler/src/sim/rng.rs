@@ -72,14 +72,14 @@ impl Rng {
         median * (sigma * self.normal()).exp()
     }
 
-    /// Returns a number from the Pareto distribution with the exponent `alpha`, cut to the range from `low` to `high`.
+    /// Returns a number from the Pareto distribution with the exponent `alpha`, truncated to the range `low` to `high`.
     pub fn pareto(&mut self, alpha: f64, low: f64, high: f64) -> f64 {
         let tail = 1.0 - (low / high).powf(alpha);
         low / (1.0 - self.unit() * tail).powf(1.0 / alpha)
     }
 
-    /// Returns a number from the gamma distribution with the shape `alpha` and the scale `beta`. The mean is `alpha *
-    /// beta` (Marsaglia and Tsang 2000).
+    /// Returns a number from the gamma distribution with the shape `alpha` and the scale `beta`. The mean is
+    /// `alpha * beta`. The method is that of Marsaglia and Tsang (2000).
     pub fn gamma(&mut self, alpha: f64, beta: f64) -> f64 {
         if alpha < 1.0 {
             let boost = self.unit().powf(1.0 / alpha);
@@ -97,7 +97,8 @@ impl Rng {
     }
 }
 
-/// The logarithm of the gamma function for `x > 0`: Stirling's series from 10 on, the recurrence below.
+/// The logarithm of the gamma function for `x > 0`. Uses Stirling's series for `x >= 10`, and reduces a smaller `x` to
+/// that case with `gamma(x + 1) = x * gamma(x)`.
 fn ln_gamma(x: f64) -> f64 {
     if x < 10.0 {
         return ln_gamma(x + 1.0) - x.ln();
@@ -107,8 +108,8 @@ fn ln_gamma(x: f64) -> f64 {
 }
 
 /// The probability that a number from the gamma distribution is below `x`: the regularised lower incomplete gamma
-/// function. Its power series converges for every `x`. The workloads only need values within a few means, where about a
-/// hundred terms are enough.
+/// function. Its power series converges for every `x`. The workloads only need `x` up to a few times the mean, where
+/// about a hundred terms are enough.
 pub fn gamma_cdf(x: f64, alpha: f64, beta: f64) -> f64 {
     let x = x / beta;
     if x <= 0.0 {
@@ -150,7 +151,7 @@ mod tests {
         near(moments(|| rng.normal()), (0.0, 1.0));
         near(moments(|| rng.between(0.0, 12.0)), (6.0, 12.0));
         let pareto = moments(|| rng.pareto(1.5, 1.0, 100.0));
-        // The mean of the cut distribution is alpha / (alpha - 1) * (1 - high^(1 - alpha)) / (1 - high^-alpha).
+        // The truncated distribution's mean is alpha / (alpha - 1) * (1 - high^(1 - alpha)) / (1 - high^-alpha).
         let want = 3.0 * (1.0 - 0.1) / (1.0 - 0.001);
         assert!((pareto.0 - want).abs() < 0.1, "mean {}, want {want}", pareto.0);
     }

@@ -14,7 +14,7 @@ use super::workload;
 /// The strategies to compare, with their options.
 #[derive(Debug, Clone)]
 pub struct Setup {
-    /// Names of the strategies. All of them exist.
+    /// Names of the strategies, as in `strategy::ALL`.
     pub strategies: Vec<String>,
     /// The options of all strategies.
     pub options: Options,
@@ -40,8 +40,8 @@ impl Setup {
     }
 }
 
-/// One strategy's results in the two-node case, over many runs with different orders of events. In that case, a *pair*
-/// of containers must share a node, and only one of two nodes is large enough (see `workload/two_node.rs`).
+/// One strategy's results in the two-node case, over many runs with different orders of events. In the two-node case, a
+/// *pair* of containers must share a node, and only one of two nodes is large enough (see `workload/two_node.rs`).
 #[derive(Debug, Clone, Serialize)]
 pub struct TwoNode {
     /// Name of the strategy.
@@ -97,12 +97,12 @@ pub fn two_node(setup: &Setup, pairs: &[usize], runs: u64, limit_us: u64) -> Res
     Ok(all)
 }
 
-/// One run of a series in which a value varies.
+/// One run of a series in which one parameter varies.
 #[derive(Debug, Clone, Serialize)]
 pub struct Point {
-    /// The value: the seconds for a decision on a service, or the number of schedulers.
+    /// The parameter's value: the seconds for a decision on a service, or the number of schedulers.
     pub at: f64,
-    /// The run.
+    /// The result of the run.
     pub outcome: Outcome,
 }
 
@@ -145,7 +145,7 @@ pub fn by_schedulers(setup: &Setup, workload: &Workload, counts: &[usize]) -> Re
     Ok(points)
 }
 
-/// Fills these nodes with each placement algorithm. The figures are means over `runs` random orders of the pods.
+/// Fills these nodes with each placement algorithm. The results are means over `runs` random orders of the pods.
 pub fn packing(pods: &[Amounts], nodes: &[Amounts], runs: u64, seed: u64) -> Vec<Packing> {
     let mean = |filler: &Filler| {
         let all: Vec<Packing> =
@@ -155,7 +155,8 @@ pub fn packing(pods: &[Amounts], nodes: &[Amounts], runs: u64, seed: u64) -> Vec
     Filler::ALL.iter().filter_map(mean).collect()
 }
 
-/// Makes pods for the study of packing: units of the workload `mix`, but one in twenty takes 20 to 100 % of a node.
+/// Makes pods for the packing study. Most are units of the workload `mix`. About one in twenty is a large pod instead,
+/// which takes 20 to 100 % of a node.
 pub fn pods_to_pack(count: usize, node: Amounts, seed: u64) -> Vec<Amounts> {
     let mut rng = Rng::new(seed);
     let jobs = workload::mix(1, count, seed).jobs;

@@ -32,7 +32,7 @@ fn seconds(value: f64) -> String {
     if value < 100.0 { format!("{value:.1}") } else { format!("{value:.0}") }
 }
 
-/// One line for each strategy.
+/// A table that compares the strategies on one workload, with one line for each strategy.
 pub fn comparison(outcomes: &[Outcome]) -> String {
     let head = [
         "STRATEGY",
@@ -69,7 +69,7 @@ pub fn comparison(outcomes: &[Outcome]) -> String {
     columns(&head, &outcomes.iter().map(row).collect::<Vec<_>>())
 }
 
-/// One line for each strategy and number of pairs.
+/// The table of the two-node study, with one line for each strategy and number of pairs.
 pub fn two_node(all: &[TwoNode]) -> String {
     let row = |one: &TwoNode| {
         vec![
@@ -85,7 +85,7 @@ pub fn two_node(all: &[TwoNode]) -> String {
     columns(&head, &all.iter().map(row).collect::<Vec<_>>())
 }
 
-/// One line for each strategy and each value of the series. `parameter` is the name of the value.
+/// A table with one line for each strategy and each value of a parameter. `parameter` is the heading of that column.
 pub fn points(parameter: &str, points: &[Point]) -> String {
     let row = |point: &Point| {
         let one = &point.outcome;
@@ -117,7 +117,7 @@ pub fn points(parameter: &str, points: &[Point]) -> String {
     columns(&head, &points.iter().map(row).collect::<Vec<_>>())
 }
 
-/// One line for each placement algorithm.
+/// The table of the packing study, with one line for each placement algorithm.
 pub fn packing(all: &[Packing]) -> String {
     let row = |one: &Packing| {
         let mut cells = vec![

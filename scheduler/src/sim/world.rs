@@ -1,9 +1,10 @@
-//! The simulated cluster in virtual time: its nodes, the jobs' claims on them, and the account of all capacity.
+//! The simulated cluster in virtual time: its nodes, the jobs' claims on them, and a record of how the capacity was
+//! used.
 //!
-//! A *job* consists of equal *units* (pods), and a unit of *parts* (containers), which must share a node. The
-//! scheduling *strategy* under test *claims* room on a node for the parts. A unit is *placed* when all its parts have
-//! room. It starts when enough units of its job are placed. Until then its room is *held*, and idle. Room that a job
-//! gives back before the unit has started was *wasted*.
+//! A *job* consists of equal *units* (pods), and a unit consists of *parts* (containers), which must share a node. The
+//! scheduling *strategy* under test *claims* resources on a node for the parts. A unit is *placed* when all its parts
+//! have their resources. It starts when enough units of its job are placed. Until then its resources are *held*, and
+//! idle. Resources that a job gives back before the unit has started count as *wasted*.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -19,7 +20,7 @@ pub type JobId = u32;
 pub enum WorldEvent {
     /// A job has arrived.
     Submitted(JobId),
-    /// A unit of the job has run to its end, and its room is free.
+    /// The unit with this index has run to its end, and its resources are free.
     Ended(JobId, u32),
     /// A timer has expired. The strategy chose the number when it set the timer.
     Timer(u64),
@@ -28,13 +29,13 @@ pub enum WorldEvent {
 /// The reason why a claim fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The node has too little free.
+    /// The node has too few free resources.
     #[error("the node has no room")]
     NoRoom,
     /// The unit's first part is on another node, and all parts must be on one.
     #[error("the unit's first part is on another node")]
     Elsewhere,
-    /// The unit runs, has ended, or has room for all its parts already.
+    /// The unit is running, has ended, or has already claimed resources for all its parts.
     #[error("the unit claims nothing any more")]
     NotOpen,
 }
@@ -46,7 +47,7 @@ enum Unit {
     Open { node: u32, since: Vec<u64> },
     /// The unit has been running since this time, microseconds.
     Running { node: u32, since: u64 },
-    /// Ended.
+    /// The unit has ended.
     Done,
 }
 
@@ -54,11 +55,11 @@ enum Unit {
 #[derive(Debug, Clone)]
 struct Progress {
     units: Vec<Unit>,
-    /// Number of units that have room for all parts and have not started.
+    /// Number of units that have resources for all their parts, but have not started.
     placed: u32,
     started: u32,
     ended: u32,
-    /// Time when the last unit started, microseconds.
+    /// Time when the job's last unit started, in microseconds. `None` until all units have started.
     complete_us: Option<u64>,
 }
 
@@ -84,7 +85,7 @@ pub struct Account {
 pub struct Decisions {
     /// Time that each scheduler has spent deciding, microseconds.
     pub busy_us: Vec<u64>,
-    /// The part of this time that went into proposals of which nothing was accepted, microseconds.
+    /// The part of the total decision time that went into proposals of which nothing was accepted, in microseconds.
     pub lost_us: u64,
     /// Number of proposals that placed at least one unit, or tried to.
     pub transactions: u64,
@@ -92,7 +93,7 @@ pub struct Decisions {
     pub conflicts: [u64; 2],
     /// Number of refused units.
     pub refused_units: u64,
-    /// Number of times that a job gave back the room that it held.
+    /// Number of times that a job gave back the resources that it held.
     pub give_backs: u64,
 }
 
@@ -110,7 +111,8 @@ impl Decisions {
 #[derive(Debug, Clone)]
 pub struct Series {
     width_us: u64,
-    /// For each stretch: the amount that ran and the amount that was held, both multiplied by microseconds.
+    /// For each stretch: the amount that running units used and the amount that was held, each multiplied by
+    /// microseconds.
     sums: Vec<[i128; 2]>,
 }
 
@@ -129,7 +131,8 @@ impl Series {
         }
     }
 
-    /// For each stretch: its middle in seconds, and the shares of `capacity` that ran and that were held.
+    /// For each stretch: its middle in seconds, the share of `capacity` that running units used, and the share that was
+    /// held.
     pub fn shares(&self, capacity: i64) -> Vec<(f64, [f64; 2])> {
         let capacity_time = (capacity.max(1) as f64) * self.width_us as f64;
         let middle = |index: usize| (index as f64 + 0.5) * self.width_us as f64 / 1e6;
@@ -158,7 +161,7 @@ pub struct World {
     main: usize,
     series: Series,
     last_progress_us: u64,
-    /// Figures about the decisions, which the strategies count.
+    /// Statistics about the decisions. The strategies update them.
     pub decisions: Decisions,
     /// Random numbers for the strategy.
     pub rng: Rng,
@@ -218,7 +221,7 @@ impl World {
         self.events.push(Reverse((at_us, self.event_sequence, event)));
     }
 
-    /// Moves the time on to the next event and returns the event. Without an event until `end_us`, it moves the time to
+    /// Advances the time to the next event and returns the event. If no event is due by `end_us`, advances the time to
     /// `end_us` and returns `None`.
     pub fn next(&mut self, end_us: u64) -> Option<WorldEvent> {
         let due = self.events.peek().is_some_and(|Reverse((at, ..))| *at <= end_us);
@@ -243,7 +246,7 @@ impl World {
 
     // -------------------------------------------------------------------------------------------------------- reading
 
-    /// A job.
+    /// The job with this id.
     pub fn job(&self, job: JobId) -> &Job {
         &self.jobs[job as usize]
     }
@@ -273,13 +276,13 @@ impl World {
         self.main
     }
 
-    /// A number that grows with every change of the node's free room.
+    /// A number that grows with every change of the node's free resources.
     pub fn version(&self, node: u32) -> u64 {
         self.version[node as usize]
     }
 
-    /// The units that still lack room for some of their parts. Each comes with the node of its first part (`None` if no
-    /// part has room yet), and with the number of parts that have room.
+    /// The units that still lack resources for some of their parts. Each item has the unit's index, the node of its
+    /// first part (`None` if no part has resources yet), and the number of parts that have resources.
     pub fn open_units(&self, job: JobId) -> impl Iterator<Item = (u32, Option<u32>, usize)> + '_ {
         let parts = self.job(job).parts.len();
         self.progress[job as usize].units.iter().enumerate().filter_map(move |(id, unit)| match unit {
@@ -290,7 +293,7 @@ impl World {
         })
     }
 
-    /// Number of units that have started, or have room for all their parts.
+    /// Number of units that have started, or have resources for all their parts.
     pub fn placed_count(&self, job: JobId) -> u32 {
         let progress = &self.progress[job as usize];
         progress.placed + progress.started
@@ -301,7 +304,7 @@ impl World {
         self.progress[job as usize].complete_us.is_some()
     }
 
-    /// Time when the job's last unit started, microseconds.
+    /// Time when the job's last unit started, in microseconds. `None` until all units have started.
     pub fn complete_us(&self, job: JobId) -> Option<u64> {
         self.progress[job as usize].complete_us
     }
@@ -321,7 +324,7 @@ impl World {
         self.running_total == Amounts::default()
     }
 
-    /// The amounts that units hold which have not started.
+    /// Total amounts held by units that have not started.
     pub fn held_total(&self) -> Amounts {
         self.held_total
     }
@@ -333,10 +336,10 @@ impl World {
 
     // -------------------------------------------------------------------------------------------------------- claims
 
-    /// Claims room on a node for the next `parts` parts of a unit.
+    /// Claims resources on a node for the next `parts` parts of a unit.
     ///
     /// # Errors
-    /// When the node has too little free, or the unit cannot claim room there. Then nothing changes.
+    /// When the node has too few free resources, or the unit cannot claim resources there. Then nothing changes.
     pub fn claim(&mut self, job: JobId, unit: u32, node: u32, parts: usize) -> Result<(), Refused> {
         let (all_parts, now_us) = (&self.jobs[job as usize].parts, self.now_us);
         let progress = &mut self.progress[job as usize];
@@ -362,7 +365,7 @@ impl World {
         Ok(())
     }
 
-    /// Claims room on a node for a whole unit.
+    /// Claims resources on a node for a whole unit.
     ///
     /// # Errors
     /// As [`World::claim`].
@@ -427,7 +430,7 @@ impl World {
         self.version[node as usize] += 1;
     }
 
-    /// Gives back all room of the job's units that have not started. Returns `false` if they held none.
+    /// Gives back all resources of the job's units that have not started. Returns `false` if those units held nothing.
     pub fn give_back(&mut self, job: JobId) -> bool {
         let mut any = false;
         for unit in 0..self.jobs[job as usize].count {
@@ -453,7 +456,8 @@ impl World {
 
     // ------------------------------------------------------------------------------------------------------- account
 
-    /// The account until now. It includes the units that run or hold room at this moment.
+    /// How the capacity was used until now. This includes the units that are running or holding resources at this
+    /// moment.
     pub fn account(&self) -> Account {
         let mut account = self.account;
         for (job, progress) in self.jobs.iter().zip(&self.progress) {
@@ -472,7 +476,7 @@ impl World {
         account
     }
 
-    /// Compares the nodes' free amounts with the room that all units have now.
+    /// Checks that the nodes' free amounts agree with the resources that the units use or hold now.
     ///
     /// # Errors
     /// When a node is overcommitted, or the sums differ. The text says which.

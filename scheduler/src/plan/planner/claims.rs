@@ -2,7 +2,7 @@
 //! and the preempting pod is placed, that pod has three things:
 //!
 //! - a *claim* in the planner, which lists the remaining victims (this is not a volume claim);
-//! - a *promise* in `Core`, the scheduler's model of the cluster, which reserves the room on the node;
+//! - a *promise* in `Core`, the scheduler's model of the cluster, which reserves the resources on the node;
 //! - a *nomination* in the API (`status.nominatedNodeName`), which tells other schedulers.
 //!
 //! A pod is *ready* when it is in the planner's queue. A *gang* is a group of pods that must start together.
@@ -18,12 +18,13 @@ use crate::plan::{NodeId, PodId};
 /// Maximum duration of a claim, milliseconds. After that, the planner decides on the pod again. The victims keep their
 /// own grace periods, which may be longer.
 pub(super) const CLAIM_MS: i64 = 10 * 60_000;
-/// While a pod waits for its victims, the planner looks for room on other nodes at most this often, milliseconds.
+/// While a pod waits for its victims, the planner checks whether it fits on another node. This is the minimum time
+/// between two such checks, in milliseconds.
 const SEARCH_MS: i64 = 1_000;
 /// Time between two attempts at preemption for pods with equal needs, milliseconds.
 pub(super) const PREEMPT_MS: i64 = 1_000;
 
-/// A pod to end, so that another pod gets its room.
+/// A pod to end, so that another pod gets its resources.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Victim {
     /// metadata.namespace.
@@ -34,7 +35,7 @@ pub struct Victim {
     pub uid: Arc<str>,
 }
 
-/// A pod that gets a node where other pods end.
+/// A preempting pod, with the node that it gets once the victims have ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Nominee {
     /// metadata.namespace.
@@ -53,10 +54,10 @@ pub struct Nominee {
 /// A preemption: pods to end so that another pod, or a gang, fits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Eviction {
-    /// `namespace/name` of the pod or of the group that needs the places.
+    /// `namespace/name` of the preempting pod or pod group.
     pub preemptor: String,
-    /// The pods with their new nodes. The API server nominates them before it ends a victim, so that other schedulers
-    /// leave the room alone.
+    /// The preempting pods with their nodes. The API server nominates these pods before it ends a victim, so that other
+    /// schedulers do not take the freed resources.
     pub nominees: Vec<Nominee>,
     /// The pods to end.
     pub victims: Vec<Victim>,
@@ -65,11 +66,11 @@ pub struct Eviction {
 /// The state of a preempting pod while its victims end.
 #[derive(Debug)]
 pub(super) struct Claim {
-    /// Uids of the victims that have not ended. When there are none left, the pod waits for its turn.
+    /// Uids of the victims that have not ended. When there are none left, the pod waits for its turn in the queue.
     pub(super) victims: BTreeSet<Arc<str>>,
     /// Time at which the claim ends at the latest.
     pub(super) until_ms: i64,
-    /// Time of the next search for room elsewhere.
+    /// Time of the next check whether the pod fits on another node.
     search_at_ms: i64,
 }
 
@@ -90,8 +91,8 @@ pub(super) enum PreemptionResult {
 }
 
 impl Planner {
-    /// Finds the best node for a pod. The pod may take room that is promised to a pod of lower priority, which then
-    /// returns to the queue.
+    /// Finds the best node for a pod. The pod may take resources that are promised to a pod of lower priority. The pod
+    /// of lower priority then returns to the queue.
     pub(super) fn find_place(&mut self, pod: PodId) -> Option<NodeId> {
         if let Some(node) = self.core.decide(pod) {
             return Some(node);
@@ -106,7 +107,8 @@ impl Planner {
         node
     }
 
-    /// Restores suspended promises, except on nodes that the pod of higher priority takes.
+    /// Restores suspended promises, except on the nodes that a pod of higher priority has taken (`is_taken`). Pods that
+    /// lose their promise return to the queue.
     pub(super) fn restore_promises(&mut self, suspended: Vec<(PodId, NodeId)>, is_taken: impl Fn(NodeId) -> bool) {
         for (other, promised_node) in suspended {
             if !is_taken(promised_node) {
@@ -123,7 +125,8 @@ impl Planner {
         }
     }
 
-    /// Makes room for a pod if preemption helps, and reserves that room for it.
+    /// If preemption helps the pod, chooses the victims, reserves the node for the pod, and returns the eviction to
+    /// send.
     pub(super) fn try_preempt(&mut self, pod: PodId, now_ms: i64) -> PreemptionResult {
         if self.restore_claim(pod, now_ms) {
             return PreemptionResult::Waits;
@@ -143,7 +146,7 @@ impl Planner {
         PreemptionResult::Evict(Step::Evict(Eviction { preemptor, nominees: nominee.into_iter().collect(), victims }))
     }
 
-    /// Promises a node to a pod, records the claim, and reports that on the pod.
+    /// Promises a node to a pod, records the claim, and queues `message` as a report on the pod.
     pub(super) fn nominate(
         &mut self,
         pod: PodId,
@@ -167,7 +170,7 @@ impl Planner {
         Some(nominee)
     }
 
-    /// Converts pods to end into the form of the API.
+    /// Converts the ids of the pods to end into `Victim` values, which identify the pods for the API server.
     pub(super) fn victims(&self, pods: impl Iterator<Item = PodId>) -> Vec<Victim> {
         let infos = pods.filter_map(|victim| self.core.pod(victim));
         let victims = infos.map(|info| Victim {
@@ -184,7 +187,8 @@ impl Planner {
     pub(super) fn restore_claim(&mut self, pod: PodId, now_ms: i64) -> bool {
         let Some(info) = self.core.pod(pod) else { return false };
         let node = info.nominated.as_ref().and_then(|name| self.core.node_id(name));
-        // A node that no longer admits the pod gets no claim: its agent may be silent, and then its pods never end.
+        // The pod gets no claim on a node that no longer admits it. That node's agent may be unreachable, and then the
+        // victims would never end.
         let Some(node) = node.filter(|node| self.core.is_allowed(pod, *node)) else { return false };
         let victims: BTreeSet<Arc<str>> = self.core.ending_below(node, info.needs.priority).into_iter().collect();
         if victims.is_empty() {
@@ -199,8 +203,8 @@ impl Planner {
         true
     }
 
-    /// Handles the end of a pod. If it was the last victim of a claim, the preempting pod becomes ready. That pod keeps
-    /// its promise until its turn.
+    /// Handles the end of a pod. If it was the last victim of a claim, the preempting pod becomes ready. The preempting
+    /// pod keeps its promise until the planner decides on it.
     pub(super) fn victim_gone(&mut self, uid: &str) {
         for (preemptor, claim) in &mut self.claims {
             if claim.victims.remove(uid)
@@ -212,7 +216,7 @@ impl Planner {
         }
     }
 
-    /// Ends a pod's claim and promise, so that the planner can decide on it.
+    /// Ends a pod's claim and promise, so that the planner can choose a node for the pod again.
     pub(super) fn release_claim(&mut self, uid: &str) {
         let Some((uid, _)) = self.claims.remove_entry(uid) else { return };
         if let Some(pod) = self.core.pod_id(&uid) {
@@ -246,7 +250,7 @@ impl Planner {
         let lost = |uid: &str| !self.core.pod_id(uid).is_some_and(has_place);
         let expired = self.claims.iter().filter(|(uid, claim)| claim.until_ms <= now_ms || lost(uid));
         let mut expired: Vec<Arc<str>> = expired.map(|(uid, _)| Arc::clone(uid)).collect();
-        // The members of a gang get their places together, so all their claims end together.
+        // The members of a gang are placed together, so all their claims end together.
         let gangs: BTreeSet<GangKey> = expired.iter().filter_map(|uid| self.gang_of(uid)).collect();
         if !gangs.is_empty() {
             let members = self.claims.keys().filter(|uid| self.gang_of(uid).is_some_and(|key| gangs.contains(&key)));
@@ -257,8 +261,8 @@ impl Planner {
         }
     }
 
-    /// Lets pods with claims take room that has become free elsewhere, because the grace periods of their victims may
-    /// be long. Gangs wait for all their victims.
+    /// Ends the claims of pods that now fit on another node, because the grace periods of their victims may be long.
+    /// Gang members keep their claims: a gang waits for all its victims.
     pub(super) fn search_other_nodes(&mut self, now_ms: i64) {
         let due = self.claims.iter_mut().filter(|(_, claim)| !claim.victims.is_empty() && claim.search_at_ms <= now_ms);
         let due: Vec<Arc<str>> = due
@@ -269,8 +273,8 @@ impl Planner {
             .collect();
         for uid in due {
             let Some(pod) = self.core.pod_id(&uid) else { continue };
-            // Only a pod with a stored nomination may give its claim up. If the free room is gone by the pod's turn,
-            // `restore_claim` needs the nomination.
+            // Only a pod whose nomination is stored in the API may give up its claim. If the other node is full again
+            // by the pod's turn, `restore_claim` needs the nomination to restore the claim.
             let may_move = |info: &PodInfo| info.group.is_none() && info.nominated.is_some();
             let Some(node) = self.core.node_of(pod).filter(|_| self.core.pod(pod).is_some_and(may_move)) else {
                 continue;

@@ -2,9 +2,11 @@
 //! pods starts. The API server binds them in one transaction.
 //!
 //! A *trial* places the members one by one in the scheduler's model of the cluster (`Core::assume`), and takes them
-//! back (`Core::forget`) if too few fit. The gang may then preempt other pods, its *victims*. While these end, each
-//! member has a *claim* in the planner and a *promise* of room on its node (see `claims`). A *new volume claim* is
-//! unrelated: a PersistentVolumeClaim that has no data on any node yet.
+//! back (`Core::forget`) if too few fit. The gang may then preempt other pods, its *victims*. While the victims end,
+//! each member has a *claim* in the planner and a *promise* of resources on its node (see `claims`).
+//!
+//! A *new volume claim* has nothing to do with those claims: it is a PersistentVolumeClaim that has no data on any node
+//! yet.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use super::{Binding, Eviction, Outcome, Planner, QueuePosition, Step, queue_posi
 use crate::plan::needs::{AMOUNT_LIMIT, Needs, PodInfo};
 use crate::plan::{NodeId, PodId};
 
-/// Minimum time between two trials of a gang, milliseconds, because a trial decides on every member.
+/// Minimum time between two trials of a gang, in milliseconds. A trial is costly: it searches a node for every member.
 const RETRY_MS: i64 = 100;
 
 /// Namespace and name of a group.
@@ -27,13 +29,13 @@ pub(super) struct Gang {
     pub(super) pending: BTreeSet<QueuePosition>,
     /// The minimum count in the annotation of each pending member, by uid.
     min_counts: HashMap<Arc<str>, usize>,
-    /// Uids of the members that are bound or proposed.
+    /// Uids of the members that are bound, or whose binding the planner has proposed.
     placed: BTreeSet<Arc<str>>,
     /// Time since which the gang has fitted nowhere.
     pub(super) waits_since_ms: Option<i64>,
-    /// An event has come since the last trial.
+    /// Whether the gang needs another trial, usually because an event has come since the last trial.
     needs_retry: bool,
-    /// Time of the next trial at the earliest.
+    /// Earliest time of the next trial.
     try_at_ms: i64,
     /// Time of the last trial.
     tried_ms: i64,
@@ -42,7 +44,7 @@ pub(super) struct Gang {
     /// The last message about the gang, which its waiting members get.
     message: Arc<str>,
     explain_at_ms: i64,
-    /// The gang was too large for one transaction. So the first transaction binds only the minimum count.
+    /// Whether the gang was too large for one transaction. If so, the first transaction binds only the minimum count.
     binds_minimum_only: bool,
 }
 
@@ -52,7 +54,7 @@ impl Gang {
         self.min_counts.values().copied().max().unwrap_or(0)
     }
 
-    /// Number of further members that must start together to reach the minimum count.
+    /// Number of additional members that must start together to reach the minimum count.
     fn missing(&self) -> usize {
         self.min_count().saturating_sub(self.placed.len())
     }
@@ -62,12 +64,12 @@ impl Gang {
         !self.pending.is_empty() && self.pending.len() >= self.missing()
     }
 
-    /// Whether the last trial was at that time or later.
+    /// Whether the last trial was at `time_ms` or later.
     pub(super) fn was_tried_since(&self, time_ms: i64) -> bool {
         self.tried_ms >= time_ms
     }
 
-    /// Whether it is time for a new explanation.
+    /// Whether it is time to compute a new message about why the gang waits.
     fn is_report_due(&self, now_ms: i64) -> bool {
         self.message.is_empty() || self.explain_at_ms <= now_ms
     }
@@ -106,13 +108,13 @@ impl Planner {
         self.core.pod(self.core.pod_id(uid)?).and_then(key)
     }
 
-    /// The last message about a pod's gang; empty if there is none.
+    /// The last message about a pod's gang; empty if there is none, or if the gang is not waiting.
     pub(super) fn gang_message(&self, info: &PodInfo) -> String {
         let gang = key(info).and_then(|key| self.gangs.get(&key));
         gang.filter(|gang| gang.waits_since_ms.is_some()).map_or_else(String::new, |gang| gang.message.to_string())
     }
 
-    /// Restarts the waiting time of these pods' gangs, so that others get the next chance to have nodes kept free.
+    /// Resets the waiting time of these pods' gangs, so that other pods and gangs get the next hold (see `holds`).
     pub(super) fn requeue_gangs(&mut self, uids: &[Arc<str>], now_ms: i64) {
         let keys: BTreeSet<GangKey> = uids.iter().filter_map(|uid| self.gang_of(uid)).collect();
         for key in keys {
@@ -134,7 +136,8 @@ impl Planner {
         }
     }
 
-    /// Puts waiting gangs back into the queue after a change in the cluster.
+    /// Puts the waiting gangs that are due for another trial back into the queue. `changed` says whether the cluster
+    /// has changed since the last call.
     pub(super) fn wake_gangs(&mut self, changed: bool, now_ms: i64) {
         for gang in self.gangs.values_mut().filter(|gang| gang.waits_since_ms.is_some()) {
             let Some(first) = gang.pending.first() else {
@@ -149,8 +152,9 @@ impl Planner {
         }
     }
 
-    /// Places a gang as a whole, and returns the request for it. Bound members count for the minimum. Once the minimum
-    /// is bound, further members are bound one by one: their bindings go to `singles`.
+    /// Tries to place a gang as a whole. Returns the binding or the eviction to send, if there is one. Bound members
+    /// count towards the minimum. Once the minimum is bound, additional members are bound one by one: their bindings
+    /// are appended to `singles`.
     pub(super) fn place_gang(&mut self, key: &GangKey, now_ms: i64, singles: &mut Vec<Binding>) -> Option<Step> {
         let gang = self.gangs.get_mut(key)?;
         (gang.needs_retry, gang.try_at_ms, gang.tried_ms) = (false, now_ms + RETRY_MS, now_ms);
@@ -159,13 +163,13 @@ impl Planner {
         }
         let (missing, complete) = (gang.missing(), gang.is_complete());
         let confirmed = gang.placed.iter().filter(|uid| !self.in_flight.contains_key(*uid)).count();
-        // The minimum is proposed, but the API server may still refuse it. So further members wait for the
-        // confirmation.
+        // The bindings of the minimum count are proposed, but the API server may still refuse them. So additional
+        // members wait for the confirmation.
         if missing == 0 && confirmed < gang.min_count() {
             gang.waits_since_ms = gang.waits_since_ms.or(Some(now_ms));
             return None;
         }
-        // An explanation judges all nodes, so the planner makes one only when it is time for a report.
+        // An explanation checks all nodes, so the planner computes one only when it is time for a report.
         let (is_report_due, binds_minimum_only) = (gang.is_report_due(now_ms), gang.binds_minimum_only);
         let mut pending: Vec<QueuePosition> = gang.pending.iter().cloned().collect();
         // A gang waits until all its victims have ended. Members beyond the minimum wait only for their own victims.
@@ -181,7 +185,7 @@ impl Planner {
         let (mut placed, refused) =
             if complete { self.try_gang(&pods, missing, is_report_due) } else { (Vec::new(), None) };
         if !complete || placed.len() < missing {
-            // The explanation comes before the placed members are removed, because they also take room.
+            // Compute the explanation before the placed members are taken back, because they also use resources.
             let why = refused.filter(|_| is_report_due).map(|pod| {
                 match (self.node_of_shared_claim(pod, &pods), self.core.explain(pod)) {
                     (Some(node), why) => {
@@ -220,14 +224,15 @@ impl Planner {
             bindings.extend(self.propose(pod, node, now_ms));
         }
         match refused {
-            // The minimum is placed. From now on the other members go one by one.
+            // The minimum count is placed, but this member fits nowhere. The remaining members will be bound one by
+            // one.
             Some(pod) => {
                 let why = is_report_due.then(|| self.core.explain(pod).to_string());
                 self.keep_waiting(key, why, now_ms);
             }
             None => {
                 if let Some(gang) = self.gangs.get_mut(key) {
-                    // The other members follow when these are bound.
+                    // The postponed members wait until the first transaction is confirmed.
                     gang.waits_since_ms = (!postponed.is_empty()).then_some(now_ms);
                 }
             }
@@ -239,13 +244,13 @@ impl Planner {
         Some(Step::BindAll(bindings))
     }
 
-    /// Preempts for the first of these members for which preemption helps. The gang has its minimum, so each member
-    /// counts as a single pod.
+    /// Preempts for the first of these members for which preemption helps. The gang has already reached its minimum
+    /// count, so each member is treated as a single pod.
     fn preempt_for_member(&mut self, key: &GangKey, pods: &[PodId], now_ms: i64) -> Option<Step> {
         if !self.may_preempt_now(key, now_ms) {
             return None;
         }
-        // One trial answers for all members with equal needs.
+        // If preemption does not help one member, it does not help the other members of that class either.
         let mut unhelpful = BTreeSet::new();
         for pod in pods {
             let class = self.core.class_of(*pod);
@@ -261,7 +266,8 @@ impl Planner {
         None
     }
 
-    /// Whether a gang may try preemption now. If so, sets the time of its next trial.
+    /// Checks whether the gang may try preemption now. If so, blocks its next attempt for `PREEMPT_MS`. If not,
+    /// schedules a trial for the time when it may.
     fn may_preempt_now(&mut self, key: &GangKey, now_ms: i64) -> bool {
         let Some(gang) = self.gangs.get_mut(key) else { return false };
         if gang.preempt_at_ms > now_ms {
@@ -273,8 +279,9 @@ impl Planner {
         true
     }
 
-    /// Handles a gang that is too large for one transaction of the API server. If the gang's minimum count is smaller,
-    /// only that many pods go together from now on. Otherwise the planner reports the problem on the pods.
+    /// Handles a gang that is too large for one transaction of the API server. If the transaction had more pods than
+    /// the gang needs for its minimum count, the next transaction binds only the needed pods. Otherwise the planner
+    /// reports the problem on the pods.
     pub fn gang_too_large(&mut self, uids: &[Arc<str>], why: &str, now_ms: i64) {
         for uid in uids {
             self.resolve(uid, Outcome::Refused, now_ms);
@@ -290,10 +297,11 @@ impl Planner {
         self.report_on_gang(&key, message, now_ms);
     }
 
-    /// Places as many of these pods as fit, in their order. Returns them, and the first pod that fits nowhere.
+    /// Places as many of these pods as fit, in their order. Returns the placed pods with their nodes, and the first pod
+    /// that fits nowhere.
     ///
-    /// The gang takes room that is promised to pods of lower priority only if it then reaches `missing` pods. A
-    /// hopeless trial ends early, unless a report is due: the report says how many pods fit.
+    /// The gang takes resources that are promised to pods of lower priority only if `missing` pods then fit. A hopeless
+    /// trial ends early, unless a report is due: the report must say how many pods fit.
     fn try_gang(
         &mut self,
         pods: &[PodId],
@@ -339,8 +347,9 @@ impl Planner {
         }
     }
 
-    /// Finds a node with room for all members that share a new volume claim with this pod, because the first of them
-    /// decides for all. `None` if it shares none, or no node has the room.
+    /// Finds a node on which this pod fits together with all members that share a new volume claim with it. The first
+    /// of these pods to be placed decides the node for all of them. `None` if no other member shares such a claim, or
+    /// if no node has enough free resources.
     fn node_for_claim_users(&mut self, pod: PodId, members: &[PodId]) -> Option<NodeId> {
         let info = self.core.pod(pod).filter(|info| !info.open_claims.is_empty())?;
         let shares = |other: &&PodInfo| other.open_claims.iter().any(|claim| info.open_claims.contains(claim));
@@ -354,7 +363,7 @@ impl Planner {
             *sum = sum.saturating_add(*amount).min(AMOUNT_LIMIT);
         }
         let requests = requests.into_iter().map(|(resource, amount)| (resource.to_owned(), amount)).collect();
-        // The planner decides on a temporary pod with the sum of their requests.
+        // Search a node for a temporary pod that requests as much as all these members together.
         let needs = Arc::new(Needs { requests, ..Needs::clone(&info.needs) });
         let uid: Arc<str> = format!("{} and others", info.uid).into();
         let stand_in = PodInfo { uid: Arc::clone(&uid), needs, ..info.clone() };
@@ -365,8 +374,8 @@ impl Planner {
         node
     }
 
-    /// Places `pods`, which are some or all of a gang's `members`. Returns those that fit, and the first that fits
-    /// nowhere. Stops as soon as fewer than `min_placed` can fit.
+    /// Places `pods`, which are some or all of a gang's `members`. Returns the placed pods with their nodes, and the
+    /// first pod that is not placed. Stops as soon as fewer than `min_placed` pods can fit.
     fn assume_all(
         &mut self,
         pods: &[PodId],
@@ -382,7 +391,7 @@ impl Planner {
                         self.core.assume(pod, node);
                         placed.push((pod, node));
                     }
-                    // Rules between pods may allow this member once more members have their places.
+                    // Rules between pods may allow this member once more members are placed.
                     None if self.core.has_pod_rules(pod) => second_pass.push(pod),
                     None => unplaceable += 1,
                 }
@@ -399,8 +408,9 @@ impl Planner {
         (placed, refused)
     }
 
-    /// Preempts for a whole gang: either enough members get nodes, or no pod ends. Each member is tried as if the
-    /// victims of earlier members were gone. Members that need no victims get promises too, so that all start together.
+    /// Preempts for a whole gang: either `missing` members get nodes, or no pod ends. Each member is tried as if the
+    /// victims of the members before it were gone. Members that need no victims get promises too, so that all members
+    /// start together.
     fn preempt_for_gang(&mut self, key: &GangKey, pods: &[PodId], missing: usize, now_ms: i64) -> Option<Step> {
         if !self.may_preempt_now(key, now_ms) {
             return None;
@@ -452,12 +462,13 @@ impl Planner {
             gang.waits_since_ms = gang.waits_since_ms.or(Some(now_ms));
             gang.message = Arc::clone(&message);
         }
-        // All schedulers nominate in this order. In a race, the scheduler that wins the first pod then wins all.
+        // All schedulers nominate in this order. So if two race, the one that nominates the first pod nominates all
+        // pods.
         nominees.sort_by(|a, b| a.uid.cmp(&b.uid));
         Some(Step::Evict(Eviction { preemptor: format!("{}/{}", key.0, key.1), nominees, victims }))
     }
 
-    /// Lets a gang wait on, with a new message or its last one.
+    /// Marks a gang as waiting, and reports `message` on its members. With `None`, reports the gang's last message.
     fn keep_waiting(&mut self, key: &GangKey, message: Option<String>, now_ms: i64) {
         if let Some(gang) = self.gangs.get_mut(key) {
             gang.waits_since_ms = gang.waits_since_ms.or(Some(now_ms));
@@ -465,7 +476,7 @@ impl Planner {
         self.report_on_gang(key, message, now_ms);
     }
 
-    /// Reports a new message, or the last one, on the waiting members of a gang.
+    /// Reports `message` on the waiting members of a gang. With `None`, reports the gang's last message.
     fn report_on_gang(&mut self, key: &GangKey, message: Option<String>, now_ms: i64) {
         let explain_at_ms = now_ms + self.explain_pause_ms();
         let Some(gang) = self.gangs.get_mut(key) else { return };

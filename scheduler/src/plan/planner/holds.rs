@@ -1,13 +1,13 @@
-//! Decides when a hold starts, moves and ends. A *hold* keeps new pods off some nodes, so that these become free for a
-//! pod or *gang* (pods that must start together) that has waited long: the *holder*. There is one hold at a time.
-//! `plan/hold.rs` chooses its nodes.
+//! Decides when a hold starts, moves and ends. A *hold* keeps new pods off some nodes, so that these nodes become free
+//! for a pod or *gang* (pods that must start together) that has waited long: the *holder*. There is one hold at a time.
+//! `plan/hold.rs` chooses the nodes to hold.
 
 use std::sync::Arc;
 
 use super::{Planner, QueuePosition, gang, queue_position};
 use crate::plan::PodId;
 
-/// Maximum duration of a hold, milliseconds. After that, another pod or gang can have one.
+/// Maximum duration of a hold, in milliseconds. After that, another pod or gang can become the holder.
 const HOLD_MS: i64 = 10 * 60_000;
 /// Time between two searches for a holder, milliseconds.
 const HOLD_CHECK_MS: i64 = 1_000;
@@ -35,7 +35,7 @@ impl Planner {
                 self.move_hold(now_ms);
                 return;
             }
-            // The former holder goes to the end of the queue for holds.
+            // Reset the former holder's waiting time, so that other pods and gangs get the next hold.
             self.requeue_gangs(&holders, now_ms);
             for uid in holders {
                 self.waits_since.entry(uid).and_modify(|since| *since = now_ms);
@@ -44,7 +44,8 @@ impl Planner {
             self.changed = true;
         }
         let waiters = self.long_waiters(now_ms);
-        // The next search begins behind these candidates, so that those without a chance do not block the others.
+        // The next search begins after these candidates, so that candidates that no hold can help do not block the
+        // rest.
         let last = waiters.get(CANDIDATES - 1).and_then(|pods| pods.first());
         self.hold_search_cursor = last.and_then(|pod| self.core.pod(*pod)).map(queue_position);
         let mut node_checks = 0;
@@ -66,9 +67,9 @@ impl Planner {
         self.hold_check_ms += (node_checks / NODE_CHECKS_PER_MS) as i64;
     }
 
-    /// Whether the holders still wait although their room is free and they have been tried since. Then they lack
-    /// something else, for example a pod that their affinity needs, and the hold may even keep that pod away. Also
-    /// records when the room became free.
+    /// Checks whether the holders still wait although the held nodes have enough free resources, and the planner has
+    /// tried the holders since. Then the holders lack something else, for example a pod that their affinity needs, and
+    /// the hold may even keep that pod away. Also records when the resources became free.
     fn check_hold_useless(&mut self, now_ms: i64) -> bool {
         if !self.core.is_hold_free() {
             self.hold_free_ms = None;
@@ -101,8 +102,8 @@ impl Planner {
         }
     }
 
-    /// The pods and gangs that have waited long enough for a hold, in the order of the queue. It begins behind the
-    /// candidates of the last search.
+    /// Up to `CANDIDATES` pods and gangs that have waited long enough for a hold, in the order of the queue. The list
+    /// begins after the candidates of the last search. Each entry has one pod, or the pending members of one gang.
     fn long_waiters(&self, now_ms: i64) -> Vec<Vec<PodId>> {
         let has_waited_long = |since: i64| since.saturating_add(self.settings.hold_after_ms) <= now_ms;
         let gangs =

@@ -6,8 +6,8 @@
 //! - *ready*: the next call of `plan` decides on it. Pods of higher priority come first, then older ones.
 //! - *in flight*: the planner has proposed to bind the pod to a node. An event of the watch confirms the binding.
 //! - *delayed*: the API server has refused the binding. After a delay the pod is ready again.
-//! - *waiting*: the pod fits nowhere. When it may fit after a change in the cluster, it is ready again. Instead of
-//!   waiting, a pod may preempt others. Then it has a claim on their node (see `claims`).
+//! - *waiting*: the pod fits nowhere. It becomes ready again when a change in the cluster may let it fit. Instead of
+//!   waiting, a pod may preempt other pods. Then it has a claim on their node (see `claims`).
 //!
 //! Pods wait by *class*: all pods with equal needs. After a change in the cluster the planner tries one pod of each
 //! class. If that pod still fits nowhere, the others of its class do not either. An *explanation* is the text that
@@ -45,20 +45,21 @@ const RETRY_DELAY_MS: (i64, i64) = (10, 5_000);
 /// After this many refusals (a few seconds) the planner reports the reason on the pod. Fewer can be plain races with
 /// other schedulers.
 const REPORTED_FAILURES: u32 = 8;
-/// The planner repeats a binding that no event has confirmed for this long, milliseconds. The API server's transaction
-/// makes that harmless.
+/// If no event has confirmed a binding for this many milliseconds, the planner decides on the pod again. A second
+/// binding is harmless, because the API server's transaction binds a pod only once.
 const CONFIRM_MS: i64 = 30_000;
 /// Minimum time between two explanations for a waiting class, milliseconds.
 const EXPLAIN_MS: i64 = 5_000;
-/// Minimum pause between explanations per waiting pod, milliseconds: 1,000 pods give 10 s. Each new text costs one
-/// write to the store per pod, and the figures in it change all the time. This limits the writes to 100 a second.
+/// Minimum pause between explanations, in milliseconds per waiting pod: 1,000 pods give 10 s. Each new text costs one
+/// write to the store per pod, and the numbers in the text change all the time. The pause limits the writes to 100 a
+/// second.
 const EXPLAIN_POD_MS: i64 = 10;
 /// Explaining checks each waiting class against each node. The pause between explanations is at least 1 ms per this
 /// many checks, so that explanations take about a tenth of the scheduler's time.
 const EXPLAIN_CHECKS_PER_MS: usize = 100;
 
-/// Maximum number of nodes that one call of `plan` judges for explanations, which takes some milliseconds. In a larger
-/// cluster, each call explains one class.
+/// Maximum number of nodes that one call of `plan` checks for explanations, which takes a few milliseconds. In a
+/// cluster with more nodes, each call still explains one class.
 const EXPLAIN_NODES: usize = 10_000;
 
 /// The settings of one scheduler.
@@ -84,7 +85,7 @@ pub struct Binding {
     pub pod: Arc<str>,
     /// metadata.uid.
     pub uid: Arc<str>,
-    /// The pod's revision when the planner decided.
+    /// The pod's revision at the time of the planner's decision.
     pub revision: i64,
     /// Name of the node.
     pub node: String,
@@ -99,9 +100,9 @@ pub struct Report {
     pub pod: Arc<str>,
     /// metadata.uid.
     pub uid: Arc<str>,
-    /// Reason of the condition.
+    /// The `reason` field of the pod's condition, such as `Unschedulable`.
     pub reason: &'static str,
-    /// The reason in words.
+    /// The explanation for users.
     pub message: String,
     /// The outdated value of status.nominatedNodeName, which the API server removes; empty if there is none.
     pub outdated: String,
@@ -129,11 +130,11 @@ pub enum Outcome {
     Overtaken,
     /// The API server refused the binding, because the planner's data was old.
     Refused,
-    /// The request failed, so the pod may be bound or not.
+    /// The request failed, so it is unknown whether the pod is bound.
     Unknown,
 }
 
-/// A pod's position in the queue: priority, then age. The uid makes it unique.
+/// A pod's position in the queue: priority (highest first), then creation time (oldest first), then uid.
 type QueuePosition = (Reverse<i32>, i64, Arc<str>);
 
 /// The waiting pods of one class.
@@ -142,7 +143,7 @@ struct Waiting {
     queue: BTreeSet<QueuePosition>,
     /// Time of the next explanation.
     explain_at_ms: i64,
-    /// A pod of the class does not have the class's explanation yet.
+    /// Whether some pods of the class have not received the class's explanation yet.
     has_unreported_pods: bool,
     /// The last explanation; empty before the first one.
     message: Arc<str>,
@@ -153,7 +154,7 @@ struct Waiting {
 /// A pod whose last attempt has failed: the API server refused the binding, for example.
 #[derive(Debug, Clone, Copy)]
 struct Delayed {
-    /// End of the delay; `i64::MAX` once it is over.
+    /// End of the delay. Set to `i64::MAX` once the delay is over.
     until_ms: i64,
     /// Number of failed attempts so far.
     failures: u32,
@@ -167,17 +168,17 @@ pub struct Planner {
     waiting: BTreeMap<u32, Waiting>,
     /// Proposed bindings that no event has confirmed: the pod's uid, and the deadline for the confirmation.
     in_flight: HashMap<Arc<str>, i64>,
-    /// No deadline in `in_flight` is earlier. This saves a scan of thousands of bindings in each call of `plan`.
+    /// A lower bound for the deadlines in `in_flight`. It saves a scan of thousands of bindings in each call of `plan`.
     next_expiry_ms: i64,
     delayed: HashMap<Arc<str>, Delayed>,
-    /// The last report on each pod.
+    /// The message of the last report on each pod, by uid.
     reported: HashMap<Arc<str>, Arc<str>>,
     /// Messages for single pods that the planner has not reported yet, by uid. The explanations of classes are in
     /// `waiting`.
     unsent_messages: BTreeMap<Arc<str>, Arc<str>>,
     /// Time since which a pod has fitted nowhere, by uid.
     waits_since: HashMap<Arc<str>, i64>,
-    /// Pods that wait for the end of their victims.
+    /// The claims of the preempting pods that wait for their victims to end, by uid.
     claims: HashMap<Arc<str>, Claim>,
     /// Pods whose nomination may be outdated, by uid, with the nomination that the planner saw last. `None` if the
     /// planner itself has ended the pod's claim.
@@ -191,13 +192,14 @@ pub struct Planner {
     hold_progress: i64,
     /// Time at which `hold_progress` was last set.
     hold_progress_ms: i64,
-    /// Time since which the held nodes have all the room that the waiting pods need.
+    /// Time since which the held nodes have had all the free resources that the holders need.
     hold_free_ms: Option<i64>,
-    /// The next search for a pod that needs a hold begins behind this position; `None`: at the front.
+    /// The next search for a pod that needs a hold begins after this queue position. With `None` it begins at the
+    /// front.
     hold_search_cursor: Option<QueuePosition>,
-    /// An event has come since the last trial of the waiting classes.
+    /// Whether an event has come since the planner last tried the waiting classes.
     changed: bool,
-    /// The core's generation to which the class numbers in `waiting` belong.
+    /// The value of `Core::generation` for which the class ids in `waiting` are valid.
     generation: u64,
 }
 
@@ -259,7 +261,7 @@ impl Planner {
         self.renumber_classes();
     }
 
-    /// After a rebuild of the core the classes have new numbers, so `waiting` gets new keys.
+    /// Updates the keys of `waiting` if the core has rebuilt its indexes, because a rebuild gives the classes new ids.
     fn renumber_classes(&mut self) {
         if self.generation == self.core.generation() {
             return;
@@ -277,8 +279,8 @@ impl Planner {
         let uid = Arc::clone(&info.uid);
         let mine = self.is_mine(&info) && info.node.is_none() && !info.terminal && !info.terminating;
         if !mine {
-            // If a proposed pod was deleted before its binding, it gives its room back now: the API server will refuse
-            // the binding, and finalizers may keep the pod for long.
+            // If a proposed pod was deleted before its binding, free its resources now: the API server will refuse the
+            // binding, and finalizers may keep the pod for a long time.
             let proposed = self.in_flight.contains_key(&uid).then(|| self.core.pod_id(&uid)).flatten();
             if let Some(pod) = proposed.filter(|_| info.node.is_none()) {
                 self.core.forget(pod);
@@ -310,11 +312,11 @@ impl Planner {
         }
         let gated = !info.gates.is_empty();
         if gated {
-            // The owner of the gate says why the pod waits. Once the gate opens, the planner reports its own reasons
-            // again.
+            // The component that set the gate explains why the pod waits. Once the gate is removed, the planner reports
+            // its own reasons again.
             self.reported.remove(&uid);
             self.unsent_messages.remove(&uid);
-            // A gated pod also loses the place that preemption was making for it.
+            // A gated pod also loses the node that preemption had reserved for it.
             self.release_claim(&uid);
         }
         let position = queue_position(&info);
@@ -335,7 +337,8 @@ impl Planner {
         }
     }
 
-    /// Reserves room for another scheduler's pod on the node for which it is nominated.
+    /// Reserves resources for another scheduler's pod on the node for which the pod is nominated. Releases the
+    /// reservation if the nomination is gone or names another node.
     fn apply_nomination(&mut self, uid: &str) {
         let Some(pod) = self.core.pod_id(uid) else { return };
         let Some(info) = self.core.pod(pod) else { return };
@@ -358,7 +361,7 @@ impl Planner {
         *info.scheduler == *self.settings.name && (shards <= 1 || shard_of(info, shards) == index)
     }
 
-    /// Removes a pod from everything but the core.
+    /// Removes a pod from the planner's queues and maps. The pod stays in the core and in its gang.
     fn drop_pod(&mut self, uid: &str) {
         self.unqueue(uid);
         self.in_flight.remove(uid);
@@ -402,7 +405,7 @@ impl Planner {
                 continue;
             }
             self.release_claim(&uid);
-            // The pod got a gate after it became ready. The opening of the gate makes it ready again.
+            // The pod got a gate after it became ready. It becomes ready again when the gate is removed.
             if self.is_gated(pod) {
                 continue;
             }
@@ -437,8 +440,8 @@ impl Planner {
         delays.chain(deadlines).chain(reports).chain(claims).chain(gangs).min()
     }
 
-    /// Whether a scheduling gate blocks the pod. The gates in its spec never close again. But the scheduler adds a gate
-    /// for a missing volume claim, so a queued pod can become gated.
+    /// Whether a scheduling gate blocks the pod. Users cannot add gates to an existing pod. But the scheduler adds a
+    /// gate for a missing volume claim, so a queued pod can become gated.
     fn is_gated(&self, pod: PodId) -> bool {
         self.core.pod(pod).is_some_and(|info| !info.gates.is_empty())
     }
@@ -467,7 +470,7 @@ impl Planner {
         Some(binding)
     }
 
-    /// Records a proposal that the planner gives up at `at_ms`.
+    /// Records a proposed binding. If no event has confirmed it by `at_ms`, the planner gives it up.
     fn track_proposal(&mut self, uid: Arc<str>, at_ms: i64) {
         self.next_expiry_ms = if self.in_flight.is_empty() { at_ms } else { self.next_expiry_ms.min(at_ms) };
         self.in_flight.insert(uid, at_ms);
@@ -492,7 +495,8 @@ impl Planner {
         waiting.queue.insert(position);
     }
 
-    /// Tries one pod of each waiting class if an event has come.
+    /// If an event has come since the last call, tries one pod of each waiting class. Also wakes the gangs that are
+    /// due.
     fn wake(&mut self, now_ms: i64) {
         let changed = std::mem::take(&mut self.changed);
         self.wake_gangs(changed, now_ms);
@@ -518,7 +522,8 @@ impl Planner {
             self.ready.insert(position);
         }
         if waiting.queue.is_empty() {
-            // The empty entry stays until the end of `plan`: a pod that must wait again keeps its message.
+            // The empty entry stays until the end of `plan`. So if the pod must wait again, the class keeps its
+            // message.
             waiting.preempt_at_ms = 0;
         }
     }
@@ -540,14 +545,14 @@ impl Planner {
         }
     }
 
-    /// Reports on a pod that the API server refused its node because of a rule between pods.
+    /// Reports on a waiting pod that the API server refused its binding because of a rule between pods.
     pub fn report_broken_rule(&mut self, uid: &str, why: &str) {
         self.report_if_waiting(uid, || {
             format!("pods that were bound meanwhile stand against the decision, it is made anew: {why}")
         });
     }
 
-    /// Reports on a pod why the API server does not bind it, after many refusals.
+    /// Reports on a pod why the API server does not bind it, but only after `REPORTED_FAILURES` failed attempts.
     pub fn report_failures(&mut self, uid: &str, why: &str) {
         if self.delayed.get(uid).is_some_and(|delayed| delayed.failures >= REPORTED_FAILURES) {
             self.report_if_waiting(uid, || format!("the API server refuses the binding again and again: {why}"));
@@ -561,7 +566,8 @@ impl Planner {
         }
     }
 
-    /// Frees the room that was reserved for the pod, and tries it again after a delay that grows with each failure.
+    /// Frees the resources that were reserved for the pod, and tries the pod again after a delay that grows with each
+    /// failure.
     fn retry_later(&mut self, uid: &str, now_ms: i64) {
         self.in_flight.remove(uid);
         let Some(pod) = self.core.pod_id(uid) else { return };
@@ -588,7 +594,7 @@ impl Planner {
             }
             self.next_expiry_ms = self.in_flight.values().copied().min().unwrap_or(i64::MAX);
         }
-        // The entry keeps the count of failures until the pod is bound. Only its time ends.
+        // An expired entry stays in `delayed`, because it keeps the number of failures until the pod is bound.
         for (uid, delayed) in &mut self.delayed {
             if delayed.until_ms <= now_ms {
                 delayed.until_ms = i64::MAX;
@@ -600,19 +606,19 @@ impl Planner {
         }
     }
 
-    /// Reports a message on a pod with one of the next calls of `plan`, unless it was the last report.
+    /// Queues a message for a pod, unless it equals the last report on that pod. A later call of `plan` sends it.
     fn queue_message(&mut self, uid: Arc<str>, message: &Arc<str>) {
         if self.reported.get(&uid) != Some(message) {
             self.unsent_messages.insert(uid, Arc::clone(message));
         }
     }
 
-    /// Repeats the last report on a pod, which did not arrive, if the pod still waits.
+    /// Queues the last report on a pod again, if the pod still waits. Call this when sending the report has failed.
     pub fn repeat_report(&mut self, uid: &str) {
         let Some((uid, message)) = self.reported.remove_entry(uid) else { return };
         let info = self.core.pod_id(&uid).and_then(|pod| self.core.pod(pod));
         if info.is_some_and(|info| info.gates.is_empty()) && !self.in_flight.contains_key(&uid) {
-            // If a newer message for the pod is not sent yet, it replaces this one.
+            // If a newer message for the pod is already queued, the newer message wins.
             self.unsent_messages.entry(uid).or_insert(message);
         }
     }
@@ -633,8 +639,9 @@ impl Planner {
 
     /// The nomination that the next report should remove from the pod; empty if none.
     ///
-    /// If this planner has ended the pod's claim, the nomination goes at once. Otherwise another scheduler may have
-    /// just made it and not evicted the victims yet. So the first call only records it, and the second returns it.
+    /// If this planner has ended the pod's claim, the nomination is returned at once. Otherwise another scheduler may
+    /// have just made the nomination and not evicted the victims yet. So the first call only records the nomination,
+    /// and the second call returns it.
     fn check_stale_nomination(&mut self, uid: &Arc<str>) -> String {
         let info = self.core.pod_id(uid).and_then(|pod| self.core.pod(pod));
         let Some(nominated) = info.and_then(|info| info.nominated.clone()) else {
@@ -658,7 +665,7 @@ impl Planner {
         EXPLAIN_MS.max(pause_for_writes).max(pause_for_cpu as i64)
     }
 
-    /// The classes to explain in this call of `plan`: those whose explanation is due for the longest time.
+    /// The classes to explain in this call of `plan`: those whose explanation has been due for the longest time.
     fn to_explain(&self, now_ms: i64) -> BTreeSet<u32> {
         let due = self.waiting.iter().filter(|(_, waiting)| waiting.explain_at_ms <= now_ms);
         let mut due: Vec<(i64, u32)> = due.map(|(class, waiting)| (waiting.explain_at_ms, *class)).collect();
@@ -703,7 +710,8 @@ impl Planner {
                 messages.push((Arc::clone(uid), Arc::clone(&waiting.message)));
             }
         }
-        // The API server writes reports in parallel, so a pod must not have two. The later one counts.
+        // The API server writes reports in parallel, so a batch must not have two reports for one pod. Keep the later
+        // one.
         let last: HashMap<Arc<str>, usize> =
             messages.iter().enumerate().map(|(index, (uid, _))| (Arc::clone(uid), index)).collect();
         let newest = messages.iter().enumerate().filter(|(index, (uid, _))| last.get(uid) == Some(index));

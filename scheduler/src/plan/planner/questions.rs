@@ -14,7 +14,7 @@ use crate::plan::needs::PodInfo;
 use crate::plan::remedy::Trial;
 use crate::plan::{Fit, NodeId, PodId, Remedy};
 
-/// Maximum number of nodes that one slice judges, which takes a millisecond or two.
+/// Maximum number of nodes that one slice checks, which takes a millisecond or two.
 const SLICE_NODES: usize = 500;
 /// A slice that looks for pods to end stops once it has considered this many pods, which takes a millisecond or two.
 const SLICE_PODS: usize = 1_000;
@@ -47,12 +47,12 @@ pub struct Inquiry {
 /// The three stages of the work, in their order. Each one takes one or more slices.
 #[derive(Debug)]
 enum Stage {
-    /// Finds the reason against each node. `nodes` are those that are left.
+    /// Finds the reason against each node. `nodes` has the nodes that are not checked yet.
     Reasons { nodes: std::vec::IntoIter<NodeId>, reasons: Vec<NodeReason> },
     /// Finds, for each node, a change that would make the pod fit there.
     Remedies { why: Explanation, remedies: Vec<Remedy>, trials: Vec<Trial> },
-    /// Looks for pods to end, on the nodes that lack the least. `tried` counts all these nodes, and `trials` has those
-    /// that are left.
+    /// Looks for pods to end, on the nodes that lack the fewest resources. `tried` is the total number of these nodes,
+    /// and `trials` has the nodes that are not checked yet.
     Victims { why: Explanation, remedies: Vec<Remedy>, trials: std::vec::IntoIter<Trial>, tried: usize },
 }
 
@@ -72,7 +72,7 @@ impl Planner {
         Inquiry { uid: uid.into(), stage }
     }
 
-    /// Does the next slice. If the pod has got a node in the meantime, or is gone, that is the answer.
+    /// Does the next slice of the work. If the pod has got a node in the meantime, or is gone, answers that at once.
     pub fn continue_inquiry(&self, inquiry: Inquiry) -> Progress {
         let Inquiry { uid, stage } = inquiry;
         let Some(pod) = self.core.pod_id(&uid) else { return Progress::Done(None) };
@@ -136,7 +136,7 @@ impl Planner {
         }
     }
 
-    /// The answer for a pod that is bound to a node or has room reserved there; `None` for other pods.
+    /// The answer for a pod that is bound to a node or has resources reserved there; `None` for other pods.
     fn placed(&self, pod: PodId, info: &PodInfo) -> Option<PodState> {
         let node = self.core.node_name(self.core.node_of(pod)?);
         Some(PodState::Placed(match self.claims.get(&info.uid) {

@@ -4,19 +4,19 @@
 //! - pods: `cpu_milli, memory_mib, num_gpu, gpu_milli` (`gpu_milli` is for each device), or `cpu_request,
 //!   memory_request, gpu_request` (whole CPUs and GPUs, GiB). Both may have `creation_time` and `deletion_time`
 //!   (seconds).
-//! - nodes: `cpu_milli, memory_mib, gpu`, or `cpu_num, gpu_capacity_num`. The second form has no memory, so memory is
-//!   never short.
+//! - nodes: `cpu_milli, memory_mib, gpu`, or `cpu_num, gpu_capacity_num`. The second form has no memory column, so its
+//!   nodes get practically unlimited memory.
 
 use super::{Problem, ReadError, unless};
 use crate::sim::job::{Amounts, Job, SECOND_US, Workload};
 
-/// Memory of a node if the file does not have it, MiB. No pod requests that much.
+/// Memory of a node if the file has no memory column, in MiB. No pod requests that much.
 const NEVER_SHORT: i64 = 1 << 30;
 
 /// A table with named columns.
 struct Table<'a> {
     columns: Vec<&'a str>,
-    /// Number of the line, and its cells.
+    /// For each row: its line number in the file, and its cells.
     rows: Vec<(usize, Vec<&'a str>)>,
     problems: Vec<Problem>,
 }
@@ -64,7 +64,8 @@ struct Column {
 }
 
 impl Column {
-    /// Reads a number from 0. An empty cell gives the value of `empty`, or is a problem if that is `None`.
+    /// Reads a number that is 0 or more. An empty cell gives the value of `empty`, or is a problem if `empty` is
+    /// `None`. For an invalid cell, adds a problem and returns 0.
     fn number(self, line: usize, row: &[&str], empty: Option<f64>, problems: &mut Vec<Problem>) -> f64 {
         let text = row[self.at];
         let number = match text {
@@ -91,7 +92,7 @@ pub struct Nodes {
 /// Reads a list of nodes.
 ///
 /// # Errors
-/// When the header has another form, or cells are not numbers. The error has all problems.
+/// When the header matches neither form, or rows are invalid. In the second case, the error lists all problems.
 pub fn nodes(text: &str) -> Result<Nodes, ReadError> {
     let mut table = Table::new(text);
     let problems = &mut std::mem::take(&mut table.problems);
@@ -120,7 +121,7 @@ pub fn nodes(text: &str) -> Result<Nodes, ReadError> {
 /// exists from the beginning. A pod without a deletion time runs until the end of the trace.
 ///
 /// # Errors
-/// When the header has another form, or cells are not numbers. The error has all problems.
+/// When the header matches neither form, or rows are invalid. In the second case, the error lists all problems.
 pub fn pods(text: &str) -> Result<Vec<Job>, ReadError> {
     let mut table = Table::new(text);
     let problems = &mut std::mem::take(&mut table.problems);
@@ -174,8 +175,8 @@ pub fn pods(text: &str) -> Result<Vec<Job>, ReadError> {
 }
 
 impl Nodes {
-    /// Makes a workload of these nodes and `jobs`. Jobs that fit on no node are left out, and their number is returned
-    /// too.
+    /// Makes a workload of these nodes and `jobs`, without the jobs that fit on no node. Also returns the number of
+    /// jobs that were left out.
     pub fn workload(self, jobs: Vec<Job>) -> (Workload, usize) {
         let name = format!("{} pods of a trace, {} nodes", jobs.len(), self.nodes.len());
         let mut workload = Workload { name, nodes: self.nodes, jobs };

@@ -6,7 +6,7 @@ mod swf;
 pub use csv::{Nodes, nodes, pods};
 pub use swf::{Record, Swf, swf};
 
-/// Maximum number of problems in one message. A file of another format has a problem in every line.
+/// Maximum number of problems that an error message lists. A file in the wrong format has a problem in every line.
 const TOLD: usize = 10;
 
 /// An invalid value in a file.

@@ -63,9 +63,9 @@ pub struct Record {
     pub queue: Option<f64>,
     /// Number of the partition of the computer.
     pub partition: Option<f64>,
-    /// Number of an earlier job. The user submitted this job only after that one had ended.
+    /// Number of an earlier job that had to end before the user submitted this job.
     pub preceding: Option<f64>,
-    /// Time between the end of that job and the arrival of this one.
+    /// Time between the end of the `preceding` job and the arrival of this job.
     pub think_s: Option<f64>,
 }
 
@@ -96,7 +96,8 @@ impl Record {
         }
     }
 
-    /// The record as a job of the simulator. `None` if the job did not run, as many cancelled jobs.
+    /// The record as a job of the simulator. `None` if the job did not run (as with many cancelled jobs), or if its
+    /// size or its arrival time is unknown.
     fn job(&self) -> Option<Job> {
         let processors = self.processors.or(self.requested_processors).filter(|count| *count >= 1.0)?;
         let (submit_s, run_s) = (self.submit_s?, self.run_s.filter(|run| *run > 0.0)?);
@@ -115,7 +116,7 @@ impl Record {
 /// One processor. It is both the request of each simulated pod and the size of each simulated node.
 const PROCESSOR: Amounts = Amounts([1000, 1024, 0]);
 
-/// A log in this format.
+/// A log in the Standard Workload Format.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Swf {
     /// Number of processors of the computer: `MaxProcs` in the header, or else `MaxNodes`.
@@ -170,9 +171,9 @@ fn record(line: usize, text: &str) -> Result<Record, Vec<Problem>> {
 }
 
 impl Swf {
-    /// Makes a workload with one simulated node for each processor. `nodes` is their number. Without it, the number is
-    /// that of the header, or else that of the largest job. Also returns the number of jobs that are left out, because
-    /// they did not run or need more nodes.
+    /// Makes a workload with one simulated node for each processor. `nodes` is the number of nodes. With `None`, the
+    /// number comes from the header, or else from the size of the largest job. Also returns the number of jobs that are
+    /// left out because they did not run or need more nodes than there are.
     pub fn workload(&self, nodes: Option<u32>) -> (Workload, usize) {
         let mut jobs: Vec<Job> = self.records.iter().filter_map(Record::job).collect();
         jobs.sort_by_key(|job| job.submit_us);

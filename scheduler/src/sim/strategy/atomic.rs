@@ -1,8 +1,8 @@
 //! A simulated scheduling strategy: minipod's core places whole pods and whole gangs. There is one scheduler with a
 //! simple queue.
 //!
-//! A simulated *job* consists of equal *units* (pods). A *gang* is units that must start together, and an *open* unit
-//! has no node yet. [`Core`] is the part of the real scheduler that chooses nodes.
+//! A simulated *job* consists of equal *units* (pods). A *gang* is a set of units that must start together. An *open*
+//! unit has no node yet. [`Core`] is the part of the real scheduler that chooses nodes.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -28,7 +28,8 @@ pub struct Atomic {
     time: DecisionTime,
     core: Core,
     waiting: VecDeque<JobId>,
-    /// The job whose decision time is not over yet. It has its room already.
+    /// The job whose decision time is not over yet. It has already claimed its resources, and starts when the time is
+    /// over.
     binding: Option<JobId>,
 }
 
@@ -42,7 +43,7 @@ impl Atomic {
         Atomic { order, time: options.time, core, waiting: VecDeque::new(), binding: None }
     }
 
-    /// Places the waiting jobs, until a decision takes time or no further job fits.
+    /// Places waiting jobs until no more fit, or until a placement needs decision time.
     fn place_waiting(&mut self, world: &mut World) {
         // For each unit size: the smallest number of open units among the jobs that did not fit in this round. Jobs
         // with as many open units or more do not fit either.
@@ -67,8 +68,8 @@ impl Atomic {
         }
     }
 
-    /// Places as many units of the job as must start together, and more if there is room. Returns `false` if it placed
-    /// none.
+    /// Places as many units of the job as must start together, and more if they fit. Returns `false` if it placed no
+    /// unit.
     fn place(&mut self, job: JobId, world: &mut World) -> bool {
         let spec = world.job(job).clone();
         let missing = spec.min_count.saturating_sub(world.placed_count(job)).max(1) as usize;

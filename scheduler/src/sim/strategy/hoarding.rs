@@ -1,12 +1,13 @@
 //! A simulated scheduling strategy: hoarding, as frameworks on Mesos do with resource offers (Hindman and others, NSDI
 //! 2011).
 //!
-//! A simulated *job* consists of equal *units* (pods). Each unit has *parts* (containers). A job gets *offers*: each is
-//! the free room of one node. The job claims the room that it can use, and holds it. It starts when it has room for as
-//! many units as it needs together. While a job decides on an offer, no other job gets an offer of that node.
+//! A simulated *job* consists of equal *units* (pods). Each unit has *parts* (containers). A job gets *offers*: each
+//! offer is the free resources of one node. The job claims the resources that it can use, and holds them. It starts
+//! when it holds resources for all units that must start together. While a job decides on an offer, no other job gets
+//! an offer of that node.
 //!
-//! All parts of a unit must be on one node. A job sees only the free room of a node, not the node's size. So it may
-//! hold room for the first part of a unit on a node that can never take the whole unit.
+//! All parts of a unit must be on one node. A job sees only the free resources of a node, not the node's size. So it
+//! may hold resources for the first part of a unit on a node that can never take the whole unit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,15 +15,16 @@ use crate::sim::engine::{DecisionTime, Strategy};
 use crate::sim::job::Amounts;
 use crate::sim::world::{JobId, World, WorldEvent};
 
-/// How long a job holds room without starting, and which job gets the next offer.
+/// How long a job holds resources without starting, and which job gets the next offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
-    /// The job holds its room without a limit. The offers go to the jobs in random order.
+    /// The job holds its resources without a time limit. The offers go to the jobs in random order.
     Endless,
-    /// The job gives everything back if it still waits this long after its first claim, microseconds. Then it takes no
-    /// offers for a random time, which doubles with each failure.
+    /// The job gives everything back if it still waits this many microseconds after its first claim. Then it takes no
+    /// offers for a random back-off time, which doubles with each failure.
     Timeout(u64),
-    /// The job holds its room without a limit. The oldest job gets all offers first, and younger jobs get the rest.
+    /// The job holds its resources without a time limit. The oldest job gets all offers first, and younger jobs get the
+    /// rest.
     OldestFirst,
 }
 
@@ -31,8 +33,8 @@ pub enum Patience {
 enum Alarm {
     /// The job has decided on the offer of this node.
     Answer(JobId, u32),
-    /// The job gives back its room. The number is the job's `failures` when the timer was set. If it has changed, the
-    /// job has already given back that room, and the timer does nothing.
+    /// The job gives back its resources. The number is the job's `failures` when the timer was set. If `failures` has
+    /// changed since, the job has already given those resources back, and the timer does nothing.
     Timeout(JobId, u32),
     /// The job takes offers again.
     Return(JobId),
@@ -45,9 +47,9 @@ enum Alarm {
 struct Framework {
     /// Number of offers on which the job has not decided yet.
     open_offers: u32,
-    /// Whether the job holds any room.
+    /// Whether the job holds any resources.
     holds_room: bool,
-    /// Number of times that the job has given back its room.
+    /// Number of times that the job has given back its resources.
     failures: u32,
     /// Whether the job takes no offers at present.
     is_backing_off: bool,
@@ -63,8 +65,8 @@ pub struct Hoarding {
     offered: BTreeSet<u32>,
     /// The purposes of all timers. A timer's number is the index.
     alarms: Vec<Alarm>,
-    /// Whether an [`Alarm::Offer`] is set. It comes after all events of a moment, so that jobs which arrive together
-    /// get their offers in turn.
+    /// Whether an [`Alarm::Offer`] is set. That alarm fires after all other events with the same virtual time, so that
+    /// jobs which arrive together take turns at getting offers.
     offer_is_due: bool,
 }
 
@@ -112,7 +114,7 @@ impl Hoarding {
         }
     }
 
-    /// Starts the units of a job, if the job has decided on all its offers and has enough room.
+    /// Starts the units of a job, if the job has decided on all its offers and holds enough resources.
     fn settle(&mut self, job: JobId, world: &mut World) {
         let idle = self.waiting.get(&job).is_some_and(|framework| framework.open_offers == 0);
         if idle && world.settle(job) {
@@ -120,7 +122,7 @@ impl Hoarding {
         }
     }
 
-    /// Makes offers until no job can use the free room that is left.
+    /// Makes offers until no job can use the free resources that are left.
     fn offer(&mut self, world: &mut World) {
         loop {
             let mut order: Vec<JobId> =
@@ -152,13 +154,13 @@ impl Hoarding {
         }
     }
 
-    /// Nodes with free room on which no job is deciding.
+    /// The nodes that have free resources and are not currently on offer to a job.
     fn offerable_nodes(&self, world: &World) -> Vec<u32> {
         let nodes = world.free().iter().enumerate().filter(|(_, free)| free.0 != Amounts::default().0);
         nodes.map(|(node, _)| node as u32).filter(|node| !self.offered.contains(node)).collect()
     }
 
-    /// Offers a node to a job, which claims the room that it can use. Returns `false` if it can use none.
+    /// Offers a node to a job, which claims the resources that it can use. Returns `false` if it can use none.
     fn offer_node(&mut self, job: JobId, node: u32, world: &mut World) -> bool {
         let Some(framework) = self.waiting.get(&job).copied() else { return false };
         let mut free = world.free()[node as usize];

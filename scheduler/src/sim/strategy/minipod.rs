@@ -11,15 +11,16 @@ use crate::sim::engine::{DecisionTime, Strategy};
 use crate::sim::job::Workload;
 use crate::sim::world::{JobId, World, WorldEvent};
 
-/// While pods wait, the simulation calls a planner at least this often, so that it can begin and end holds;
-/// microseconds.
+/// While pods wait, the simulation calls a planner at least once in this many microseconds, so that the planner can
+/// begin and end holds.
 const CHECK_US: u64 = 30_000_000;
-/// A planner may ask for its next call after a delay (the next trial of a gang, or a retry after a conflict). The
-/// simulation respects delays up to this length, microseconds. Longer ones only renew explanations.
+/// A planner may ask to be called again after a delay (for the next trial of a gang, or a retry after a conflict). The
+/// simulation respects delays up to this many microseconds. It ignores longer delays, because those calls would only
+/// refresh the explanations for users.
 const MAX_DELAY_US: u64 = 1_000_000;
 
-/// Each scheduler has two timer numbers. `TURN_TIMER_BASE + index` starts its turn, after all events of the moment.
-/// `index` alone ends its decision time, or its wait for the next turn.
+/// Each scheduler has two timer numbers. `TURN_TIMER_BASE + index` starts its turn, after all other events with the
+/// same virtual time. `index` alone ends its decision time, or its wait for the next turn.
 const TURN_TIMER_BASE: u64 = 1 << 32;
 
 /// A proposal whose result the planner does not know yet.
@@ -27,7 +28,7 @@ struct Proposal {
     bindings: Vec<Binding>,
     /// Whether all pods must be bound or none.
     together: bool,
-    /// Decision time of the turn until this proposal, microseconds.
+    /// Decision time from the start of the turn up to and including this proposal, in microseconds.
     cost_us: u64,
 }
 
@@ -44,8 +45,8 @@ struct Scheduler {
     waiting: usize,
     /// The job on which the scheduler has decided last.
     last_job: Option<JobId>,
-    /// Whether a timer for the scheduler's turn is set. The turn comes after all events of a moment, because the pods
-    /// of a job end together.
+    /// Whether a timer for the scheduler's turn is set. The turn comes after all other events with the same virtual
+    /// time, because the pods of a job end together and the planner should see all of them gone.
     is_turn_scheduled: bool,
 }
 
@@ -82,7 +83,7 @@ impl Minipod {
         }
     }
 
-    /// Creates the pods of a job. The schedulers get the jobs in turn.
+    /// Creates the pods of a job. Jobs are assigned to the schedulers round-robin.
     fn submit(&mut self, job: JobId, world: &World) {
         let (index, spec) = (job as usize % self.schedulers.len(), world.job(job));
         let mut template: Option<PodInfo> = None;
@@ -114,8 +115,8 @@ impl Minipod {
                 };
                 let first = bindings.first().and_then(|binding| unit_of(&binding.uid));
                 let service = first.is_some_and(|(job, _)| world.job(job).service);
-                // The planner returns the pods of a job one after the other. The time for the job itself counts only
-                // once.
+                // The planner returns the pods of a job one after the other. The per-job decision time is charged only
+                // for the first of them.
                 let job = first.map(|(job, _)| job);
                 let is_same_job = scheduler.last_job == job;
                 scheduler.last_job = job;
@@ -190,8 +191,8 @@ fn scheduler_name(index: usize) -> String {
     format!("scheduler-{index}")
 }
 
-/// The binding transaction. It refuses pods without room: each independently, or all together. Returns `true` for each
-/// bound pod.
+/// Simulates the binding transaction. It refuses the pods that do not fit. With `proposal.together`, one such pod makes
+/// it refuse all. Returns, for each binding, whether the pod was bound.
 fn transact(proposal: &Proposal, world: &mut World) -> Vec<bool> {
     let claims = proposal.bindings.iter().map(|binding| {
         let (job, unit) = unit_of(&binding.uid)?;
@@ -228,7 +229,8 @@ impl Strategy for Minipod {
             }
             WorldEvent::Timer(index) => {
                 let index = index as usize;
-                // A scheduler may have several timers. Those before `due_us` are outdated.
+                // Timers cannot be cancelled, so a scheduler may have several. Those that fire before `due_us` are
+                // outdated.
                 if self.schedulers[index].due_us.is_some_and(|due| due <= world.now_us()) {
                     self.commit(index, world);
                 }

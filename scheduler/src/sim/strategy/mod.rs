@@ -23,7 +23,7 @@ pub struct Options {
     pub schedulers: usize,
     /// Virtual time that decisions take.
     pub time: DecisionTime,
-    /// With `hoard-timeout`, a job gives back its room after this time, microseconds.
+    /// With `hoard-timeout`, a waiting job gives back its resources after this many microseconds.
     pub hoard_timeout_us: u64,
     /// minipod's planner holds nodes for a pod that has waited this long, milliseconds.
     pub hold_after_ms: i64,
@@ -82,7 +82,8 @@ pub const ALL: [(&str, &str, Maker); 10] = [
     ),
 ];
 
-/// The strategies to compare when decisions are fast. Conflicts are rare then, so one kind of conflict is enough.
+/// The strategies to compare when decisions are fast. Conflicts are rare then, so the `opt-seq` strategies, which only
+/// detect conflicts differently, are left out.
 pub const STANDARD: [&str; 8] = [
     "hoard",
     "hoard-timeout",

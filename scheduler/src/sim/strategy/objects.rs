@@ -12,7 +12,7 @@ use crate::sim::world::JobId;
 
 /// The resource for GPUs, in thousandths, so that a pod can request a share of a device.
 const GPU: &str = "example.com/gpu-milli";
-/// Limit for the number of pods on a node. No simulated node has room for so many.
+/// Limit for the number of pods on a node. It is so high that no simulated node reaches it.
 const PODS_PER_NODE: &str = "1000000";
 
 fn quantities(amounts: Amounts) -> Vec<(String, String)> {
@@ -36,8 +36,8 @@ pub fn node_info(node: u32, amounts: Amounts) -> NodeInfo {
     NodeInfo::new(&object).expect("quantities made of integers are quantities")
 }
 
-/// Converts a unit of a job into a pod, with a container for each part. If the job needs more than one unit at a time,
-/// its pods form a gang. `template` is another pod of the job: its needs are the same and are reused.
+/// Converts a unit of a job into a pod, with a container for each part. If the job's `min_count` is above 1, its pods
+/// form a gang. `template` may be another pod of the same job. The new pod is then a copy with a new name and uid.
 pub fn pod_info(id: JobId, job: &Job, unit: u32, scheduler: &str, template: Option<&PodInfo>) -> PodInfo {
     let name: Arc<str> = format!("{id}-{unit}").into();
     if let Some(template) = template {
@@ -59,7 +59,7 @@ pub fn pod_info(id: JobId, job: &Job, unit: u32, scheduler: &str, template: Opti
     info
 }
 
-/// The job and the unit that belong to the uid of a pod.
+/// The job and the unit in the uid of a pod, which has the form `JOB-UNIT`.
 pub fn unit_of(uid: &str) -> Option<(JobId, u32)> {
     let (job, unit) = uid.split_once('-')?;
     job.parse().ok().zip(unit.parse().ok())

@@ -14,7 +14,7 @@ use crate::sim::world::{JobId, World, WorldEvent};
 /// The condition for a conflict, which makes the cluster refuse a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Conflict {
-    /// The node has no room for the unit now.
+    /// The unit no longer fits on the node.
     Fit,
     /// Anything on the node has changed since the copy was made.
     Sequence,
@@ -33,17 +33,17 @@ pub enum Commit {
 #[derive(Debug)]
 struct Attempt {
     job: JobId,
-    /// For each unit: the unit, its node, and the node's version in the copy.
+    /// For each placed unit: the unit's index, its node, and the version that the node had in the scheduler's copy.
     proposals: Vec<(u32, u32, u64)>,
     cost_us: u64,
-    /// The strategy's `ended_units` when the copy was made. If it has grown since then, the job may find room now.
+    /// The strategy's `ended_units` when the copy was made. If that count has grown since, the job may fit now.
     ended_units: u64,
 }
 
 #[derive(Debug, Default)]
 struct Scheduler {
     queue: VecDeque<JobId>,
-    /// Jobs that found no room. The scheduler tries them again when a unit has ended.
+    /// Jobs that did not fit. The scheduler tries them again when a unit has ended.
     parked: Vec<JobId>,
     attempt: Option<Attempt>,
 }
@@ -54,17 +54,17 @@ pub struct Optimistic {
     commit: Commit,
     time: DecisionTime,
     schedulers: Vec<Scheduler>,
-    /// Whether the first scheduler is for services alone.
+    /// Whether the first scheduler handles only services.
     has_service_scheduler: bool,
     /// Number of units that have ended.
     ended_units: u64,
-    /// Number of jobs that were given to the shared schedulers. These get the jobs in turn.
+    /// Number of jobs that were assigned to the schedulers that are not reserved for services, for round-robin.
     batch_jobs: usize,
 }
 
 impl Optimistic {
     /// Makes the strategy with `options.schedulers` schedulers. If there are several and the workload has services, the
-    /// first scheduler is for services alone, as in Omega.
+    /// first scheduler handles only services, as in Omega.
     pub fn new(workload: &Workload, conflict: Conflict, commit: Commit, options: Options) -> Optimistic {
         let schedulers: Vec<Scheduler> = (0..options.schedulers.max(1)).map(|_| Scheduler::default()).collect();
         let has_service_scheduler = schedulers.len() > 1 && workload.jobs.iter().any(|job| job.service);
@@ -136,7 +136,7 @@ impl Optimistic {
             }
         }
         if conflicts > 0 && self.commit == Commit::AllOrNothing {
-            // The units held this room for no time, so none of it counts as wasted.
+            // The units held these resources for zero time, so nothing counts as wasted.
             world.give_back(job);
             accepted = 0;
         }
@@ -158,7 +158,8 @@ impl Optimistic {
     }
 }
 
-/// Finds nodes for as many of the units as there is room for: the first nodes that fit, from a random one on.
+/// Finds nodes for as many of the units as fit, by first fit from a random starting node. Returns the unit, its node
+/// and the node's version for each placed unit.
 fn place_somewhere(amounts: Amounts, units: &[u32], world: &mut World) -> Vec<(u32, u32, u64)> {
     let count = world.free().len();
     let first = world.rng.below(count);

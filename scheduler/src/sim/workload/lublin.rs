@@ -20,10 +20,10 @@ const SLOTS: usize = 48;
 const SLOT_S: f64 = 1800.0;
 /// The half hour at which the model's day begins.
 const DAY_START: usize = 11;
-/// Longest run time, as the natural logarithm of seconds: about two days. For a longer one, the model draws another
-/// number.
+/// Longest run time, as the natural logarithm of seconds: about two days. If the model draws a longer time, it draws
+/// again.
 const MAX_LN_RUN: f64 = 12.0;
-/// Longest gap between two arrivals, in the same form: about five days.
+/// Longest gap between two arrivals, as the natural logarithm of seconds: about five days.
 const MAX_LN_GAP: f64 = 13.0;
 
 /// The parameters of one class of jobs, named as in the paper.
@@ -46,8 +46,8 @@ struct Class {
     b2: f64,
     pa: f64,
     pb: f64,
-    /// Arrivals: the gamma distribution of the gaps in busy hours (`a_arr`, `b_arr`), the factor that makes it valid
-    /// for all hours (`arar`), and the gamma distribution of the daily cycle (`a_num`, `b_num`).
+    /// Arrivals: the gamma distribution of the gaps in busy hours (`a_arr`, `b_arr`), the factor that converts `a_arr`
+    /// from busy hours to the whole day (`arar`), and the gamma distribution of the daily cycle (`a_num`, `b_num`).
     a_arr: f64,
     b_arr: f64,
     arar: f64,
@@ -128,8 +128,8 @@ impl Class {
     }
 }
 
-/// The arrival times of one class of jobs. Gaps between jobs are drawn on a clock that runs faster in busy hours: in a
-/// half hour with the weight 2, one hour of gaps passes, so twice as many jobs arrive.
+/// The arrival times of one class of jobs. Gaps between jobs are measured on a clock that runs faster in busy hours. In
+/// a half hour with the weight 2, that clock advances by one hour, so twice as many jobs arrive.
 struct Arrivals {
     class: Class,
     /// The weight of each half hour of the day. The mean is 1.
@@ -138,7 +138,7 @@ struct Arrivals {
     slot: usize,
     /// The part of the present half hour's weight that is used up.
     used_weight: f64,
-    /// Begin of the present half hour, seconds.
+    /// Start of the present half hour, in seconds.
     slot_begin_s: f64,
 }
 
@@ -207,8 +207,8 @@ mod tests {
     fn the_model_has_its_published_features() {
         let workload = rigid(256, 20_000, 3);
         let count = |test: fn(&Job) -> bool| workload.jobs.iter().filter(|job| test(job)).count() as f64 / 20_000.0;
-        // The shares of both classes are between these: 0.15 to 0.29 for one unit, and 0.78 to 0.97 for powers of two
-        // (with 1).
+        // The mix must lie between the published shares of the two classes: 0.15 to 0.29 for jobs with one unit, and
+        // 0.78 to 0.97 for sizes that are powers of two (including 1).
         let serial = count(|job| job.count == 1);
         assert!((0.15..0.30).contains(&serial), "{serial}");
         let powers = count(|job| job.count.is_power_of_two());

@@ -11,19 +11,19 @@ use crate::sim::rng::Rng;
 const SERVICE_EVERY: f64 = 16.0;
 /// Run time of batch jobs: the median in seconds, and the standard deviation of the logarithm.
 const BATCH_RUN: (f64, f64) = (120.0, 1.3);
-/// The same for services.
+/// Run time of services, in the same form as `BATCH_RUN`.
 const SERVICE_RUN: (f64, f64) = (7_200.0, 1.0);
 /// Longest run time of a batch job and of a service, seconds.
 const LONGEST: (f64, f64) = (4.0 * 3600.0, 24.0 * 3600.0);
 /// Number of units of a batch job: the exponent of its Pareto distribution, and the maximum.
 const BATCH_UNITS: (f64, f64) = (1.1, 300.0);
-/// The same for services.
+/// Number of units of a service, in the same form as `BATCH_UNITS`.
 const SERVICE_UNITS: (f64, f64) = (1.2, 100.0);
 /// A node has 32 CPUs and 128 GiB.
 const NODE: Amounts = Amounts([32_000, 128 << 10, 0]);
 
 /// Generates `jobs` jobs of independent units. They arrive at random (a Poisson process), one a second on average.
-/// [`Workload::at_load`] can change that.
+/// [`Workload::at_load`] can change that rate.
 pub fn mix(nodes: u32, jobs: usize, seed: u64) -> Workload {
     let mut rng = Rng::new(seed);
     let mut at_s = 0.0;

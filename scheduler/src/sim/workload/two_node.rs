@@ -1,5 +1,5 @@
-//! The two-node case. An App (1 GiB) and a LogCollector (0.5 GiB) are a pair and must be on one node. Node_A has 1.25
-//! GiB, and Node_B has 2 GiB. So only Node_B has room for a pair, and only for one at a time.
+//! The two-node case. Two containers, an App (1 GiB) and a LogCollector (0.5 GiB), form a *pair* and must be on one
+//! node. Node_A has 1.25 GiB, and Node_B has 2 GiB. So a pair fits only on Node_B, and only one pair at a time.
 
 use crate::sim::job::{Amounts, Job, SECOND_US, Workload};
 use crate::sim::rng::Rng;
@@ -9,8 +9,8 @@ const LOG_COLLECTOR: Amounts = Amounts([100, 512, 0]);
 const NODE_A: Amounts = Amounts([4000, 1280, 0]);
 const NODE_B: Amounts = Amounts([4000, 2048, 0]);
 
-/// Generates `pairs` pairs that arrive at the same moment and run for a minute each. It is random which part of a pair
-/// claims room first.
+/// Generates `pairs` pairs that arrive at the same moment and run for a minute each. For each pair, it is random which
+/// container claims its resources first.
 pub fn two_node(pairs: usize, seed: u64) -> Workload {
     let mut rng = Rng::new(seed);
     let pair = |_| {
