@@ -1,24 +1,24 @@
-//! The server's side of SPDY/3.1, without I/O. `kubectl port-forward` speaks it, and so does `kubectl exec` before
-//! version 1.30. No crate for servers exists.
+//! The server side of SPDY/3.1, without I/O. `kubectl port-forward` speaks this protocol, and so does `kubectl exec`
+//! before version 1.30. No existing crate implements the server side.
 //!
 //! A connection has many streams, which the client opens. Kubernetes' clients use no flow control, so this crate has
-//! none. The format is that of "SPDY Protocol - Draft 3.1" (chromium.org/spdy), and so is `dictionary.bin`.
+//! none. The frame format and `dictionary.bin` come from "SPDY Protocol - Draft 3.1" (chromium.org/spdy).
 #![forbid(unsafe_code)]
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::{Decompress, FlushDecompress};
 
-/// Headers are compressed with zlib, and with this text as the data that came before.
+/// The preset dictionary of the zlib stream that compresses the headers.
 const DICTIONARY: &[u8] = include_bytes!("dictionary.bin");
 /// The beginning of a zlib stream with this dictionary: two bytes of flags, and the dictionary's checksum.
 const ZLIB_HEAD: [u8; 6] = [0x78, 0xbb, 0xe3, 0xc6, 0xa7, 0xc2];
-/// Each frame begins with this many bytes. The last three are the length of the rest.
+/// Size of the fixed head of each frame, in bytes. Its last three bytes hold the length of the payload.
 const HEAD_BYTES: usize = 8;
 /// Maximum size of a frame from the client. kubectl sends at most 32 KiB.
 const MAX_FRAME_BYTES: usize = 1 << 20;
 /// Maximum size of a stream's headers. kubectl sends less than 100 bytes.
 const MAX_HEADER_BYTES: usize = 16 << 10;
-/// The first two bytes of a control frame: a bit that is set, and the version.
+/// The first two bytes of a control frame: the control bit (0x8000) and the version 3.
 const CONTROL: u16 = 0x8003;
 /// The flag of the last frame that one side sends on a stream.
 const FIN: u8 = 1;
@@ -32,20 +32,20 @@ const HEADERS: u16 = 8;
 /// A frame from the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
-    /// The client opens the stream with this id and these headers. It waits for [`Encoder::reply`].
+    /// The client opens the stream with this id and these headers. The client then waits for [`Encoder::reply`].
     Open(u32, Headers),
     /// Data of a stream.
     Data {
         /// The id of the stream.
         stream: u32,
-        /// The data, perhaps none.
+        /// The payload, which may be empty.
         bytes: Bytes,
         /// Whether the client sends nothing more on this stream.
         is_last: bool,
     },
     /// The client ends both directions of the stream with this id.
     Reset(u32),
-    /// The client wants this number back, see [`ping`].
+    /// A ping with its id. The server answers with the same id, see [`ping`].
     Ping(u32),
 }
 
@@ -54,7 +54,7 @@ pub enum Frame {
 pub struct Headers(Vec<(String, String)>);
 
 impl Headers {
-    /// The value of a header; empty if there is none.
+    /// The value of a header, whose name is matched without regard to case; empty if there is no such header.
     #[must_use]
     pub fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map_or("", |(_, value)| value)
@@ -68,11 +68,12 @@ pub struct Broken(&'static str);
 
 const SHORT: Broken = Broken("a frame is too short");
 
-/// Finds the frames in the bytes from a client.
+/// Parses the bytes from a client into frames.
 #[derive(Default)]
 pub struct Decoder {
     buffer: BytesMut,
-    /// The headers of all streams are one compressed stream. `None` before the first headers.
+    /// Decompresses the headers. The headers of all SPDY streams share one zlib stream. `None` before the first
+    /// headers.
     inflater: Option<Decompress>,
 }
 
@@ -85,7 +86,7 @@ impl Decoder {
     /// The next frame; `None` if more bytes are needed. Frames that a server may ignore are skipped.
     ///
     /// # Errors
-    /// When the bytes are no SPDY, or exceed a limit.
+    /// When the bytes are not valid SPDY, or exceed a size limit.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, Broken> {
         while let Some(mut head) = self.buffer.get(..HEAD_BYTES) {
             let (first, flags, length) = (head.get_u32(), head.get_u8(), head.get_uint(3) as usize);
@@ -105,11 +106,12 @@ impl Decoder {
             }
             let number = rest.try_get_u32().map_err(|_| SHORT)?;
             match kind {
-                // An associated stream and a priority come before the headers.
+                // Skip the 6 bytes before the headers: the associated stream's id, the priority and the slot.
                 SYN_STREAM => return Ok(Some(Frame::Open(number, self.headers(rest.get(6..).ok_or(SHORT)?)?))),
                 RST_STREAM => return Ok(Some(Frame::Reset(number))),
                 PING => return Ok(Some(Frame::Ping(number))),
-                // Later headers may refer to these, so they pass through the inflater.
+                // These headers are not needed, but the inflater must see them, because later headers may refer to
+                // them.
                 SYN_REPLY | HEADERS => drop(self.headers(&rest)?),
                 _ => {}
             }
@@ -122,7 +124,8 @@ impl Decoder {
             Some(inflater) => inflater,
             None => {
                 compressed = compressed.get(ZLIB_HEAD.len()..).ok_or(SHORT)?;
-                // flate2 takes no dictionary without a C library. Inflating the dictionary first has the same effect.
+                // flate2 supports a preset dictionary only with a C library. Inflating the dictionary first has the
+                // same effect.
                 let inflater = self.inflater.insert(Decompress::new(false));
                 inflate(inflater, &uncompressed_block(DICTIONARY))?;
                 inflater
@@ -146,13 +149,14 @@ fn inflate(inflater: &mut Decompress, compressed: &[u8]) -> Result<Vec<u8>, Brok
     if plain.len() < MAX_HEADER_BYTES { Ok(plain) } else { Err(Broken("headers are larger than 16 KiB")) }
 }
 
-/// A block of a deflate stream that has these bytes as they are (RFC 1951, section 3.2.4).
+/// Wraps the bytes in a stored (uncompressed) block of a deflate stream (RFC 1951, section 3.2.4).
 fn uncompressed_block(bytes: &[u8]) -> Vec<u8> {
     let length = bytes.len() as u16;
     [&[0][..], &length.to_le_bytes(), &(!length).to_le_bytes(), bytes].concat()
 }
 
-/// Makes the frames that depend on earlier ones. They must be sent in the order in which they are made.
+/// Builds the frames with compressed headers. They share one zlib stream, so they must be sent in the order in which
+/// they were built.
 #[derive(Default)]
 pub struct Encoder {
     has_sent_headers: bool,
@@ -162,19 +166,21 @@ impl Encoder {
     /// The frame that accepts a stream. It has no headers.
     pub fn reply(&mut self, stream: u32) -> Bytes {
         let head = if std::mem::replace(&mut self.has_sent_headers, true) { &[][..] } else { &ZLIB_HEAD };
-        // An empty block makes the client's inflater hand out what came before it.
+        // The four zero bytes are the number of headers. The empty block flushes the client's inflater.
         let (no_headers, flush) = (uncompressed_block(&[0; 4]), uncompressed_block(&[]));
         control(SYN_REPLY, &[&stream.to_be_bytes(), head, &no_headers, &flush].concat())
     }
 }
 
-/// A frame with data, which must be less than 16 MiB. `is_last`: the server sends nothing more on this stream.
+/// Builds a data frame. `bytes` must be shorter than 16 MiB. `is_last` says that the server sends nothing more on this
+/// stream.
 #[must_use]
 pub fn data(stream: u32, bytes: &[u8], is_last: bool) -> Bytes {
     frame(stream, if is_last { FIN } else { 0 }, bytes)
 }
 
-/// The answer to a client's ping if `number` is odd, and else a ping of the server.
+/// Builds a ping frame. An odd `number` answers the client's ping with that id. An even `number` starts a ping from the
+/// server.
 #[must_use]
 pub fn ping(number: u32) -> Bytes {
     control(PING, &number.to_be_bytes())
