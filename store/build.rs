@@ -1,4 +1,4 @@
-//! Makes the Rust types of the protocol between replicas.
+//! Generates the Rust types of the protocol between replicas from `proto/peer.proto`.
 
 fn main() -> std::io::Result<()> {
     println!("cargo:rerun-if-changed=proto/peer.proto");

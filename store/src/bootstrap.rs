@@ -1,4 +1,4 @@
-//! Decides at start which member of the store's raft cluster this process is, from its data directory, its
+//! Decides at startup which member of the store's raft cluster this process is, from its data directory, its
 //! configuration and the answers of the other members.
 //!
 //! An *identity* is a cluster id and a member id. *The list* is the list of members in the configuration
@@ -28,7 +28,7 @@ pub(crate) struct Bootstrap {
     pub(crate) boot: Boot,
     /// The members to contact until the replica learns the membership from its log or a snapshot.
     pub(crate) known: Vec<Member>,
-    /// The cluster id that follows from the list of members; 0 without a list.
+    /// The cluster id that is computed from the list of members; 0 without a list.
     pub(crate) listed_cluster_id: u64,
 }
 
@@ -41,17 +41,19 @@ pub(crate) enum Found {
     Empty(Bootstrap, DirectoryRecord),
 }
 
-/// The name of a file in the data directory of a member that has added itself to the cluster as a learner. The file
-/// exists until the member can vote.
+/// The name of a marker file in the data directory of a member that has added itself to the cluster as a learner. The
+/// file exists until the member can vote.
 const WANTS_VOTE_FILE: &str = "wants-vote";
-/// The name of a file that contains the listed identity. Only a member with a different identity has the file. It
-/// proves at the next start that the data directory still belongs to this member of the list.
+/// The name of a file that contains the listed identity. Only a member whose actual identity differs from its listed
+/// identity has the file. At the next startup, the file proves that the data directory belongs to this member of the
+/// list.
 const LISTED_IDENTITY_FILE: &str = "stands-for";
 
 /// Finds out from the data directory and the configuration which member this is.
 ///
 /// # Errors
-/// When the directory belongs to another member, or when the cluster to join does not answer.
+/// When the directory belongs to another member, the list lacks this member, the disk fails, or joining the cluster
+/// fails.
 pub(crate) async fn find(config: &Config, disk: &dyn Disk) -> Result<Found, StoreError> {
     let wal_dir = wal_dir(&config.data_dir);
     let found = if Wal::begun(disk, &wal_dir)? { wal::identity(disk, &wal_dir)? } else { None };
@@ -87,7 +89,7 @@ pub(crate) async fn find(config: &Config, disk: &dyn Disk) -> Result<Found, Stor
     Ok(Found::Bootstrap(bootstrap))
 }
 
-/// A member that knows the others from its own directory.
+/// The startup data for a member that learns the other members from its own data directory.
 fn existing_member(identity: Identity) -> Bootstrap {
     Bootstrap { identity, boot: Boot::Join, known: Vec::new(), listed_cluster_id: 0 }
 }
@@ -96,12 +98,12 @@ fn existing_member(identity: Identity) -> Bootstrap {
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two attempts to join.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// In a new cluster, all members start within moments of each other. Before this time, a member logs no warning about
-/// missing ones.
+/// How long a new member waits for the other members before it logs a warning about those that do not answer. In a new
+/// cluster, all members start at about the same time, but not exactly.
 const QUIET_START: Duration = Duration::from_secs(2);
 
-/// Asks the other members of the list until it is known whether their cluster is new. If it is not, this member with
-/// its empty directory has lost its data, and joins under a new id. [`first_start`] has the rules.
+/// Asks the other members of the list until it is known whether their cluster is new. If the cluster is not new, this
+/// member with its empty directory has lost its data, and joins under a new id. [`first_start`] has the rules.
 ///
 /// # Errors
 /// When the disk fails, or the cluster refuses the member.
@@ -148,7 +150,7 @@ pub(crate) async fn wait_to_begin(
     Ok(Bootstrap { listed_cluster_id: listed.cluster_id, ..joined })
 }
 
-/// The answers of the other members in the list, and the reasons why some have given no useful one.
+/// Asks all other members of the list. Returns their answers, and a reason for each member without a usable answer.
 async fn ask_all(config: &Config, bootstrap: &Bootstrap) -> (Answers, Vec<String>) {
     let others = bootstrap.known.iter().filter(|member| member.id != bootstrap.identity.member_id);
     let requests: Vec<_> =
@@ -163,7 +165,7 @@ async fn ask_all(config: &Config, bootstrap: &Bootstrap) -> (Answers, Vec<String
     (answers, missing)
 }
 
-/// The answer of another member, from the first of its addresses that gives a useful one.
+/// Asks another member at each of its addresses in turn. Returns the first usable answer, or the last error.
 async fn ask(config: &Config, listed: Identity, member: &Member) -> Result<Answer, String> {
     let mut last_error = "it has no address".to_owned();
     for url in &member.peer_urls {
@@ -193,19 +195,19 @@ fn check_answer(introduction: &Introduction, listed: Identity, peer: &Member) ->
             format!("is member {:x}, and by the list it is {:x}: check the addresses", introduction.member_id, peer.id)
         });
     }
-    // `initial` names the data directories with which the cluster began. It is ignored in two cases, and this member
-    // then joins under a new id: the cluster was restored, so it began with other directories; or the cluster has
-    // removed this member.
+    // `initial` names the data directories with which the cluster began. It is ignored if the cluster was restored from
+    // a snapshot (and so began with other directories), or if the cluster has removed this member. In both cases this
+    // member then joins under a new id.
     let initial_is_valid = introduction.cluster_id == listed.cluster_id
         && introduction.members.iter().any(|member| member.id == listed.member_id);
     Ok(Answer::Runs(if initial_is_valid { introduction.initial.clone() } else { Directories::new() }))
 }
 
-/// Starts a member whose directory has another identity than the list of members gives it.
+/// Prepares the startup of a member whose data directory has an identity (`found`) other than its listed identity.
 ///
-/// A member that joined and ended before it received the log does not know the membership. The list does not help if
-/// the member joined under a new id. So a member that is still a learner asks the others who belongs to the cluster.
-/// Otherwise it would wait for a leader for ever.
+/// A member that joined the cluster but stopped before it received the log does not know the membership. The list does
+/// not help if the member joined under a new id. So a member that is still a learner asks the others who belongs to the
+/// cluster. Otherwise it would wait for a leader for ever.
 async fn continue_listed_member(
     config: &Config,
     bootstrap: Bootstrap,
@@ -240,10 +242,10 @@ fn new_single_member(name: &str, peer_urls: &[String]) -> Bootstrap {
 /// The identity of a member whose state comes from a saved snapshot, and how the member starts. `revision` and `hash`
 /// are those of the snapshot.
 ///
-/// With a list of members, the restored cluster gets another id than the one that follows from the list. So a member
-/// that starts with its old data directory, or with an empty one, does not count as a member of the restored cluster:
-/// its log would have other entries under the same indexes. All members that are restored from the same state compute
-/// the same id.
+/// With a list of members, the restored cluster gets an id that differs from the listed cluster id. So a member that
+/// starts with its old data directory, or with an empty one, does not count as a member of the restored cluster. It
+/// must not count, because its log would have different entries under the same indexes. All members that are restored
+/// from the same state compute the same id.
 ///
 /// # Errors
 /// When the list does not contain the member, when the configuration is to join a cluster, or when the disk fails.
@@ -275,7 +277,8 @@ pub(crate) fn restored(
     }
 }
 
-/// The ids of a new cluster follow from the configuration, so that all its members compute the same ones.
+/// The listed identity of the member `name`. The ids are hashes of the list and the token, so that all members of a new
+/// cluster compute the same ids.
 fn identity_in_new_cluster(
     name: &str,
     members: &BTreeMap<String, Vec<String>>,
@@ -306,12 +309,14 @@ fn identity_in_new_cluster(
     Ok(Bootstrap { identity, boot: Boot::Members(known.clone()), known, listed_cluster_id: cluster_id })
 }
 
-/// Asks the cluster which member this is. The cluster knows a member that was added before by its addresses. It adds
-/// any other member as a learner. If the member has lost its data, the cluster first removes the member's old identity,
-/// as soon as there is a leader and the old process has been silent for a while.
+/// Asks the cluster which member this is. If this member was added before, the cluster recognizes it by its addresses.
+/// Otherwise the cluster adds it as a learner. If the member has lost its data, the cluster first removes the member's
+/// old identity, as soon as there is a leader and the old process has been silent for a while.
 ///
-/// `stored_identity` is the identity in the data directory, if the directory has a log. With `listed`, the listed
-/// identity, this function asks until the cluster has a leader. Without either, it fails if no member answers.
+/// `stored_identity` is the identity in the data directory, if the directory has a log. `listed` is the listed identity
+/// of a member that has lost its data. If no member answers, the result depends on these two. With `stored_identity`,
+/// the member starts from its own directory. With `listed`, this function keeps asking until the cluster has a leader.
+/// With neither, it fails.
 ///
 /// # Errors
 /// When no member answers, or when the member runs elsewhere with its data.
@@ -326,7 +331,7 @@ async fn join(
     let election = config.pace.tick * u32::try_from(config.pace.election_ticks).unwrap_or(10);
     let timeout = Duration::from_secs(5).max(election * 6);
     let (begun, mut logged) = (Instant::now(), String::new());
-    // The time since which the leader has refused to remove the lost member.
+    // The time since which the cluster has refused to remove this member's old identity.
     let mut refused_at = None;
     loop {
         let error = match try_to_join(config, peer_urls, own_urls, stored_identity, listed).await {
@@ -359,8 +364,8 @@ async fn join(
     }
 }
 
-/// Tries each address once. Returns `None` after the cluster has removed the old identity of a member that has lost its
-/// data: the next attempt can then join in its place.
+/// Tries each address once. Returns `None` if the cluster has just removed the old identity of this member, which has
+/// lost its data. The next attempt can then join under a new id.
 async fn try_to_join(
     config: &Config,
     peer_urls: &[String],
@@ -392,8 +397,8 @@ async fn try_to_join(
         let is_mine = |member: &&Member| is_listed(member) || own_urls.iter().any(|url| member.peer_urls.contains(url));
         let member_id = match (stored_identity, introduction.members.iter().find(is_mine)) {
             (Some(stored_identity), _) => stored_identity.member_id,
-            // This member has announced addresses for clients, or is one of the cluster's first members. So it has run
-            // before, and has lost its data since.
+            // The cluster's entry for this member has client addresses, or is one of the cluster's first members. So
+            // this member has run before, and has lost its data since.
             (None, Some(mine)) if !mine.client_urls.is_empty() || is_listed(mine) => {
                 let (member_id, url) = (mine.id, url.clone());
                 match ask_to_replace(&introduction, tls, member_id).await {
@@ -406,8 +411,8 @@ async fn try_to_join(
             }
             (None, Some(mine)) => mine.id,
             (None, None) => {
-                // The file is written first. If the answer is lost or the process ends, the cluster may already have
-                // the new learner, and the next start must still ask for its vote.
+                // Write the marker file first. If the answer is lost or the process ends, the cluster may already have
+                // the new learner, and after a restart the member must still ask to become a voter.
                 write_small_file(&config.data_dir, WANTS_VOTE_FILE, "")?;
                 match ask_to_join(url, tls, &introduction, own_urls).await {
                     Ok(id) => id,
@@ -432,12 +437,12 @@ pub(crate) fn wants_vote(data_dir: &Path) -> bool {
 /// Records that the member has become a voter.
 pub(crate) fn clear_wants_vote(data_dir: &Path) {
     if let Err(error) = std::fs::remove_file(data_dir.join(WANTS_VOTE_FILE)) {
-        // The next start asks again to become a voter, which changes nothing.
+        // If the file stays, the member asks again to become a voter after its next restart, which does no harm.
         tracing::debug!(%error, "forget that this member wants a vote");
     }
 }
 
-/// The identity that follows from the list of members, if the directory belongs to a member with another one.
+/// Reads the listed identity from `LISTED_IDENTITY_FILE`; `None` if the file is missing or invalid.
 fn listed_identity(data_dir: &Path) -> Option<Identity> {
     let text = std::fs::read_to_string(data_dir.join(LISTED_IDENTITY_FILE)).ok()?;
     let (cluster, member) = text.trim_end().split_once(' ')?;
@@ -445,8 +450,8 @@ fn listed_identity(data_dir: &Path) -> Option<Identity> {
     Some(Identity { cluster_id: number(cluster)?, member_id: number(member)? })
 }
 
-/// Saves this identity for [`listed_identity`]. Call it before the log is created: a start refuses a log with a
-/// different identity if this file is missing.
+/// Saves this identity for [`listed_identity`]. Call this before the log is created: without the file, `find` refuses a
+/// log whose identity differs from the listed identity.
 fn save_listed_identity(data_dir: &Path, listed: Identity) -> Result<(), DiskError> {
     write_small_file(data_dir, LISTED_IDENTITY_FILE, &format!("{:x} {:x}\n", listed.cluster_id, listed.member_id))
 }

@@ -21,19 +21,19 @@ pub enum Retention {
     Time(Duration),
 }
 
-/// The longest time between two checks. etcd checks less often in its revision mode, but frequent compactions are
-/// smaller.
+/// The longest time between two checks. etcd checks less often in its revision mode, but with frequent checks each
+/// compaction is smaller.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// With [`Retention::Time`], the number of checks within the retention time, as far as the limits of the interval
-/// allow. Each check remembers the current revision.
+/// With [`Retention::Time`], the number of checks within the retention time. The interval still stays between 100 ms
+/// and `CHECK_INTERVAL`. Each check records the current revision.
 const SAMPLES: u32 = 10;
 
 /// Decides on compactions.
 #[derive(Debug)]
 pub struct Compactor {
     retention: Retention,
-    /// Past revisions, each with the time at which it was the current one. Those that are older than the retention are
-    /// removed.
+    /// Past revisions, each with a time at which it was the current revision, oldest first. Samples that are older than
+    /// the retention time are removed.
     samples: VecDeque<(Instant, i64)>,
     /// The last revision that [`Self::next_target`] has returned.
     compacted: i64,
@@ -55,7 +55,8 @@ impl Compactor {
         }
     }
 
-    /// The revision to compact to, if `revision` is the current one. `None` if there is nothing to compact.
+    /// Returns the revision to compact to, given the store's current `revision`; `None` if there is nothing new to
+    /// compact. Each target is returned only once.
     pub fn next_target(&mut self, now: Instant, revision: i64) -> Option<i64> {
         let target = match self.retention {
             Retention::All => return None,
@@ -80,7 +81,7 @@ impl Compactor {
     }
 }
 
-/// Compacts as `retention` says, while this member leads. Never returns.
+/// Compacts according to `retention` whenever this member is the leader. Never returns.
 pub async fn keep_compacting<R: Replicator>(replicator: R, shared: Arc<Shared>, retention: Retention) {
     let mut compactor = Compactor::new(retention);
     let mut tick = tokio::time::interval(compactor.interval());
@@ -88,7 +89,7 @@ pub async fn keep_compacting<R: Replicator>(replicator: R, shared: Arc<Shared>, 
     loop {
         tick.tick().await;
         let (revision, status) = (shared.read().revision(), replicator.status());
-        // Every member checks, so that a new leader knows the past revisions.
+        // Followers also record samples, so that a member knows the past revisions when it becomes the leader.
         let Some(target) = compactor.next_target(Instant::now(), revision) else { continue };
         if status.leader_id != status.member_id {
             continue;

@@ -36,7 +36,7 @@ pub struct Answer {
 pub enum Done {
     /// A read, with the keys that it has found.
     Found(Vec<Found>),
-    /// A change.
+    /// A put or a delete.
     Changed,
     /// A nested transaction.
     Txn(Answer),
@@ -47,9 +47,9 @@ pub enum Done {
 pub struct Found {
     /// The key.
     pub key: Vec<u8>,
-    /// Its value.
+    /// The key's value.
     pub value: Vec<u8>,
-    /// The revision of its last write.
+    /// The revision of the key's last write.
     pub mod_revision: i64,
 }
 

@@ -1,5 +1,5 @@
-//! The file operations that the log and the snapshots need, behind a trait. With another implementation, tests can
-//! lose, tear and refuse writes.
+//! The file operations that the log and the snapshots need, behind a trait. Tests use a simulated disk instead of the
+//! real one, so that they can lose, tear and refuse writes.
 //!
 //! The trait guarantees only what the kernel does. Written bytes are durable after [`DiskFile::sync`] of the file, and
 //! a file's name is durable after [`Disk::sync_dir`] of its directory. Before that, a crash may keep or lose each
@@ -90,7 +90,7 @@ pub trait Disk: Send + Sync + Debug {
     /// When the system fails.
     fn list(&self, dir: &Path) -> Result<Vec<String>>;
 
-    /// Creates a file of `len` zero bytes with all its blocks. Replaces an existing file.
+    /// Creates a file and preallocates `len` bytes, which read as zeros. Replaces an existing file.
     ///
     /// # Errors
     /// When the system fails.
@@ -114,7 +114,7 @@ pub trait Disk: Send + Sync + Debug {
     /// When the system fails.
     fn remove(&self, path: &Path) -> Result<()>;
 
-    /// Makes the names in a directory durable.
+    /// Syncs a directory (fsync), which makes the creation, renaming and removal of its files durable.
     ///
     /// # Errors
     /// When the system fails.
@@ -144,13 +144,13 @@ struct RealFile {
     path: PathBuf,
 }
 
-/// Maximum size of one write when a new file is filled with zeros, in bytes. Newer kernels keep each write as one piece
-/// of the page cache (a folio), and a later small write makes that whole piece dirty.
+/// Maximum size of one write when a new file is preallocated, in bytes. Newer kernels keep each write as one unit of
+/// the page cache (a folio), and a later small write makes that whole folio dirty.
 const ZEROS: usize = 16 << 10;
 
 impl RealDisk {
-    /// Fills a new file with zeros. If its blocks were only allocated, the first fdatasync that reaches a block would
-    /// also have to convert its extent and write the journal.
+    /// Preallocates a new file by writing zeros. With `fallocate` instead, the first fdatasync after a write to a block
+    /// would also have to convert the unwritten extent and write the file system's journal.
     fn fill(file: &File, len: u64) -> io::Result<()> {
         let zeros = vec![0; ZEROS];
         let mut offset = 0;
@@ -172,7 +172,7 @@ impl Disk for RealDisk {
         let failed = |source| DiskError::new("list", dir, source);
         let mut names = Vec::new();
         for entry in std::fs::read_dir(dir).map_err(failed)? {
-            // A name that is not UTF-8 belongs to no file of the store.
+            // The store's files have UTF-8 names, so other names are skipped.
             if let Ok(name) = entry.map_err(failed)?.file_name().into_string() {
                 names.push(name);
             }

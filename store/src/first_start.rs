@@ -1,19 +1,19 @@
-//! The first start of a member with an empty data directory: whether its cluster is new, or the member has lost its
-//! data.
+//! Decides, at the first start of a member with an empty data directory, whether its cluster is new or the member has
+//! lost its data.
 //!
-//! The member cannot know this by itself. If it has lost its data, it may have acknowledged entries and given votes
-//! that it no longer knows of, and a second vote under the old id can lose acknowledged writes. So a member with an
-//! empty directory takes no part before the others have answered:
+//! The member cannot know this by itself. If it has lost its data, it may have acknowledged entries and cast votes that
+//! it no longer remembers, and a second vote under the old id can lose acknowledged writes. So a member with an empty
+//! directory does not take part in raft until the other members have answered:
 //!
 //! - Each data directory gets a random number when it is created.
-//! - The listed member with the smallest id waits until all others say, in two rounds, that their directories are empty
-//!   too. Then it records with which directory each member begins, and begins the cluster. The second round shows that
-//!   no disk was lost during the first.
-//! - Another member begins when it finds its own directory in that record.
-//! - If the cluster runs and a directory is not in the record, the directory replaces a lost one. Its member joins
-//!   under a new id.
+//! - Of the members in the configuration, the one with the smallest id waits until all others say, in two rounds, that
+//!   their directories are empty too. The second round shows that no disk was lost during the first. Then this member
+//!   records the directory number of each member, and begins the cluster.
+//! - Each other member begins when it finds its own directory number in that record.
+//! - If the cluster is running and a directory is not in the record, that directory replaces a lost directory. Its
+//!   member joins under a new id.
 //!
-//! [`decide`] has these rules. `bootstrap` asks the others and carries out the decision.
+//! [`decide`] implements these rules. `bootstrap` asks the other members and carries out the decision.
 
 use crate::disk::{Disk, DiskError, read_all};
 use crate::records::{DirectoryRecord, InitialDirectory};
@@ -21,16 +21,16 @@ use prost::Message as _;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The numbers of data directories by the ids of their members.
+/// The random number of each member's data directory, by member id.
 pub type Directories = BTreeMap<u64, u64>;
 
 /// The answer of another member in the configuration's list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// Its data directory, which has this number, is empty, and it waits too.
+    /// The member's data directory, which has this number, is empty, and the member waits too.
     Waits(u64),
-    /// Its cluster has begun with these directories. Empty if the member does not know them: it joined later, or an
-    /// earlier release began the cluster.
+    /// The member's cluster has begun with these directories. The map is empty if the member does not know them: the
+    /// member joined later, or an earlier release of the store began the cluster.
     Runs(Directories),
 }
 
@@ -42,7 +42,7 @@ pub type Answers = BTreeMap<u64, Answer>;
 pub enum Decision {
     /// Ask the others again.
     Wait,
-    /// Begin the cluster with these directories, after they were written to this member's disk.
+    /// Write these directory numbers to this member's disk, and then begin the cluster.
     Begin(Directories),
     /// Join the cluster under a new id, because this directory replaces one that was lost.
     Replace,
@@ -77,10 +77,10 @@ pub fn decide(me: u64, directory: u64, listed: &[u64], (before, now): (&Answers,
     Decision::Begin(others.chain([(me, directory)]).collect())
 }
 
-/// The file with the record. It is in the log's directory, so that it is lost together with the log.
+/// Name of the file with the `DirectoryRecord`. It is in the log's directory, so that it is lost together with the log.
 const FILE: &str = "directory";
 
-/// Reads the record from the log's directory `dir`; `None` if there is none.
+/// Reads the record from the log's directory `dir`; `None` if the record is missing or invalid.
 ///
 /// # Errors
 /// When the disk fails.
@@ -90,14 +90,14 @@ pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<DirectoryRecord>, Disk
     }
     let path = dir.join(FILE);
     let bytes = read_all(&*disk.open(&path)?, &path)?;
-    // A directory without a readable number gets a new one, and counts as another directory from then on.
+    // An invalid record counts as missing. The directory then gets a new number, and counts as a different directory.
     Ok(DirectoryRecord::decode(bytes.as_slice()).ok().filter(|record| record.number != 0))
 }
 
 /// Writes the record to `dir`, durably.
 ///
 /// # Errors
-/// When the disk fails. The old record stays then.
+/// When the disk fails. The file then has either the old record or the new one, never a partial record.
 pub fn save(disk: &dyn Disk, dir: &Path, record: &DirectoryRecord) -> Result<(), DiskError> {
     let temporary = dir.join(format!("{FILE}.tmp"));
     let file = disk.create(&temporary, 0)?;
@@ -107,8 +107,8 @@ pub fn save(disk: &dyn Disk, dir: &Path, record: &DirectoryRecord) -> Result<(),
     disk.sync_dir(dir)
 }
 
-/// The record of the data directory that has its log in `dir`. A directory without a record gets the number `new`. The
-/// number is durable before other members can learn it.
+/// Loads the record of the data directory whose log is in `dir`. If there is no record, creates one with the number
+/// `new`. The new record is durable before this function returns, and so before other members can learn the number.
 ///
 /// # Errors
 /// When the disk fails.
@@ -128,7 +128,7 @@ impl DirectoryRecord {
         self.initial.iter().map(|initial| (initial.member_id, initial.number)).collect()
     }
 
-    /// The record with the directories with which the cluster begins.
+    /// A copy of this record that also lists the directories with which the cluster begins.
     #[must_use]
     pub fn begun_with(&self, directories: &Directories) -> Self {
         let initial = |(member_id, number): (&u64, &u64)| InitialDirectory { member_id: *member_id, number: *number };

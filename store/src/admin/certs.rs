@@ -1,8 +1,8 @@
 //! Creates the files for TLS between the members of a store: a certificate authority, and a certificate and a key for
 //! each member. Also creates the keys that API servers share.
 //!
-//! The members' authority is separate from the CA that issues the certificates of nodes. The store accepts every
-//! certificate of its authority, so with a common CA every node could read and write the store.
+//! The members' authority is separate from the authority that issues the certificates of nodes. The store accepts every
+//! certificate that its authority has issued. So with a shared authority, every node could read and write the store.
 
 use crate::members::{Members, host_and_port};
 use minipod_identity::{cluster_keys, tls::TlsError};
@@ -22,7 +22,7 @@ pub const CLUSTER_KEYS: &str = "cluster";
 const DAY: Duration = Duration::from_secs(86_400);
 /// The authority's name. This name and the key are enough to issue more certificates later.
 const AUTHORITY: &str = "minipod store members";
-/// The authority is valid for longer than every certificate that it issues.
+/// Validity of the authority's certificate, in days (100 years), so that it outlasts the members' certificates.
 const AUTHORITY_DAYS: u32 = 36_500;
 
 /// Why certificates could not be created.
@@ -62,8 +62,9 @@ pub enum CertsError {
 }
 
 /// Creates `ca.pem`, `ca-key.pem` and, for every member, `NAME.pem` and `NAME-key.pem` in `dir`. A member's certificate
-/// is valid for the hosts of its addresses and for `days`. If `dir` already has an authority, that one issues the
-/// certificates, so that members can be added later. A new authority comes with the directory [`CLUSTER_KEYS`].
+/// is valid for the hosts of its addresses, and expires after `days`. If `dir` already has an authority, the existing
+/// authority issues the certificates, so that members can be added later. Together with a new authority, this function
+/// creates the API servers' keys in the subdirectory [`CLUSTER_KEYS`].
 ///
 /// # Errors
 /// When a file already exists or cannot be written, or when a name cannot be used.
@@ -95,7 +96,7 @@ pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> 
     Ok(())
 }
 
-/// The authority in a directory. Creates one if there is none.
+/// Loads the authority from a directory, or creates it if the directory has none.
 fn load_or_create_authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, CertsError> {
     let failed = |source| CertsError::Make { whom: "the authority".to_owned(), source };
     let mut params = CertificateParams::default();
@@ -109,7 +110,8 @@ fn load_or_create_authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, Cert
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let key = KeyPair::generate().map_err(failed)?;
             let certificate = params.self_signed(&key).map_err(failed)?;
-            // The certificate is written first, because the next run takes an existing key for a complete authority.
+            // Write the certificate before the key: if the key exists, the next run assumes that the authority is
+            // complete.
             write(&dir.join("ca.pem"), &certificate.pem(), 0o644)?;
             write(&key_file, &key.serialize_pem(), 0o600)?;
             make_cluster_keys(&dir.join(CLUSTER_KEYS))?;
@@ -135,8 +137,8 @@ fn distinguished_name(name: &str) -> DistinguishedName {
     distinguished
 }
 
-/// Sets the validity: from two days ago, because clocks differ, to `days` from now. A certificate for 0 days expired
-/// yesterday.
+/// Sets the validity period. It starts two days ago, to allow for clock skew, and ends `days` from now. With `days` 0,
+/// it ended yesterday.
 fn set_validity(params: &mut CertificateParams, days: u32) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let epoch = rcgen::date_time_ymd(1970, 1, 1);

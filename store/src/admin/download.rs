@@ -15,8 +15,8 @@ pub struct Saved {
     pub bytes: u64,
 }
 
-/// A snapshot that is being saved to a file. The file gets its name only after everything has arrived and is on disk.
-/// An older file with this name stays until then. Only the file's owner can read it.
+/// A snapshot that is being saved to a file. The data goes to a temporary file, which is renamed only after everything
+/// has arrived and is on disk. An older file with the final name stays until then. Only the file's owner can read it.
 #[derive(Debug)]
 pub struct SnapshotDownload {
     /// The temporary file, `<file>.part`. Dropping the download removes it.
@@ -49,10 +49,10 @@ impl SnapshotDownload {
         Ok(Self { temporary, file: file.to_owned(), out, check: DigestCheck::default(), bytes: 0 })
     }
 
-    /// Adds the next piece.
+    /// Appends the next piece of the snapshot to the temporary file.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// When the piece cannot be written.
     pub fn take(&mut self, piece: &[u8]) -> Result<(), RemoteError> {
         self.out.write_all(piece).map_err(file_error("write", &self.temporary))?;
         self.check.update(piece);
@@ -60,10 +60,12 @@ impl SnapshotDownload {
         Ok(())
     }
 
-    /// Checks the whole snapshot and gives the file its name. `endpoint` is the address that it came from, for errors.
+    /// Verifies the checksum, syncs the temporary file, and renames it to its final name. `endpoint` is the address
+    /// that the snapshot came from, for error messages.
     ///
     /// # Errors
-    /// When the snapshot is damaged or cannot be written. No new file is left then.
+    /// When the snapshot is damaged or cannot be written. No new file is left then, unless only the final sync of the
+    /// directory has failed.
     pub fn finish(mut self, endpoint: &str) -> Result<Saved, RemoteError> {
         if !std::mem::take(&mut self.check).digest_matches() {
             let problem = "its digest does not fit what arrived: it was cut off or changed on the way";
@@ -79,7 +81,7 @@ impl SnapshotDownload {
 
 impl Drop for SnapshotDownload {
     fn drop(&mut self) {
-        // After a successful save, this file does not exist any more.
+        // After a successful save, the temporary file no longer exists, so errors are ignored.
         let _ = std::fs::remove_file(&self.temporary);
     }
 }
@@ -88,7 +90,7 @@ impl Drop for SnapshotDownload {
 #[derive(Debug, Default)]
 struct DigestCheck {
     hasher: Sha256,
-    /// The last bytes so far, at most 32. They are not hashed yet, because they may be the digest.
+    /// The last bytes received so far, at most 32. They are not hashed yet, because they may be the digest.
     tail: Vec<u8>,
 }
 

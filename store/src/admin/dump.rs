@@ -1,4 +1,4 @@
-//! Prints the records of a log.
+//! Prints the records of a data directory's write-ahead log.
 
 use super::error::ToolError;
 use crate::disk::RealDisk;
@@ -8,10 +8,11 @@ use raft::eraftpb::EntryType;
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// Passes every record of the log to `show`, each as one line.
+/// Passes every record of the log to `show`, each as one line. A last line has the ids of the cluster and the member.
 ///
 /// # Errors
-/// When the log is damaged. `show` has then got the records of the segments before the damaged one.
+/// When the directory has no log, or the log is damaged. In the second case, `show` has already received the records of
+/// the segments before the damaged segment.
 pub fn dump(data_dir: &Path, show: &mut dyn FnMut(&str)) -> Result<(), ToolError> {
     let dir = wal_dir(data_dir);
     if !dir.is_dir() {

@@ -40,7 +40,7 @@ pub enum ToolError {
         #[source]
         source: io::Error,
     },
-    /// The file is damaged or is no snapshot.
+    /// The file is damaged or is not a snapshot.
     #[error("{} is no snapshot of etcd or of this store", file.display())]
     Saved {
         /// The file.
@@ -49,7 +49,7 @@ pub enum ToolError {
         #[source]
         source: ImportError,
     },
-    /// The two snapshots of a directory, each with the log after it, lead to different states.
+    /// The two snapshots of a directory lead to different states when the log is replayed on top of each.
     #[error(
         "{}: snapshot {} and the log after it come to revision {} with hash {}, snapshot {} to revision {} with hash {}: the directory \
          contradicts itself; restore a saved snapshot, or, in a cluster, remove this member, empty its data directory and join it again",
@@ -74,14 +74,14 @@ pub enum ToolError {
     },
 }
 
-/// The state that a snapshot and the log after it lead to.
+/// The state that results from restoring a snapshot and replaying the log after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplayedState {
-    /// The snapshot's index.
+    /// The log index at which the snapshot was taken.
     pub index: u64,
-    /// The revision.
+    /// The store's revision after the replay.
     pub revision: i64,
-    /// The hash at this revision.
+    /// The hash of the keys and their history at this revision.
     pub hash: u32,
 }
 

@@ -1,4 +1,4 @@
-//! For operators: checks and restores data directories, asks running members, and makes certificates.
+//! Tools for operators: they check and restore data directories, query running members, and create certificates.
 //!
 //! `verify`, `dump` and `saved` work on files. [`verify`](verify()) and [`restore`] refuse a directory that a running
 //! store uses. [`remote`] is a client for a running member, and `download` saves that member's snapshot.

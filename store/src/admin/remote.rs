@@ -1,5 +1,5 @@
-//! A client for a running member of this store or of an etcd. It uses the etcd API to read the member's status and to
-//! save its state.
+//! A client for a running member of this store or of an etcd. It uses the etcd API to read the member's status and
+//! hash, to save a snapshot, to defragment, and to list, add and remove members.
 
 use crate::peer::tls::{PeerTls, TlsError};
 use etcd_client::{Client, SnapshotStreaming};
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tonic::transport::Endpoint;
 
 pub use super::download::{Saved, SnapshotDownload};
-// The names that minictl uses.
+// Aliases under which minictl imports these two types.
 pub use super::download::SnapshotDownload as Arriving;
 pub use KnownMember as Known;
 
@@ -17,10 +17,10 @@ pub use KnownMember as Known;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a call.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for calls that read all keys. They need some seconds for each gigabyte before they answer.
+/// Timeout for calls that read all keys. Such calls take a few seconds for each gigabyte before they answer.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a call to a member failed, or why its answer is of no use.
+/// Why a call to a member failed, or why its answer cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoteError {
     /// The address is invalid.
@@ -79,7 +79,7 @@ pub enum RemoteError {
         #[source]
         source: io::Error,
     },
-    /// The snapshot is incomplete or was changed on its way.
+    /// The snapshot is incomplete or was corrupted in transit.
     #[error("snapshot from {endpoint}: {problem}; nothing was kept, try again")]
     Arrived {
         /// The address of the member.
@@ -89,16 +89,16 @@ pub enum RemoteError {
     },
 }
 
-/// A member of the cluster, as another one describes it.
+/// A member of the cluster, as the queried member lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KnownMember {
-    /// Its id.
+    /// The member's id.
     pub id: u64,
-    /// Its name; empty until it has started.
+    /// The member's name; empty until the member has started.
     pub name: String,
     /// The addresses for clients.
     pub client_urls: Vec<String>,
-    /// Whether it has no vote.
+    /// Whether the member is a learner, which has no vote.
     pub is_learner: bool,
     /// The addresses for the other members.
     pub peer_urls: Vec<String>,
@@ -130,17 +130,17 @@ pub struct Alarm {
 pub struct MemberStatus {
     /// The member's id.
     pub member_id: u64,
-    /// The leader that the member knows; 0 for none.
+    /// The id of the leader, as far as the member knows; 0 if it knows no leader.
     pub leader_id: u64,
     /// The version of etcd that the member behaves like.
     pub version: String,
     /// Raft's term.
     pub term: u64,
-    /// The last entry that it has applied.
+    /// The index of the last log entry that the member has applied.
     pub applied_index: u64,
     /// The store's revision.
     pub revision: i64,
-    /// The size of its database, in bytes. For this store it is the size of the state in memory.
+    /// The size of the member's database, in bytes. For this store it is the size of the state in memory.
     pub size_bytes: u64,
     /// The used part of `size_bytes`.
     pub used_bytes: u64,
@@ -165,7 +165,8 @@ impl MemberStatus {
 pub struct StateHash {
     /// The hash. An etcd and this store compute it differently.
     pub hash: u32,
-    /// The oldest revision that the member can still read. Two hashes are comparable only if these revisions are equal.
+    /// The oldest revision that the member can still read. Two hashes are comparable only if they have the same value
+    /// here.
     pub compacted: i64,
 }
 
@@ -182,7 +183,7 @@ impl std::fmt::Debug for Remote {
     }
 }
 
-/// Completes an address that may have only host and port.
+/// Checks an address and returns it as a URL. A plain `host:port` gets the scheme `https` with TLS, and `http` without.
 fn address_of(endpoint: &str, has_tls: bool) -> Result<String, RemoteError> {
     let wrong = |problem: &str| RemoteError::Address { endpoint: endpoint.to_owned(), problem: problem.to_owned() };
     let given = endpoint.trim().trim_end_matches('/');
@@ -203,14 +204,15 @@ fn address_of(endpoint: &str, has_tls: bool) -> Result<String, RemoteError> {
     Ok(format!("{scheme}://{rest}"))
 }
 
-/// Reads `memberID:5 alarm:NOSPACE `. Members report alarms in this form, among their other errors.
+/// Parses an alarm such as `memberID:5 alarm:NOSPACE `; `None` for other texts. A member's status lists alarms in this
+/// form, among its other errors.
 fn parse_alarm(text: &str) -> Option<Alarm> {
     let (member, kind) = text.trim().strip_prefix("memberID:")?.split_once(" alarm:")?;
     Some(Alarm { member_id: member.trim().parse().ok()?, kind: kind.trim().to_owned() })
 }
 
 impl Remote {
-    /// Connects to the member at `endpoint`, which is `host:port` or a URL with both.
+    /// Connects to the member at `endpoint`, which is `host:port` or a URL with a host and a port.
     ///
     /// # Errors
     /// When the address is invalid or nobody answers there.
@@ -226,7 +228,8 @@ impl Remote {
             Some(tls) => tls.dial(dialled).map_err(wrong)?,
             None => dialled,
         };
-        // Connects now. With a lazy channel only the first call would fail, and its error would hide the reason.
+        // Connect right away. With a lazy channel the failure would only show in the first call, whose error hides the
+        // cause.
         let channel = dialled.connect().await.map_err(|source| RemoteError::Connect {
             operation: "connect",
             endpoint: address.clone(),
@@ -236,7 +239,8 @@ impl Remote {
         Ok(Self::with(made.map_err(|source| call_error("connect", &address, source))?, &address))
     }
 
-    /// Waits for a client that the caller connects in its own way. `endpoint` is the member's name in errors.
+    /// Waits for the future `client`, with which the caller makes its own connection. `endpoint` names the member in
+    /// errors.
     ///
     /// # Errors
     /// When the connection fails or takes too long.
@@ -251,7 +255,7 @@ impl Remote {
         }
     }
 
-    /// A member that `client` is connected to. `endpoint` is its name in errors.
+    /// Wraps a `client` that is already connected to a member. `endpoint` names the member in errors.
     #[must_use]
     pub fn with(client: Client, endpoint: &str) -> Self {
         Self { client, endpoint: endpoint.to_owned() }
@@ -285,7 +289,7 @@ impl Remote {
         }
     }
 
-    /// Makes the member rewrite its files, so that values which a compaction has removed also leave the disk.
+    /// Makes the member rewrite its files, so that values which a compaction has removed are also erased from the disk.
     ///
     /// # Errors
     /// When the member does not answer within five minutes, which is enough for some gigabytes.
@@ -294,7 +298,7 @@ impl Remote {
         self.ask_within(Duration::from_secs(300), "defragment", client.defragment()).await.map(drop)
     }
 
-    /// The members that this one knows. Works without a leader too.
+    /// Lists the members of the cluster, as the connected member knows them. Works without a leader too.
     ///
     /// # Errors
     /// When the member does not answer.
@@ -314,7 +318,7 @@ impl Remote {
         Ok(changed.member_list().iter().map(KnownMember::from).collect())
     }
 
-    /// Removes a member. Returns the remaining ones.
+    /// Removes a member. Returns the remaining members.
     ///
     /// # Errors
     /// When the cluster refuses, or when there is no answer. Without an answer, the member may have been removed.
@@ -350,7 +354,7 @@ impl Remote {
         })
     }
 
-    /// The hash of everything up to `revision` (0 is the current one).
+    /// The hash of all keys and their history up to `revision`. 0 stands for the current revision.
     ///
     /// # Errors
     /// When the member does not answer, or when the revision is compacted or does not exist yet.

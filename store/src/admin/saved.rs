@@ -21,7 +21,7 @@ pub struct SavedReport {
     /// Whether the file has this store's own format, like the files in a data directory's `snap/`. Otherwise it has
     /// etcd's format.
     pub is_own: bool,
-    /// Whether a checksum covers its content. A copy of an etcd's database has none.
+    /// Whether a checksum covers the file's content. A plain copy of an etcd's database file has no checksum.
     pub is_checked: bool,
     /// The file's length, in bytes.
     pub bytes: u64,
@@ -31,8 +31,8 @@ pub struct SavedReport {
     pub compacted: i64,
     /// The number of keys that exist at the revision.
     pub keys: usize,
-    /// The hash of all keys and their history, as `etcdctl endpoint hashkv` shows it for this store. An etcd computes
-    /// another hash.
+    /// The hash of all keys and their history, as `etcdctl endpoint hashkv` shows it for this store. An etcd computes a
+    /// different hash for the same data.
     pub hash: u32,
 }
 
@@ -46,10 +46,10 @@ impl std::fmt::Display for SavedReport {
     }
 }
 
-/// Reads a saved snapshot like a restore, and returns a description of its content. Changes nothing.
+/// Loads a saved snapshot into memory, as a restore would, and returns a description of its content. Changes no file.
 ///
 /// # Errors
-/// The damage and its position.
+/// When the file cannot be read or is damaged. The error describes the damage and its position.
 pub fn verify_saved(file: &Path) -> Result<SavedReport, ToolError> {
     let failed = |source| ToolError::Read { file: file.to_owned(), source };
     let bytes = std::fs::metadata(file).map_err(failed)?.len();
@@ -69,16 +69,17 @@ pub fn verify_saved(file: &Path) -> Result<SavedReport, ToolError> {
     })
 }
 
-/// Creates a data directory for a member of a new cluster from a saved snapshot. The snapshot comes from `etcdctl
-/// snapshot save`, with this store or a real etcd, or is a file from a data directory's `snap`. Returns the revision.
+/// Creates a data directory for a member of a new cluster from a saved snapshot. The snapshot is either the output of
+/// `etcdctl snapshot save` (from this store or from a real etcd), or a file from a data directory's `snap/`. Returns
+/// the revision of the restored store.
 ///
 /// Members that are restored from the same snapshot with the same list of members form one cluster. That cluster has a
 /// new id, so it refuses a member that still has its old directory.
 ///
 /// Clients may have seen revisions after the snapshot, which are lost now. So this function raises the revision by
-/// `bump_revision` and compacts everything before. Such clients then get the error "compacted" and list their keys
-/// again, instead of waiting for the store to reach their revision. With 0, the revision and the history stay as they
-/// are.
+/// `bump_revision` and compacts all history before the new revision. Such clients then get the error "compacted" and
+/// list their keys again, instead of waiting for the store to reach their revision. If `bump_revision` is 0, the
+/// revision and the history stay as they are.
 ///
 /// # Errors
 /// When the directory already has a store, or when the snapshot is damaged.
@@ -129,7 +130,7 @@ fn read_saved(file: &Path, machine: &mut StateMachine) -> Result<SavedFormat, To
     let mut magic = [0; 8];
     let is_ours = File::open(file).map_err(failed)?.read_exact(&mut magic).is_ok() && magic == *b"MPODSNAP";
     if is_ours {
-        // The whole file is checked before the state changes.
+        // Check the whole file before `machine` is changed.
         Reader::open(&RealDisk, file)?.verify()?;
         machine.restore(&mut Reader::open(&RealDisk, file)?).map_err(refused)?;
         return Ok(SavedFormat::Own);

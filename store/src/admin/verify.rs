@@ -20,11 +20,11 @@ pub struct Report {
     pub identity: Identity,
     /// The number of records in the log.
     pub records: u64,
-    /// Index and term of each snapshot. All of them are undamaged.
+    /// Index and term of each snapshot. All these snapshots passed the check for damage.
     pub snapshots: Vec<(u64, u64)>,
-    /// The last entry that this directory knows to be committed.
+    /// The index of the last log entry that this directory knows to be committed.
     pub applied: u64,
-    /// The last entry of the log.
+    /// The index of the last entry of the log.
     pub last: u64,
     /// Raft's term.
     pub term: u64,
@@ -62,11 +62,12 @@ impl Outbox<()> for NoCallers {
     fn answer(&mut self, _waiter: (), _reply: Reply) {}
 }
 
-/// Checks a data directory. It reads the whole log and all snapshots, restores the state in memory and hashes it. It
-/// does so from each snapshot that a start could use, and all results must be equal. Changes nothing.
+/// Checks a data directory without changing it. Reads the whole log and all snapshots, restores the state in memory and
+/// hashes it. If recovery at startup could fall back to an older snapshot, this function also restores the state from
+/// that snapshot, and both states must be equal.
 ///
 /// # Errors
-/// The damage and its position, or the snapshots that contradict each other.
+/// When the directory has no store, is in use, or is damaged, or when two snapshots lead to different states.
 pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
     let overlay = Overlay::default();
     let disk: Arc<dyn Disk> = Arc::new(overlay);
@@ -87,8 +88,8 @@ pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
         }
     }
     let newest = restore_in_memory(&disk, data_dir, identity)?;
-    // A start uses the older snapshot if the newer one is damaged. Together with the log after it, it must lead to the
-    // same state.
+    // Recovery at startup uses the older snapshot if the newer snapshot is damaged. So the older snapshot and the log
+    // after it must lead to the same state.
     let is_on_disk = |index: &&u64| snapshots.iter().any(|(on_disk, _)| on_disk == *index);
     let older = newest.usable_snapshots.iter().rev().filter(is_on_disk).find(|index| **index < newest.snapshot_index);
     let newer = snapshots.iter().filter(|(index, _)| older.is_some_and(|older| older < index));
@@ -115,11 +116,11 @@ pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
     Ok(Report { identity, records, snapshots, applied, last, term, revision, compacted, keys, hash })
 }
 
-/// The state after a start in memory.
+/// The state of a replica that was recovered in memory.
 struct Restored {
-    /// The index of the snapshot that the start has used.
+    /// The index of the snapshot from which the replica was recovered.
     snapshot_index: u64,
-    /// The indexes of the snapshots that it could have used, oldest first.
+    /// The indexes of all snapshots from which it could have been recovered, oldest first.
     usable_snapshots: Vec<u64>,
     applied: u64,
     last: u64,

@@ -1,4 +1,4 @@
-//! The program `minipod-store`. The program `minipod` runs the same code.
+//! The stand-alone program `minipod-store`. The all-in-one program `minipod` runs the same code.
 #![forbid(unsafe_code)]
 
 fn main() -> std::process::ExitCode {

@@ -7,7 +7,7 @@ use crate::refused::Refused;
 use crate::wire::{Op, Put, Range, Txn};
 use std::collections::{BTreeMap, HashSet};
 
-/// Checks a key.
+/// Checks that a key is not empty.
 ///
 /// # Errors
 /// [`Refused::EmptyKey`].
@@ -15,7 +15,8 @@ pub fn key(key: &[u8]) -> Result<(), Refused> {
     if key.is_empty() { Err(Refused::EmptyKey) } else { Ok(()) }
 }
 
-/// Checks a range. etcd refuses an unknown sort order or target since version 3.6; older versions ignore it.
+/// Checks the key and the sort options of a range request. Like etcd since version 3.6, it refuses an unknown sort
+/// order or sort target. Older versions of etcd ignore them.
 ///
 /// # Errors
 /// The first problem.
@@ -25,7 +26,7 @@ pub fn range(range: &Range<'_>) -> Result<(), Refused> {
     if is_known { Ok(()) } else { Err(Refused::InvalidSortOption) }
 }
 
-/// Checks a put.
+/// Checks a put: the key must not be empty, and `ignore_value` and `ignore_lease` exclude a value and a lease.
 ///
 /// # Errors
 /// The first problem.
@@ -61,7 +62,7 @@ fn txn_ops(txn: &Txn<'_>, max_ops: usize) -> Result<(), Refused> {
         Op::Put(request) => put(request),
         Op::DeleteRange(delete) => key(delete.key),
         Op::Txn(nested) => txn_ops(nested, left),
-        // etcd's error for an operation without a request.
+        // etcd returns this error for an empty operation.
         Op::None => Err(Refused::KeyNotFound),
     })
 }
@@ -73,11 +74,11 @@ struct Changes<'a> {
     deletes: Intervals<'a>,
 }
 
-/// Key ranges, each by its first key. Overlapping ranges are joined.
+/// Disjoint key ranges, as a map from the first key to the end. Overlapping ranges are merged.
 #[derive(Default)]
 struct Intervals<'a>(BTreeMap<&'a [u8], End<'a>>);
 
-/// The end of a range. A range of a single key includes its end.
+/// The end of a key range. The end is inclusive only for the range of a single key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct End<'a> {
     key: &'a [u8],
@@ -106,8 +107,8 @@ impl<'a> Intervals<'a> {
 /// Returns the keys that a branch changes. Refuses a branch that puts a key twice, or that puts and deletes the same
 /// key. The two branches of a nested transaction may change the same key, because only one of them is executed.
 ///
-/// As in etcd, puts are not compared with a delete that has no upper end (`range_end` is a zero byte). The transaction
-/// executes such a delete and the puts in their order.
+/// As in etcd, a delete without an upper bound (`range_end` is a zero byte) is not checked against the puts. The
+/// transaction simply executes such a delete and the puts in their order.
 fn changes<'a>(ops: &'a [Op<'a>]) -> Result<Changes<'a>, Refused> {
     let mut all = Changes::default();
     for op in ops {

@@ -14,11 +14,12 @@ use tonic::{Code, Status};
 /// An encoded response in pieces.
 #[derive(Debug, Default)]
 pub struct Reply {
-    /// The part that is different in every response: the header.
+    /// The start of the response, which differs for every response. It has the header, and in a watch response also the
+    /// watch's id and flags.
     pub head: Vec<u8>,
     /// The fields after the header.
     pub body: Bytes,
-    /// Encoded watch events. The responses to several watchers share their bytes.
+    /// Encoded watch events. The responses to different watchers share these bytes without a copy.
     pub shared: Vec<Bytes>,
 }
 
@@ -66,10 +67,11 @@ impl Decoder for RawCodec {
 }
 
 /// The beginning of tonic's error text for a message that is too large. The error's code is OUT_OF_RANGE, which etcd's
-/// clients take for a compacted revision.
+/// clients would mistake for the error "revision has been compacted".
 const TOO_LARGE: &str = "Error, decoded message length too large: ";
 
-/// Gives tonic's error for a message that is too large the code that etcd uses. Any other status stays as it is.
+/// Converts tonic's error for a message that is too large into etcd's error, which has the code RESOURCE_EXHAUSTED. Any
+/// other status stays as it is.
 pub fn with_etcds_code(status: Status) -> Status {
     match status.message().strip_prefix(TOO_LARGE) {
         Some(sizes) if status.code() == Code::OutOfRange => {

@@ -33,8 +33,8 @@ const SERVICE_NAMES: [&str; 7] = [
 #[derive(Debug)]
 pub struct KvService<R>(pub Arc<EtcdApi<R>>);
 
-/// `etcdserverpb.Auth`. There are no users. A client with credentials gets etcd's error for that, and continues without
-/// them.
+/// `etcdserverpb.Auth`. The store has no users. A client that sends credentials gets etcd's error "authentication is
+/// not enabled", and then continues without credentials.
 #[derive(Debug)]
 pub struct AuthService<R>(pub Arc<EtcdApi<R>>);
 
@@ -142,7 +142,7 @@ service!(AuthService, "etcdserverpb.Auth",
 );
 service!(HealthService, "grpc.health.v1.Health", "/grpc.health.v1.Health/Check" => Health);
 
-/// The error of etcd's gRPC library for bytes that are no valid message.
+/// The error that etcd's gRPC library returns for bytes that are not a valid message.
 pub(super) fn malformed(malformed: Malformed) -> Status {
     Status::internal(format!("grpc: error unmarshalling request: {malformed}"))
 }
@@ -152,7 +152,7 @@ impl<R: Replicator> EtcdApi<R> {
         let range = Range::decode(body).map_err(malformed)?;
         if range.serializable {
             // A serializable read may return stale data. So, as in etcd, even a learner (a member without a vote)
-            // answers it, which `admit` would refuse.
+            // answers it. This branch skips `admit`, which refuses all calls on a learner.
             self.check_leader(metadata)?;
             check::range(&range)?;
         } else {
@@ -224,8 +224,8 @@ impl<R: Replicator> EtcdApi<R> {
         Ok(reply)
     }
 
-    /// Waits until the compacted versions are removed from memory, which takes a while in a large store. The wait ends
-    /// if the client goes away.
+    /// Waits until the compacted versions are removed from memory, which takes a while in a large store. The wait also
+    /// ends if the client disconnects, or with an error if the server stops.
     pub(super) async fn swept(&self) -> Result<(), Status> {
         let swept = async {
             while self.shared.read().has_garbage() {
@@ -267,8 +267,8 @@ struct HealthCheck {
     service: String,
 }
 
-/// Answers SERVING (1) as long as the process runs, as in etcd. If there is no leader, a restart would only make things
-/// worse. `/readyz` and the metrics report a missing leader.
+/// Answers SERVING (1) as long as the process runs, as in etcd. The answer ignores a missing leader, because a failed
+/// check could cause a restart, which would only make things worse. `/readyz` and the metrics report a missing leader.
 fn health(body: &Bytes) -> Result<Reply, Status> {
     let check = HealthCheck::decode(body.as_ref())
         .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))?;

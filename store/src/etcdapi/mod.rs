@@ -5,8 +5,8 @@
 //! answers that authentication is off. Lock and Election do not exist, so tonic answers UNIMPLEMENTED. `probes` answers
 //! health checks over plain HTTP.
 //!
-//! Each store runs one task ([`EtcdApi::keep_leases`]) that proposes, while this member leads, to expire leases and to
-//! checkpoint them, which means to store their remaining time.
+//! Each store runs one task, [`EtcdApi::keep_leases`]. While this member is the leader, the task proposes to expire
+//! leases and to checkpoint them (to store their remaining time).
 
 pub mod check;
 mod codec;
@@ -33,7 +33,7 @@ use tonic::service::Routes;
 /// use it to detect features.
 pub const VERSION: &str = "3.5.13+minipod";
 
-/// The time between two searches for expired leases. A lease expires at most this much late.
+/// The time between two searches for expired leases. So the leader notices an expiry at most this late.
 const LEASE_TICK: Duration = Duration::from_millis(250);
 
 /// Number of bytes by which a received message may be larger than `max_request_bytes`, as in etcd.
@@ -42,7 +42,7 @@ const REQUEST_OVERHEAD_BYTES: usize = 512 << 10;
 /// The limits of the etcd API.
 #[derive(Debug, Clone, Copy)]
 pub struct EtcdApiConfig {
-    /// The largest request that can go into the log (etcd: 1.5 MiB).
+    /// The largest request that can go into the log, in bytes (etcd: 1.5 MiB).
     pub max_request_bytes: usize,
     /// Maximum number of operations in a transaction (etcd: 128).
     pub max_txn_ops: usize,
@@ -73,7 +73,7 @@ pub struct EtcdApi<R> {
     replicator: R,
     shared: Arc<Shared>,
     watches: Arc<Watches>,
-    /// This member's countdowns of the leases.
+    /// The countdowns to the expiry of the leases, as this member measures them.
     clock: Mutex<Clock>,
     config: EtcdApiConfig,
     /// Becomes true when the server stops. Watches and other streams must end then.
@@ -81,7 +81,8 @@ pub struct EtcdApi<R> {
 }
 
 impl<R: Replicator> EtcdApi<R> {
-    /// The API of a replica whose state machine has this state. Starts the thread of the watches.
+    /// Creates the API for a replica. `shared` is the state of the replica's state machine. Also starts the thread that
+    /// serves the watches.
     ///
     /// # Errors
     /// When the thread cannot be started.
@@ -113,8 +114,8 @@ impl<R: Replicator> EtcdApi<R> {
         router.into()
     }
 
-    /// Ends watches and other long calls with "server stopped", and new ones at once. A server that waits for all its
-    /// calls would otherwise never end.
+    /// Ends watches and other long calls with the error "server stopped". Long calls that start later end at once.
+    /// Without this, a graceful shutdown that waits for all calls would never finish.
     pub fn end_streams(&self) {
         self.stopping.send_replace(true);
     }
@@ -123,7 +124,7 @@ impl<R: Replicator> EtcdApi<R> {
         *self.stopping.borrow()
     }
 
-    /// Returns when long calls must end.
+    /// A future that completes when long calls must end.
     fn stopping(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut stopping = self.stopping.subscribe();
         async move {
@@ -137,7 +138,8 @@ impl<R: Replicator> EtcdApi<R> {
         &self.watches
     }
 
-    /// Proposes to expire and to checkpoint leases while this member leads. Returns when the replica stops.
+    /// Proposes to expire and to checkpoint leases while this member is the leader. Returns when a proposal fails
+    /// because the replica has stopped.
     pub async fn keep_leases(self: Arc<Self>) {
         let mut tick = tokio::time::interval(LEASE_TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -236,14 +238,14 @@ impl<R: Replicator> EtcdApi<R> {
         if bytes > self.config.max_request_bytes { Err(Refused::RequestTooLarge.into()) } else { Ok(()) }
     }
 
-    /// Refuses a request that would exceed the quota, and raises the alarm.
+    /// Refuses a request that would exceed the quota by adding `more_bytes`, and then raises the NOSPACE alarm.
     async fn check_quota(&self, more_bytes: usize) -> Result<(), Status> {
         let quota = self.config.quota_bytes;
         if quota == 0 || self.shared.bytes() + more_bytes as u64 <= quota {
             return Ok(());
         }
         let member = self.replicator.status().member_id;
-        // Alarm kind 1 is "no space".
+        // Alarm kind 1 is NOSPACE. The numbers of the alarm command are: 1 for "raise", the member, and the kind.
         let is_raised = self.shared.read().alarms().any(|alarm| alarm == (member, 1));
         if !is_raised {
             tracing::warn!(

@@ -1,5 +1,5 @@
-//! Answers health checks and load balancers over plain HTTP on the client port: `/health`, `/livez`, `/readyz` and
-//! `/version`, with the same answers as etcd. There is no JSON gateway.
+//! Answers the health checks of probes and load balancers over plain HTTP on the client port: `/health`, `/livez`,
+//! `/readyz` and `/version`, with the same answers as etcd. etcd's JSON gateway for the gRPC API is not implemented.
 
 use super::{EtcdApi, VERSION};
 use crate::machine::Replicator;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use tonic::codegen::{BoxFuture, Service};
 
-/// The paths that have an answer.
+/// The paths that this module serves.
 pub const PATHS: [&str; 4] = ["/health", "/livez", "/readyz", "/version"];
 
 /// Answers [`PATHS`].
@@ -79,7 +79,8 @@ impl Probe {
         }
     }
 
-    /// The problem, as far as this member knows without asking others. `alarms` has the kinds of the raised alarms.
+    /// The problem that fails this check, judging only by what this member knows locally; `None` if there is none.
+    /// `alarms` has the kinds of the raised alarms.
     fn problem(self, alarms: &[i32], has_leader: bool) -> Option<&'static str> {
         if self.no_space && alarms.contains(&NO_SPACE) {
             Some("ALARM NOSPACE")

@@ -43,8 +43,8 @@ impl<R: Replicator> EtcdApi<R> {
 
 /// A random lease id. It is always positive.
 fn random_id() -> i64 {
-    // The standard library seeds every RandomState from the system's randomness. etcd's ids are no more random than
-    // that.
+    // The standard library seeds `RandomState` from the system's randomness. That is random enough: etcd's own lease
+    // ids are no less predictable.
     (RandomState::new().hash_one(Instant::now()) & i64::MAX as u64).max(1) as i64
 }
 
@@ -79,12 +79,12 @@ impl<R: Replicator> PbLeaseService for LeaseService<R> {
     ) -> Answer<Self::LeaseKeepAliveStream> {
         self.0.admit(request.metadata())?;
         let api = Arc::clone(&self.0);
-        // One renewal after the other, so that the responses have the order of the requests.
+        // Renew one lease at a time, so that the responses come in the order of the requests.
         let answers = request.into_inner().then(move |request| {
             let api = Arc::clone(&api);
             async move { api.renew(request?.id).await }
         });
-        // The stream ends with an error only if the server stops. After the client's last request it ends normally.
+        // If the server stops, end the stream with an error. After the client's last request, end it normally.
         let (api, stopping) = (Arc::clone(&self.0), self.0.stopping());
         let last = futures_util::stream::once(std::future::ready(()))
             .filter_map(move |()| std::future::ready(api.is_stopping().then(|| Err(Refused::Stopped.into()))));
@@ -201,7 +201,7 @@ impl<R: Replicator> PbClusterService for EtcdApi<R> {
 
 /// Runs long work on a separate thread, so that it delays no other calls.
 async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-    // This fails only when the runtime shuts down.
+    // This fails only if the runtime shuts down or `work` panics.
     tokio::task::spawn_blocking(work).await.map_err(|_| Refused::Stopped.into())
 }
 
@@ -258,8 +258,8 @@ impl<R: Replicator> PbMaintenanceService for EtcdApi<R> {
         }))
     }
 
-    /// Rewrites this member's files, so that values which a compaction has removed also leave the disk. Unlike in etcd,
-    /// this is not needed to get below the quota, because the quota counts only the state in memory.
+    /// Rewrites this member's files, so that values which a compaction has removed are also erased from the disk.
+    /// Unlike in etcd, this is not needed to get below the quota, because the quota counts only the state in memory.
     async fn defragment(&self, request: Request<PbDefragmentRequest>) -> Answer<PbDefragmentResponse> {
         self.check_leader(request.metadata())?;
         self.swept().await?;

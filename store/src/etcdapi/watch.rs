@@ -23,7 +23,8 @@ use tonic::codegen::{Body, BoxFuture, Service, StdError, http};
 use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-/// How often a stream whose client requires a leader checks for one. After two checks without a leader the stream ends.
+/// Time between two checks for a leader, on streams whose client requires one. The stream ends after two checks in a
+/// row without a leader.
 const LEADER_CHECK: Duration = Duration::from_secs(2);
 
 /// `etcdserverpb.Watch`.
@@ -87,11 +88,11 @@ impl<R: Replicator> EtcdApi<R> {
         let api = Arc::clone(self);
         let frames = stream.frames().map(move |frame| Ok(api.encode_frame(frame)));
         let (end, ended) = oneshot::channel();
-        // The task owns the stream and its watches. When the call ends, tonic drops the responses and with them
+        // The reader task owns the stream and its watches. When the call ends, tonic drops the responses and with them
         // `ended`. The task notices that through `end.closed()`, and ends too.
         let reader = Reader { api: Arc::clone(self), stream, requests: request.into_inner(), end };
         tokio::spawn(reader.run(wants_leader));
-        // If the reader ends the stream, the reason follows the last frame.
+        // If the `Reader` ends the stream, its error status follows the last frame.
         let last = futures_util::stream::once(ended).filter_map(async |end| end.ok().map(Err));
         Ok(Box::pin(frames.chain(last)))
     }
@@ -135,15 +136,15 @@ impl<R: Replicator> Reader<R> {
         let (mut checks_without_leader, mut has_more_requests) = (0, true);
         let mut stopping = std::pin::pin!(self.api.stopping());
         let reason = loop {
-            // Reads no request while the client has too many unread responses, because each request adds one.
+            // Wait while the client has too many unread responses, because each new request would add a response.
             // Cancel safe: all branches only wait.
             tokio::select! {
                 () = self.stream.readable() => {}
                 () = self.end.closed() => return,
                 () = &mut stopping => break Refused::Stopped.into(),
             }
-            // Cancel safe: an unread message stays in the stream, a tick only comes later, and `closed` and `stopping`
-            // change nothing.
+            // Cancel safe: an unread message stays in the stream, a missed tick is delivered later, and `closed` and
+            // `stopping` change nothing.
             tokio::select! {
                 () = self.end.closed() => return,
                 () = &mut stopping => break Refused::Stopped.into(),

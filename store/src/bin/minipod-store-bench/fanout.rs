@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// Number of watch streams in a connection. Both servers allow at least this many.
+/// Number of watch streams in a connection. The store and etcd both allow at least this many.
 const STREAMS_PER_CONNECTION: usize = 100;
 const WRITERS: usize = 8;
 /// Maximum number of events in a slice. With more events, a thousand watchers would need minutes to read them.
@@ -59,7 +59,8 @@ impl Fanout {
         Ok(Self { address, watchers, received, tasks })
     }
 
-    /// Writes for at most `duration` and waits for all events. Returns the number of events a second.
+    /// Runs one slice: writes for at most `duration`, and waits until all events have arrived. Returns the number of
+    /// events delivered per second, for all watchers together.
     pub async fn slice(&self, duration: Duration, args: &Args) -> Result<f64, Error> {
         self.received.set(0);
         let begun = Instant::now();

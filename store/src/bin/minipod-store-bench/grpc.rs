@@ -23,12 +23,12 @@ impl Connection {
         let mut settings = h2::client::Builder::new();
         settings.initial_window_size(4 << 20).initial_connection_window_size(64 << 20);
         let (send, connection) = settings.handshake(socket).await?;
-        // This task ends with the server. Every call on the connection then fails.
+        // This task ends when the connection closes, for example because the server stops. Every call then fails.
         tokio::spawn(async move { drop(connection.await) });
         Ok(Self { send, address })
     }
 
-    /// A method that can be called many times.
+    /// A handle for calling the gRPC method at `path`, such as `/etcdserverpb.KV/Put`, any number of times.
     pub fn method(&self, path: &str) -> Result<Method, Error> {
         let request = http::Request::post(format!("http://{}{path}", self.address))
             .header("content-type", "application/grpc")
@@ -55,8 +55,8 @@ impl Method {
     pub async fn call(&mut self, message: &[u8]) -> Result<Bytes, Error> {
         let mut stream = self.stream(message).await?;
         let answer = stream.message().await?.ok_or("the server ended a call without an answer")?;
-        // The rest of the stream is read too. Otherwise the client would reset the stream, and a server takes many
-        // resets for an attack.
+        // Read the stream to its end. Otherwise the client would reset the stream, and a server treats many resets as
+        // an attack.
         while stream.message().await?.is_some() {}
         Ok(answer)
     }
@@ -93,7 +93,7 @@ fn check_status(headers: &http::HeaderMap) -> Result<(), Error> {
 
 /// The responses of a call.
 pub struct Stream {
-    /// Dropping it ends the call.
+    /// The sending half. It is only kept because dropping it ends the call.
     _send: SendStream<Bytes>,
     receive: RecvStream,
     buffer: BytesMut,
@@ -159,7 +159,7 @@ fn as_number(value: &Value<'_>) -> Option<u64> {
 impl<'a> Iterator for Fields<'a> {
     type Item = (u64, Value<'a>);
 
-    /// Ends after the last field, or at an invalid one.
+    /// Yields the number and the value of each field. Stops early at an invalid field or an unsupported wire type.
     fn next(&mut self) -> Option<Self::Item> {
         let tag = self.varint()?;
         let value = match tag & 7 {
@@ -176,7 +176,8 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// A number from the header of an etcd response. Field 2 is the member's id, field 3 the revision.
+/// Reads the field `number` from the header of an etcd response; 0 if it is missing. Field 2 is the member's id, and
+/// field 3 is the revision.
 pub fn header(answer: &[u8], number: u64) -> u64 {
     match Fields(answer).next() {
         Some((1, Value::Bytes(header))) => Fields(header).number(number),

@@ -1,5 +1,5 @@
-//! The clients that send reads and writes. Each has one request in progress. A slice is one short measurement of one
-//! server.
+//! The clients that send reads and writes. Each client has one request in flight at a time. A slice is one short
+//! measurement of one server.
 //!
 //! Messages are encoded by hand, with the field numbers of etcd's rpc.proto.
 
@@ -33,7 +33,7 @@ pub enum Workload {
 }
 
 impl Workload {
-    /// The name in the figures.
+    /// The workload's name in the output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Put => "put",
@@ -61,9 +61,9 @@ pub struct Measured {
     pub p50_ms: f64,
     /// The 99th percentile of the latency, in ms.
     pub p99_ms: f64,
-    /// The processor time for an operation in all processes of the server, in µs.
+    /// The CPU time per operation, summed over all processes of the server, in µs.
     pub cpu_us: f64,
-    /// The processor time of the clients, in percent of one core.
+    /// The CPU time of the clients, in percent of one core.
     pub client_core_percent: f64,
 }
 
@@ -86,7 +86,7 @@ pub fn put_message(key: &str, value: &[u8]) -> Vec<u8> {
     message
 }
 
-/// The name of a shared key.
+/// The name of the shared key with this number, such as `key/00000042`.
 pub fn key(number: u64) -> String {
     format!("key/{number:08}")
 }

@@ -4,9 +4,9 @@
 //! replicas with `three_`. `ratio_…` is the store's operations a second divided by etcd's, as the median of the slices'
 //! ratios.
 //!
-//! The clients run on the same machine, so they take processor time away from the servers. To take as little as
-//! possible, all clients share one thread and work without a gRPC library. `generator_core_percent` is the largest
-//! share of a core that they have used in a slice. If it is near 100, the clients were the limit and not the server.
+//! The clients run on the same machine, so they take CPU time away from the servers. To take as little as possible, all
+//! clients share one thread and work without a gRPC library. `generator_core_percent` is the largest share of a core
+//! that the clients have used in a slice. If it is near 100, the clients were the bottleneck and not the server.
 #![forbid(unsafe_code)]
 
 mod fanout;
@@ -96,7 +96,7 @@ impl Args {
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// The values of each figure, one for each slice, in the order of the measurements.
+/// The measured values by output key, one value for each slice. The keys are in the order of the measurements.
 #[derive(Debug, Default)]
 struct Figures {
     samples: Vec<(String, Vec<f64>)>,
@@ -120,7 +120,7 @@ impl Figures {
         self.generator_core_percent = self.generator_core_percent.max(measured.client_core_percent);
     }
 
-    /// Prints the medians and removes the values.
+    /// Prints the median for each key, and clears the values.
     fn print(&mut self) {
         for (key, mut values) in self.samples.drain(..) {
             values.sort_unstable_by(f64::total_cmp);

@@ -1,4 +1,5 @@
-//! Starts the store and etcd, with one or three processes each, on the same disk.
+//! Starts the store and etcd, with one or three processes each, on the same disk. Also restarts them, and measures
+//! their CPU time, memory and disk usage.
 
 use super::grpc::{Connection, Fields, header};
 use super::{Args, Error};
@@ -18,7 +19,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The prefix of this server's figures in the output.
+    /// The prefix of this server's keys in the output.
     pub const fn prefix(self) -> &'static str {
         match self {
             Self::Store => "",
@@ -32,7 +33,7 @@ struct ServerProcess {
     child: Child,
     client: SocketAddr,
     dir: PathBuf,
-    /// The command that starts the server, also after a kill.
+    /// The command that starts the server. It is kept to restart the server after a kill.
     command: Command,
 }
 
@@ -49,14 +50,14 @@ fn bytes_below(dir: &Path) -> std::io::Result<u64> {
 
 impl Drop for ServerProcess {
     fn drop(&mut self) {
-        // Errors are ignored: the server may have ended by itself, and files that could not be removed do no harm.
+        // Errors are ignored: the server may have ended by itself, and leftover files do no harm.
         let _ = self.child.kill();
         let _ = self.child.wait();
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
-/// One server, or replicas.
+/// The processes of one store or one etcd: a single server, or several replicas.
 pub struct Cluster {
     running: Vec<ServerProcess>,
     /// The leader's address for clients.
@@ -71,7 +72,7 @@ fn free_address() -> std::io::Result<SocketAddr> {
 }
 
 impl Cluster {
-    /// Starts `replicas` empty servers and waits until one leads.
+    /// Starts `replicas` empty servers and waits until one of them is the leader.
     pub async fn start(args: &Args, kind: Kind, replicas: usize) -> Result<Self, Error> {
         let peers = (0..replicas).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
         let members: Vec<String> =
@@ -96,8 +97,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills all processes and starts them again with their old data. Returns the time until one of them leads and has
-    /// answered a linearizable read.
+    /// Kills all processes and starts them again with their old data. Returns the time until one of them is the leader
+    /// and has answered a linearizable read.
     pub async fn restart(&mut self) -> Result<Duration, Error> {
         for server in &mut self.running {
             server.child.kill()?;
@@ -108,7 +109,8 @@ impl Cluster {
             server.child = server.command.spawn()?;
         }
         self.wait_for_leader(Duration::from_millis(10)).await?;
-        // A server answers a linearizable read only after it has applied all earlier writes. The key need not exist.
+        // A server answers a linearizable read only after it has applied all earlier writes. The request reads the key
+        // "-", which need not exist.
         let connection = Connection::open(self.leader).await?;
         connection.method("/etcdserverpb.KV/Range")?.call(&[10, 1, b'-']).await?;
         Ok(begun.elapsed())
@@ -137,12 +139,12 @@ impl Cluster {
         false
     }
 
-    /// The processor time that all processes have used so far.
+    /// The CPU time that all processes have used so far.
     pub fn cpu(&self) -> Result<Duration, Error> {
         self.running.iter().map(|server| cpu_of(&server.child.id().to_string())).sum()
     }
 
-    /// The resident memory of all processes, in MiB: first all of it, then only the part that belongs to no file.
+    /// The resident memory of all processes, in MiB: the total, and the anonymous part (not backed by a file).
     pub fn memory_mib(&self) -> (f64, f64) {
         let total_mib = |field| self.running.iter().map(|server| status_mib(server.child.id(), field)).sum();
         (total_mib("VmRSS:"), total_mib("RssAnon:"))
@@ -174,15 +176,15 @@ fn start(args: &Args, kind: Kind, index: usize, peer: SocketAddr, members: &str)
         }
     };
     command.args(["--name", &name, "--initial-cluster", members]).arg("--data-dir").arg(&dir);
-    // etcd logs much about its elections even at level error, so its output is dropped.
+    // etcd logs a lot about its elections, even at the log level `error`, so its output is dropped.
     let stderr = if kind == Kind::Etcd { Stdio::null() } else { Stdio::inherit() };
     let child = command.stdout(Stdio::null()).stderr(stderr).spawn();
     let child = child.map_err(|error| format!("start {}: {error}", command.get_program().display()))?;
     Ok(ServerProcess { child, client, dir, command })
 }
 
-/// The processor time that a process has used. `self` is this process. The kernel counts in hundredths of a second
-/// (proc(5), stat).
+/// The CPU time that a process has used. `process` is a pid, or `self` for this process. The kernel counts in
+/// hundredths of a second (proc(5), stat).
 pub fn cpu_of(process: &str) -> Result<Duration, Error> {
     let stat = std::fs::read_to_string(Path::new("/proc").join(process).join("stat"))?;
     let after_name = stat.rsplit_once(')').ok_or("a stat line without a name")?.1;

@@ -1,5 +1,5 @@
 //! Measures the costs of a large state: its memory, the memory after a compaction, the latency of writes while a
-//! snapshot is read, and the time of a start.
+//! snapshot is read, and the time that a restart takes.
 
 use super::grpc::Connection;
 use super::load::{Load, Workload, fill};
@@ -30,7 +30,7 @@ pub async fn measure(args: &Args, kinds: &[Kind], figures: &mut Figures) -> Resu
     Ok(())
 }
 
-/// Fills one server after the other, then kills it and starts it again several times.
+/// Measures the restart time of each kind of server: fills the server, then kills and restarts it `STARTS` times.
 pub async fn measure_start(args: &Args, kinds: &[Kind], figures: &mut Figures) -> Result<(), Error> {
     for kind in kinds {
         let mut cluster = Cluster::start(args, *kind, 1).await?;
@@ -49,7 +49,8 @@ pub async fn measure_start(args: &Args, kinds: &[Kind], figures: &mut Figures) -
 /// Number of times that a server is killed and started again. The output has the median of the times.
 const STARTS: usize = 3;
 
-/// Waits until a server's memory shrinks no further, because freed memory goes back to the kernel only after a while.
+/// Waits, for about five seconds at most, until a server's memory stops shrinking. The allocator returns freed memory
+/// to the kernel only after a while.
 async fn wait_for_stable_memory(cluster: &Cluster) {
     let deadline = Instant::now() + Duration::from_secs(5);
     let mut before = f64::INFINITY;
@@ -63,8 +64,8 @@ async fn wait_for_stable_memory(cluster: &Cluster) {
     }
 }
 
-/// Notes the memory that a million keys need, without the memory of an empty server. One figure has all resident
-/// memory, the other only the part that belongs to no file.
+/// Records the memory that the keys need, scaled to a million keys and without the memory of an empty server. One
+/// figure has all resident memory, the other only the anonymous part (not backed by a file).
 fn note_memory(args: &Args, kind: Kind, name: &str, cluster: &Cluster, empty_mib: f64, figures: &mut Figures) {
     let (all, anonymous) = cluster.memory_mib();
     #[expect(clippy::cast_precision_loss, reason = "a count of keys")]
@@ -108,7 +109,7 @@ async fn read_snapshot(address: std::net::SocketAddr) -> Result<(), Error> {
     Ok(())
 }
 
-/// Compacts the whole history. Returns when the space is free.
+/// Compacts the whole history. Returns only when the old revisions are physically removed.
 async fn compact(cluster: &Cluster) -> Result<(), Error> {
     let connection = Connection::open(cluster.leader).await?;
     // Reads the key "-", only to get the current revision from field 3 of the response's header.
