@@ -74,7 +74,7 @@ impl Controllers {
         &self.writes.registry.cache
     }
 
-    /// Prepares the cluster. If `is_on`, it then runs the controllers until the shutdown.
+    /// Writes the objects that every cluster needs (see [`setup`]). If `is_on`, it then runs the controllers until the shutdown.
     pub async fn run(self: Arc<Self>, is_on: bool, shutdown: Shutdown) {
         let work = async {
             setup::run(&self.writes.registry, self.started).await;

@@ -47,8 +47,8 @@ pub async fn run(cache: Arc<Cache>, storage: Storage, table: watch::Sender<Arc<R
                 break;
             }
             tokio::time::sleep(pause).await;
-            // All changes that came during the pause go into the table at once.
             is_current = true;
+            // All changes that came during the pause go into the table at once.
             while let Some(next) = changes.next().now_or_never() {
                 is_current = false;
                 if next.is_err() {

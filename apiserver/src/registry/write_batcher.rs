@@ -4,7 +4,7 @@
 //! while a transaction is under way, new writes wait, and the next transaction takes all of them. There is no timer: a
 //! write that comes while no transaction is under way goes at once and alone.
 //!
-//! Each write still succeeds or fails by itself ([`Storage::txn_each`]). The transaction has a branch for each write,
+//! The guards of each write still hold or fail by themselves ([`Storage::txn_each`]). The transaction has a branch for each write,
 //! so a name that is taken makes only its own write fail. The writes of one transaction do not affect each other's
 //! keys, see [`plan`]. A [`Part`] is one caller's write, with its *guards*: the keys that must be unchanged for it to
 //! succeed.
@@ -20,9 +20,8 @@ use tokio::sync::oneshot;
 
 use crate::storage::{Outcome, Part, Storage, StoreError, Write};
 
-/// Maximum number of transactions under way. With only one, all writes that come while the store syncs go into the next
-/// transaction. This spreads the fixed cost of a transaction over more writes, and saves processor time when many
-/// writes come. A single writer never waits.
+/// Maximum number of transactions under way. It is 1, so that all writes that come while the store syncs go into the next
+/// transaction. This spreads the fixed cost of a transaction over more writes. A client that writes alone never waits.
 const IN_FLIGHT: usize = 1;
 
 /// Maximum number of bytes of keys and values in one transaction: half of etcd's limit for a request. The other half is
@@ -30,10 +29,10 @@ const IN_FLIGHT: usize = 1;
 const LIMIT_BYTES: usize = 768 * 1024;
 
 /// How many waiting writes are considered for one transaction, as a multiple of [`Storage::max_ops`]. This is enough to
-/// pass over many writes of the same key, and it limits the search.
+/// skip many writes of the same key, and it limits the search.
 const LOOK_AT: usize = 4;
 
-/// A write that has waited this long for earlier transactions fails, and nothing of it was written.
+/// When a transaction ends, the writes that have waited for longer than this fail. Nothing of them was written.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Joins writes into transactions. A server has one.

@@ -1,4 +1,4 @@
-//! Makes the events that users see for a pod. Reasons and texts are those of Kubernetes.
+//! Makes the events that users see for a pod. Their reasons are those of Kubernetes.
 
 use minipod_proto::v1::{Container, EventReport, Pod};
 

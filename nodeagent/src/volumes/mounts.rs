@@ -18,7 +18,7 @@ pub(super) fn mount_image(dir: &Path, lowers: &[PathBuf]) -> Result<(), FileErro
         return Ok(());
     }
     // Without an upper directory overlayfs needs two lower directories, but an image may have one layer or none. So
-    // empty directories are added.
+    // empty directories are added to the layers of every image.
     let empty = [".empty", ".empty-too"].map(|name| dir.with_file_name(name));
     let empty = &empty[..if lowers.is_empty() { 2 } else { 1 }];
     for dir in empty {

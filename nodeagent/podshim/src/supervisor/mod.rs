@@ -6,7 +6,7 @@
 //!
 //! The loop waits in epoll for several sources: the socket and its connections, SIGCHLD, the pipes of new processes
 //! that have not executed their program yet, finished logs from the log thread, and the streams of programs in
-//! containers. It also wakes up at the nearest deadline. Nothing in the loop blocks, except the last steps of
+//! containers. It also wakes up at the nearest deadline. The loop waits for no other process, except in the last steps of
 //! `finish_stop`.
 
 mod attach;
