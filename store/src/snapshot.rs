@@ -29,6 +29,8 @@ const MAX_CHUNK: usize = 16 << 20;
 const MAX_META: usize = 64 << 20;
 /// Writes are combined until they have this many bytes.
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
+/// A file is synced after this many bytes. One sync of a whole large file would make the syncs of the log wait.
+const SYNC_EVERY_BYTES: u64 = 4 << 20;
 
 /// Why a snapshot cannot be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -284,8 +286,12 @@ impl Appender {
 
     fn flush(&mut self) -> Result<(), DiskError> {
         self.file.write_at(self.offset, &self.buffer)?;
+        let before = self.offset;
         self.offset += self.buffer.len() as u64;
         self.buffer.clear();
+        if self.offset / SYNC_EVERY_BYTES > before / SYNC_EVERY_BYTES {
+            self.file.sync()?;
+        }
         Ok(())
     }
 

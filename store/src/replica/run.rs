@@ -551,6 +551,9 @@ impl<M: Machine> Runner<M> {
         let Some(job) = self.core.snapshot_job() else { return };
         let (inbox, timed) = (Arc::clone(&self.inbox), self.core.settings.timed.clone());
         let started = std::thread::Builder::new().name("store-snapshot".to_owned()).spawn(move || {
+            // On a busy machine, the snapshot must not delay the clients' writes. Linux lowers the priority of this
+            // thread alone. If it refuses, the snapshot is written all the same.
+            let _ = rustix::process::nice(10);
             let begun = Instant::now();
             let done = job.run();
             match &done {
