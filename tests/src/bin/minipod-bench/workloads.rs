@@ -21,7 +21,8 @@ use super::{figure, millis, percentile};
 const PODS: usize = 500;
 /// Number of Deployments at each control plane. The two take turns.
 const ROUNDS: usize = 5;
-const SERVICES: usize = 1_000;
+/// The numbers of Services at which a change is measured, each with the end of its keys.
+const SERVICES: [(usize, &str); 2] = [(1_000, ""), (5_000, "_5000")];
 const ENDPOINTS_PER_SERVICE: usize = 10;
 const CHANGES: usize = 200;
 const NODE_PORT: u16 = 30_001;
@@ -34,8 +35,16 @@ pub async fn run() -> Result<(), String> {
     let mut cluster = Cluster::start(&NODES).await;
     tokio::time::sleep(SETTLE).await;
     memory(&mut cluster, "idle")?;
-    services(&cluster).await?;
-    memory(&mut cluster, "loaded")?;
+    let (backends, mut existing) = (start_backends(&cluster).await?, 1);
+    for (count, suffix) in SERVICES {
+        create(&cluster, (existing..count).flat_map(other_service).collect()).await?;
+        existing = count;
+        let mut times = changes(&cluster, &backends).await?;
+        figure(&format!("service_change{suffix}_p50_ms"), percentile(&mut times, 50));
+        figure(&format!("service_change{suffix}_p99_ms"), percentile(&mut times, 99));
+        memory(&mut cluster, &format!("loaded{suffix}"))?;
+    }
+    dns(&cluster, backends[0].0).await?;
     cluster.local.stop().map_err(|error| error.to_string())
 }
 
@@ -102,8 +111,22 @@ fn service(name: &str, node_port: Option<u16>, addresses: &[String]) -> [Object;
         .map(|json| Document::from_json(json).expect("an object").into())
 }
 
-/// From the change of an EndpointSlice until both nodes send a new connection to the new endpoint.
-async fn services(cluster: &Cluster) -> Result<(), String> {
+/// A Service that nobody calls.
+fn other_service(number: usize) -> [Object; 2] {
+    let address = |last| {
+        let index = u32::try_from(number * ENDPOINTS_PER_SERVICE + last).unwrap_or(0);
+        Ipv4Addr::from_bits(Ipv4Addr::new(198, 18, 0, 0).to_bits() + index).to_string()
+    };
+    service(&format!("other-{number}"), None, &(0..ENDPOINTS_PER_SERVICE).map(address).collect::<Vec<_>>())
+}
+
+async fn create(cluster: &Cluster, objects: Vec<Object>) -> Result<(), String> {
+    let results = cluster.client().create_many(objects, false).await;
+    results.into_iter().try_for_each(|created| created.map(drop).map_err(|error| error.to_string()))
+}
+
+/// Starts two pods that answer with their names, and the Service `probe` for the second. Returns their names and addresses.
+async fn start_backends(cluster: &Cluster) -> Result<Vec<(&'static str, String)>, String> {
     let mut backends = Vec::new();
     for name in ["left", "right"] {
         let container = format!(
@@ -112,19 +135,12 @@ async fn services(cluster: &Cluster) -> Result<(), String> {
         cluster.create(pod(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, namespace: default}}\nspec: {{containers: [{container}]}}"))).await;
         backends.push((name, cluster.until_phase(name, "Running").await.status().pod_ip.clone()));
     }
-    let addresses = |number: usize| {
-        (0..ENDPOINTS_PER_SERVICE)
-            .map(|last| format!("198.{}.{}.{last}", 18 + number / 250, number % 250))
-            .collect::<Vec<_>>()
-    };
-    let others = (1..SERVICES).flat_map(|number| service(&format!("other-{number}"), None, &addresses(number)));
-    let all = others.chain(service("probe", Some(NODE_PORT), &[backends[1].1.clone()])).collect();
-    cluster
-        .client()
-        .create_many(all, false)
-        .await
-        .into_iter()
-        .try_for_each(|created| created.map(drop).map_err(|error| error.to_string()))?;
+    create(cluster, service("probe", Some(NODE_PORT), &[backends[1].1.clone()]).into()).await?;
+    Ok(backends)
+}
+
+/// The times from a change of an EndpointSlice until both nodes send a new connection to the new endpoint, in ms.
+async fn changes(cluster: &Cluster, backends: &[(&str, String)]) -> Result<Vec<f64>, String> {
     let slot = cluster.local.names().map_err(|error| error.to_string())?;
     let all_say = |wanted: &str| {
         (0..NODES.len()).all(|index| fetch(slot.node_ip(index)).is_ok_and(|answer| answer.contains(wanted)))
@@ -148,11 +164,12 @@ async fn services(cluster: &Cluster) -> Result<(), String> {
         times.push(millis(start.elapsed()));
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    figure("service_change_p50_ms", percentile(&mut times, 50));
-    figure("service_change_p99_ms", percentile(&mut times, 99));
+    Ok(times)
+}
 
-    // The client runs in the network of a pod, and asks that pod's nameserver.
-    let asker = cluster.until_phase(backends[0].0, "Running").await;
+/// Runs [`ask_dns`] in the network of a pod, with that pod's nameserver.
+async fn dns(cluster: &Cluster, pod: &str) -> Result<(), String> {
+    let asker = cluster.until_phase(pod, "Running").await;
     let pid = kernel::containers(asker.uid()).get("c").ok_or("the pod has no process")?.pid;
     let resolver = std::fs::read_to_string(format!("/proc/{pid}/root/etc/resolv.conf")).map_err(|e| e.to_string())?;
     let server =
