@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use libmimalloc_sys::{mi_free, mi_is_in_heap_region, mi_malloc_aligned};
 
 /// The largest block that comes from mimalloc. Larger ones stay with glibc, which can grow them in place.
-const SMALL_BYTES: usize = 1_024;
+const SMALL_BYTES: usize = 4_096;
 
 /// Whether small blocks come from mimalloc. It is never cleared. A thread that gets a block of mimalloc from another
 /// one has synchronized with that thread, so it sees the flag too.
@@ -96,6 +96,12 @@ pub fn release_code() {
     let length = end.addr().saturating_sub(start.addr()) / ALIGNMENT * ALIGNMENT;
     // SAFETY: the range is a read-only mapping of the program's file, so it has the same bytes afterwards.
     unsafe { libc::madvise(start.cast_mut().cast(), length, libc::MADV_DONTNEED) };
+}
+
+/// Calls [`release_code`] when a daemon has normally finished its start.
+pub async fn release_code_after_start() {
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    release_code();
 }
 
 /// Limits glibc's allocator to two arenas. The default is eight for each processor, and in a process with many

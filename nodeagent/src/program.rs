@@ -101,6 +101,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
     tracing::info!(node = agent.node.name, adopted, "the agent is up");
+    tokio::spawn(minipod_daemon::memory::release_code_after_start());
     let mut is_shut_down = false;
     let until_end = async {
         tokio::select! {

@@ -211,6 +211,7 @@ pub async fn run(
         "the cluster is known"
     );
     scheduler.loop_health.synced.store(true, Ordering::Relaxed);
+    tokio::spawn(minipod_daemon::memory::release_code_after_start());
     let mut woke_at = Instant::now();
     let mut answering: VecDeque<Answering> = VecDeque::new();
     loop {

@@ -131,6 +131,7 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     // Ignore an error: the agent, which reads this line, may have ended meanwhile.
     let _ = writeln!(io::stdout(), "{}", server.as_ref().map_or_else(ToString::to_string, |_| READY.to_owned()));
     runtime.spawn(server.map_err(|error| error.to_string())?.run());
+    minipod_daemon::memory::release_code();
     runtime.block_on(async {
         while own.is_some() && inode() == own {
             tokio::time::sleep(Duration::from_secs(1)).await;
