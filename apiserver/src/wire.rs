@@ -225,7 +225,7 @@ mod tests {
             let entry = Arc::new(Entry::decode(kind, "k", &value, 5).expect("decodes"));
             let delivery = Delivery { kind: Type::Added, entry: Some(Arc::clone(&entry)), revision: 5 };
             let got: WatchEvent = decoded(&EncodedEvent { kind, delivery }).expect("reads");
-            assert_eq!(got.object.as_ref(), Some(&entry.object), "{kind}");
+            assert_eq!(got.object.as_ref(), Some(&*entry.object), "{kind}");
         }
     }
 }

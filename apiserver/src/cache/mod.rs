@@ -8,6 +8,8 @@
 //! protobuf merges into the message. So no event is encoded again, however many watchers get it. Watchers are indexed
 //! by node and by namespace, so that a change costs little for those that it does not concern.
 //!
+//! Only the objects that were written or read lately are decoded in memory, see [`crate::entry::LazyObject`].
+//!
 //! The cache keeps running pods in a *brief* form, without the decoded statuses and resources of their containers. A
 //! read by key returns a complete pod. Lists and watches return brief ones, and [`Entry::complete`] adds the rest.
 
@@ -130,13 +132,15 @@ pub struct Limits {
     pub history_bytes: usize,
     /// Maximum number of transactions whose changes wait for one watcher. The server ends the watch of a slower client.
     pub queue: usize,
+    /// Number of the latest writes whose objects stay decoded.
+    pub decoded: usize,
 }
 
 impl Default for Limits {
     /// A history of 16 MiB holds 6,000 to 16,000 changes, which is some minutes of a busy cluster. The queue lets a
     /// connection stall for a second at 1,000 transactions a second.
     fn default() -> Limits {
-        Limits { history: 16_384, history_bytes: 16 << 20, queue: 1_024 }
+        Limits { history: 16_384, history_bytes: 16 << 20, queue: 1_024, decoded: 1_024 }
     }
 }
 
@@ -264,6 +268,35 @@ impl Cache {
         entry.map(Entry::complete)
     }
 
+    /// Whether an object exists.
+    pub fn has(&self, kind: Kind, key: &str) -> bool {
+        self.read().kind(kind).objects.contains_key(key)
+    }
+
+    /// The nodes that have a `NoExecute` taint or are marked as silent, in the order of their names.
+    pub fn troubled_nodes(&self) -> Vec<Arc<Entry>> {
+        let state = self.read();
+        state.troubled_nodes.iter().filter_map(|name| state.kind(Kind::Node).objects.get(name).cloned()).collect()
+    }
+
+    /// Frees the decoded objects of each kind that has many of them. Readers decode those again that they need.
+    pub fn drop_decoded(&self) {
+        /// The cache is locked for so many objects at a time.
+        const AT_ONCE: usize = 256;
+        for kind in [Kind::Custom].into_iter().chain(Kind::ALL) {
+            let state = self.read();
+            let (objects, limit) = (&state.kind(kind).objects, state.limits.decoded);
+            let decoded: Vec<_> = objects.values().filter(|entry| entry.object.is_decoded()).cloned().collect();
+            drop(state);
+            if decoded.len() > limit {
+                for some in decoded.chunks(AT_ONCE) {
+                    let mut state = self.write();
+                    some.iter().for_each(|entry| state.drop_decoded(kind, entry));
+                }
+            }
+        }
+    }
+
     /// Several objects of a kind under one lock, complete.
     pub fn get_many<'a>(&self, kind: Kind, keys: impl Iterator<Item = &'a str>) -> Vec<Option<Arc<Entry>>> {
         let state = self.read();
@@ -276,7 +309,11 @@ impl Cache {
     /// Objects of a kind that match a filter, in the order of their keys, and the revision of the cache.
     pub fn list(&self, kind: Kind, filter: &Filter) -> (Vec<Arc<Entry>>, i64) {
         let state = self.read();
-        (state.matching(kind, filter), state.revision)
+        let (mut entries, revision) = (state.candidates(kind, filter), state.revision);
+        // The selectors may have to decode many objects, and the feed must not wait for that.
+        drop(state);
+        entries.retain(|entry| filter.selects_entry(entry));
+        (entries, revision)
     }
 
     /// The counts of a disruption budget's pods; `None` if the cache has no such budget.

@@ -3,14 +3,15 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque, btree_map},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
     time::Instant,
 };
 
 use minipod_proto::{
     Kind,
     disruption::Counted,
-    v1::{Object, Pod, object, watch_event::Type},
+    scheduling::NO_EXECUTE,
+    v1::{Node, Object, Pod, object, watch_event::Type},
 };
 use prost::Message;
 use tokio::sync::mpsc;
@@ -74,16 +75,7 @@ impl Change {
 
 /// A placeholder, so that [`Change::last`] need not panic. It is never used, because every change has a state.
 static NOTHING: std::sync::LazyLock<Arc<Entry>> = std::sync::LazyLock::new(|| {
-    let object = Object::empty(Kind::Pod);
-    Arc::new(Entry {
-        object,
-        key: String::new(),
-        inner: bytes::Bytes::new(),
-        revision: 0,
-        spec_revision: 0,
-        committed_us: 0,
-        is_brief: false,
-    })
+    Arc::new(Entry::from_decoded(Kind::Pod, "", Object::empty(Kind::Pod), Object::empty(Kind::Pod).encode_inner(), 0))
 });
 
 /// The objects of one kind, and the watchers of that kind.
@@ -104,9 +96,13 @@ pub(super) struct State {
     /// The store's revision when the cache began its present watch. Changes up to it arrive late, so the time of their
     /// arrival says nothing.
     pub replayed_until: i64,
-    limits: Limits,
+    pub limits: Limits,
     kinds: [KindState; Kind::COUNT],
     pub history: History,
+    /// The entries that were written last, oldest first. They stay decoded, because they are often written again soon.
+    decoded: VecDeque<(Kind, Weak<Entry>)>,
+    /// Names of the nodes that have a `NoExecute` taint or are marked as silent.
+    pub troubled_nodes: BTreeSet<String>,
     /// Keys of the bound pods, by node.
     pub pods_by_node: HashMap<String, BTreeSet<String>>,
     pub ledgers: HashMap<String, (Arc<Ledger>, i64)>,
@@ -336,6 +332,8 @@ impl State {
             limits,
             kinds: std::array::from_fn(|_| KindState::new()),
             history: History::default(),
+            decoded: VecDeque::new(),
+            troubled_nodes: BTreeSet::new(),
             pods_by_node: HashMap::new(),
             ledgers: HashMap::new(),
             replicas: HashMap::new(),
@@ -380,16 +378,16 @@ impl State {
         ChangesSince::All(all, self.revision)
     }
 
-    pub fn matching(&self, kind: Kind, filter: &Filter) -> Vec<Arc<Entry>> {
+    /// The objects that a filter may select, by the indexes alone. [`Filter::selects_entry`] decides about each.
+    pub fn candidates(&self, kind: Kind, filter: &Filter) -> Vec<Arc<Entry>> {
         if let (Kind::Pod, Some(node)) = (kind, filter.node()) {
             let mut entries = self.pods_of(node);
-            entries.retain(|entry| filter.matches(entry));
+            entries.retain(|entry| filter.has_key(&entry.key));
             return entries;
         }
         let prefix = filter.prefix();
         let range = self.kind(kind).objects.range(prefix.clone()..);
-        let entries = range.take_while(|(key, _)| key.starts_with(&prefix)).map(|(_, entry)| entry);
-        entries.filter(|entry| filter.matches(entry)).cloned().collect()
+        range.take_while(|(key, _)| key.starts_with(&prefix)).map(|(_, entry)| Arc::clone(entry)).collect()
     }
 
     pub fn subscribe(
@@ -402,7 +400,7 @@ impl State {
         let revision = self.revision;
         let (mut backlog, mut past) = (VecDeque::new(), VecDeque::new());
         if from == 0 {
-            let present = self.matching(kind, &filter).into_iter();
+            let present = self.candidates(kind, &filter).into_iter().filter(|entry| filter.selects_entry(entry));
             let mut initial: Vec<Delivery> =
                 present.map(|entry| Delivery { kind: Type::Added, entry: Some(entry), revision: 0 }).collect();
             initial.push(Delivery { kind: Type::Bookmark, entry: None, revision });
@@ -472,6 +470,7 @@ impl State {
         self.followers.iter().for_each(|follower| follower.miss());
         (self.dependents, self.leader) = Default::default();
         self.pods_by_node.clear();
+        self.troubled_nodes.clear();
         self.counts = Counts::default();
         self.ledgers.clear();
         self.replicas.clear();
@@ -601,13 +600,29 @@ impl State {
         }
         self.index(kind, &entry.key, before.as_deref(), Some(&entry));
         self.count(before.as_deref(), Some(&entry));
+        self.decoded.push_back((kind, Arc::downgrade(&entry)));
+        if self.decoded.len() > self.limits.decoded
+            && let Some((kind, oldest)) = self.decoded.pop_front()
+            && let Some(oldest) = oldest.upgrade()
+        {
+            self.drop_decoded(kind, &oldest);
+        }
         // `before` and `after` may be different objects of the same name. Their uids tell them apart.
         Some(Change { revision, before, after: Some(entry), gone: None })
     }
 
+    /// Replaces an entry by one without the decoded object, unless the object has changed since. The memory is freed
+    /// when the last user of `entry` drops it.
+    pub fn drop_decoded(&mut self, kind: Kind, entry: &Arc<Entry>) {
+        let present = self.kinds[kind as usize].objects.get_mut(&entry.key);
+        if let Some(present) = present.filter(|present| Arc::ptr_eq(present, entry)) {
+            *present = Arc::new(entry.undecoded());
+        }
+    }
+
     /// The counts of a disruption budget's pods.
     pub fn counted(&self, namespace: &str, key: &str) -> Option<Counted> {
-        self.counts.of(namespace, key, |kind, key| Some(&self.kind(kind).objects.get(key)?.object))
+        self.counts.of(namespace, key, |kind, key| Some(&*self.kind(kind).objects.get(key)?.object))
     }
 
     /// Updates the counts of the disruption budgets.
@@ -632,9 +647,14 @@ impl State {
         }
     }
 
-    /// Updates the indexes by owner and by node.
+    /// Updates the indexes by owner and by node, and the set of troubled nodes.
     fn index(&mut self, kind: Kind, key: &str, before: Option<&Entry>, after: Option<&Entry>) {
         self.dependents.change(kind, before, after);
+        if after.and_then(|entry| entry.object.as_node()).is_some_and(is_troubled) {
+            self.troubled_nodes.insert(key.to_owned());
+        } else if kind == Kind::Node {
+            self.troubled_nodes.remove(key);
+        }
         let (old, new) = (before.map_or("", Entry::node), after.map_or("", Entry::node));
         if kind != Kind::Pod || old == new {
             return;
@@ -690,6 +710,11 @@ impl State {
             Record::Object(..) => {}
         }
     }
+}
+
+fn is_troubled(node: &Node) -> bool {
+    node.condition("Ready").is_some_and(|ready| ready.status == "Unknown")
+        || node.spec().taints.iter().any(|taint| taint.effect == NO_EXECUTE)
 }
 
 fn pod_of(entry: Option<&Entry>) -> Option<&Pod> {

@@ -420,11 +420,29 @@ fn a_running_pod_is_kept_brief_and_read_completely() {
     cache.apply(vec![RawEvent { value: Some(value), ..gone(11, "a") }], 11);
 
     let listed = cache.pods_of("n").remove(0);
-    assert!(listed.is_brief && listed.object != whole.object);
+    assert!(listed.object.is_brief() && *listed.object != *whole.object);
     assert_eq!(listed.inner, whole.inner, "clients get the whole pod");
     let by_key = [cache.get(Kind::Pod, "d/a"), cache.budgeted("d", "d/a").1, Some(listed.complete())];
     for entry in by_key.into_iter().chain(cache.get_many(Kind::Pod, ["d/a"].into_iter())) {
         let entry = entry.expect("the pod");
-        assert_eq!((&entry.object, entry.is_brief, entry.spec_revision), (&whole.object, false, 11));
+        assert_eq!((&*entry.object, entry.object.is_brief(), entry.spec_revision), (&*whole.object, false, 11));
     }
+}
+
+#[tokio::test]
+async fn only_the_latest_objects_stay_decoded_and_the_others_are_served_all_the_same() {
+    let cache = cache(Limits { decoded: 1, ..Limits::default() });
+    let decoded = || cache.all(Kind::Pod).iter().map(|entry| entry.object.is_decoded()).collect::<Vec<_>>();
+    cache.apply(vec![put(11, "a", "n", "web"), put(12, "b", "n", "db"), put(13, "c", "m", "web")], 13);
+    let (web, _) = cache.list(Kind::Pod, &pods("d", "app=web", ""));
+    assert_eq!(web.iter().map(|entry| entry.key.as_str()).collect::<Vec<_>>(), ["d/a", "d/c"]);
+    assert_eq!(decoded(), [false, false, true]);
+
+    let mut watch = cache.subscribe(Kind::Pod, pods("", "", "spec.nodeName=n"), 0).expect("a watch");
+    assert_eq!(next(&mut watch).await, "+a@11>0 +b@12>0 =>13");
+    assert_eq!(decoded(), [true; 3]);
+    cache.drop_decoded();
+    assert_eq!(decoded(), [false; 3]);
+    cache.apply(vec![gone(14, "a")], 14);
+    assert_eq!(next(&mut watch).await, "-a@14>14");
 }

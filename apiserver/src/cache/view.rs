@@ -71,7 +71,7 @@ impl View for Cache {
     fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<Held> {
         let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
         let entries = state.kind(kind).objects.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
-        let selected = entries.filter(|(_, entry)| labels.matches(&entry.object.meta().labels));
+        let selected = entries.filter(|(_, entry)| labels.matches(&entry.object.labels()));
         selected.map(|(_, entry)| Held(Arc::<Entry>::clone(entry))).collect()
     }
 

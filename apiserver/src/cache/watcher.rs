@@ -73,7 +73,13 @@ impl Filter {
     pub fn matches(&self, entry: &Entry) -> bool {
         (self.namespace.is_empty() || self.namespace == entry.namespace())
             && entry.key.starts_with(&self.collection)
-            && (self.labels.is_everything() || self.labels.matches(&entry.object.meta().labels))
+            && self.selects_entry(entry)
+    }
+
+    /// Whether the selectors match an object. It decodes as little of the object as it can.
+    pub(super) fn selects_entry(&self, entry: &Entry) -> bool {
+        self.fields.exact("metadata.name").is_none_or(|name| entry.key.ends_with(name))
+            && (self.labels.is_everything() || self.labels.matches(&entry.object.labels()))
             && (self.fields.is_everything() || self.fields.matches(&entry.object))
     }
 

@@ -132,7 +132,7 @@ impl Controllers {
                     self.histories.lock().unwrap_or_else(PoisonError::into_inner).remove(&gone.key);
                 }
             }
-            let [before, after] = [&before, &after].map(|state| state.as_ref().map(|entry| &entry.object));
+            let [before, after] = [&before, &after].map(|state| state.as_ref().map(|entry| &*entry.object));
             triggers.after(self.cache(), before, after).into_iter().for_each(|task| queue.push(task));
             tokio::task::coop::consume_budget().await;
         }

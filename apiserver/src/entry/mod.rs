@@ -1,12 +1,12 @@
 //! One state of an object, decoded and encoded. The cache, the rules between pods and the services share it.
 
+mod lazy;
+
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use minipod_proto::{
-    Kind,
-    v1::{Object, object},
-};
+pub use lazy::LazyObject;
+use minipod_proto::{Kind, v1::Object};
 
 use crate::{error::ApiError, keyring::is_encrypted, storage::StoreError};
 
@@ -16,8 +16,8 @@ pub(crate) const SUFFIX_BYTES: usize = 24;
 /// The state of an object at a revision.
 #[derive(Debug)]
 pub struct Entry {
-    /// The object, decoded, with its resourceVersion. It lacks some fields if `is_brief` is set.
-    pub object: Object,
+    /// The object, with its resourceVersion. It lacks some fields if it is [brief](Entry::brief).
+    pub object: LazyObject,
     /// `namespace/name` or `name`.
     pub key: String,
     /// The encoded message of the object's kind (such as a Pod, without the `Object` around it), with its
@@ -31,8 +31,6 @@ pub struct Entry {
     /// The time at which the store reported the object's creation to the cache, in microseconds since 1970. 0 if the
     /// cache did not follow the store at that time.
     pub committed_us: u64,
-    /// Whether `object` lacks the fields that [`Entry::brief`] leaves out. `inner` always has them.
-    pub is_brief: bool,
 }
 
 impl AsRef<Object> for Entry {
@@ -55,7 +53,7 @@ impl Entry {
             key: key.to_owned(),
             source,
         })?;
-        Ok(Entry::new(key, object, with_revision(value, revision), revision))
+        Ok(Entry::new(kind, key, object, with_revision(value, revision), revision))
     }
 
     /// Makes an entry without decoding: `object` must be what `value` decodes to.
@@ -65,53 +63,47 @@ impl Entry {
             Some(&object),
             "{kind} {key}: what was written is not what was noted"
         );
-        Entry::new(key, object, append_revision(value, revision), revision)
+        Entry::new(kind, key, object, append_revision(value, revision), revision)
     }
 
-    fn new(key: &str, mut object: Object, inner: Bytes, revision: i64) -> Entry {
+    fn new(kind: Kind, key: &str, mut object: Object, inner: Bytes, revision: i64) -> Entry {
         if let Some(meta) = object.meta_mut() {
             meta.resource_version = revision.to_string();
         }
         object.shrink_to_fit();
-        let key = key.to_owned();
-        Entry { object, key, inner, revision, spec_revision: revision, committed_us: 0, is_brief: false }
+        let (key, object) = (key.to_owned(), LazyObject::new(kind, inner.clone(), object));
+        Entry { object, key, inner, revision, spec_revision: revision, committed_us: 0 }
     }
 
     /// Leaves the statuses and the resources of a pod's containers out of `object`, once a node has reported them.
     ///
-    /// These fields are half of a decoded pod's memory, and no code that goes through many pods reads them.
+    /// These fields are half of a decoded pod's memory, and no code that goes through many pods reads them. `inner`
+    /// always has them.
     #[must_use]
     pub(crate) fn brief(mut self) -> Entry {
-        if let Some(object::Kind::Pod(pod)) = &mut self.object.kind
-            && let (Some(spec), Some(status)) = (&mut pod.spec, &mut pod.status)
-            && !status.container_statuses.is_empty()
-        {
-            (status.container_statuses, status.init_container_statuses) = (Vec::new(), Vec::new());
-            spec.containers.iter_mut().chain(&mut spec.init_containers).for_each(|one| one.resources = None);
-            self.is_brief = true;
-        }
+        self.object.make_brief();
         self
     }
 
     /// The entry with all fields of its object.
     #[must_use]
     pub fn complete(self: Arc<Entry>) -> Arc<Entry> {
-        if !self.is_brief {
-            return self;
-        }
-        // This cannot fail, because the same bytes were decoded before.
-        let Ok(object) = Object::decode_inner(Kind::Pod, &self.inner) else { return self };
-        Arc::new(Entry { object, key: self.key.clone(), inner: self.inner.clone(), is_brief: false, ..*self })
+        if self.object.is_brief() { Arc::new(self.with_object(self.object.undecoded(true))) } else { self }
+    }
+
+    /// A copy that has only the encoded object, until somebody uses `object`.
+    pub(crate) fn undecoded(&self) -> Entry {
+        self.with_object(self.object.undecoded(false))
+    }
+
+    fn with_object(&self, object: LazyObject) -> Entry {
+        Entry { object, key: self.key.clone(), inner: self.inner.clone(), ..*self }
     }
 
     /// The last state of an object that was deleted at a revision.
     pub(crate) fn deleted(&self, revision: i64) -> Entry {
-        let mut object = self.object.clone();
-        if let Some(meta) = object.meta_mut() {
-            meta.resource_version = revision.to_string();
-        }
         let inner = with_revision(&self.inner, revision);
-        Entry { object, key: self.key.clone(), inner, revision, ..*self }
+        Entry { object: self.object.with_bytes(inner.clone()), key: self.key.clone(), inner, revision, ..*self }
     }
 
     /// The node of a bound pod; empty for everything else.

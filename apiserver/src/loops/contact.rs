@@ -147,22 +147,26 @@ impl Watcher<'_> {
     async fn forget_deleted(&self) -> Result<(), ApiError> {
         let Watcher { registry, sessions, .. } = *self;
         sessions.end_revoked();
-        sessions.forget(|name| registry.cache.get(Kind::Node, name).is_some());
-        sessions.tell_deleted(|name| registry.cache.get(Kind::Node, name).is_none(), ORPHAN_GRACE);
+        sessions.forget(|name| registry.cache.has(Kind::Node, name));
+        sessions.tell_deleted(|name| !registry.cache.has(Kind::Node, name), ORPHAN_GRACE);
         forget_sessions(registry, sessions).await
     }
 
     async fn mark_silent(&self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
         let Watcher { registry, sessions, grace, .. } = *self;
         let now = Instant::now();
+        for entry in registry.cache.troubled_nodes() {
+            // Another server may have marked the node because it learned of the contact too late. The agent does not
+            // correct the mark, because its session continues and it reports only changes.
+            if sessions.silence(&entry.key, now) < grace
+                && entry.object.as_node().is_some_and(|node| self.has_outdated_mark(&entry.key, node))
+            {
+                self.unmark_node(&entry.key).await?;
+            }
+        }
         for entry in nodes {
             // The usual case: the node is not silent.
             if sessions.silence(&entry.key, now) < grace {
-                // Another server may have marked the node because it learned of the contact too late. The agent does
-                // not correct the mark, because its session continues and it reports only changes.
-                if entry.object.as_node().is_some_and(|node| self.has_outdated_mark(&entry.key, node)) {
-                    self.unmark_node(&entry.key).await?;
-                }
                 continue;
             }
             // If a session begins meanwhile on any server, the agent is alive, and the writes of the marks must fail.

@@ -139,7 +139,7 @@ async fn sweep_old(registry: &Registry) -> Result<(), ApiError> {
     let limit = i64::try_from(EVENT_TTL.as_millis()).unwrap_or(i64::MAX);
     let oldest = registry.now().unix_ms().saturating_sub(limit);
     let (mut old, _) = registry.cache.list(Kind::Event, &Filter::everything(Kind::Event)?);
-    old.retain(|entry| seen_at(&entry.object) < oldest);
+    old.retain(|entry| seen_at(&entry.object.peek()) < oldest);
     let gone = stream::iter(old).map(|entry| registry.delete_seen(Kind::Event, entry)).buffer_unordered(SWEPT_AT_ONCE);
     let errors: Vec<ApiError> = gone.filter_map(std::future::ready).collect().await;
     errors.into_iter().next().map_or(Ok(()), Err)

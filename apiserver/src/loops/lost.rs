@@ -49,7 +49,7 @@ impl<'a> Remover<'a> {
 
     /// Moves or deletes all pods that must leave existing nodes now. The next call retries after a failure.
     pub(super) async fn check(&mut self) {
-        let nodes = self.registry.cache.all(Kind::Node);
+        let nodes = self.registry.cache.troubled_nodes();
         let outcomes = [self.empty_lost(&nodes).await, self.empty_tainted(&nodes).await];
         for error in outcomes.into_iter().filter_map(Result::err) {
             tracing::warn!(%error, "a pod cannot be taken from its node yet");
@@ -76,7 +76,7 @@ impl<'a> Remover<'a> {
             };
             let mut pods = self.registry.cache.pods_of(&entry.key);
             pods.retain(|pod| pod.object.as_pod().is_some_and(is_due));
-            let (heard, all) = (*heard.get_or_insert_with(|| self.count_heard(nodes)), nodes.len());
+            let (heard, all) = *heard.get_or_insert_with(|| self.count_heard(nodes));
             for pod in pods {
                 if node_loss::are_enough_heard(heard, all) {
                     self.move_pod(&pod, &guards, "is lost").await?;
@@ -107,10 +107,16 @@ impl<'a> Remover<'a> {
         }
     }
 
-    fn count_heard(&self, nodes: &[Arc<Entry>]) -> usize {
-        let now = Instant::now();
-        let untainted = nodes.iter().filter(|entry| entry.object.as_node().and_then(node_loss::unreachable).is_none());
-        untainted.filter(|entry| self.sessions.silence(&entry.key, now) < self.grace).count()
+    /// The number of heard nodes, and of all nodes. `troubled` is sorted by name, and has all tainted nodes.
+    fn count_heard(&self, troubled: &[Arc<Entry>]) -> (usize, usize) {
+        let (now, all) = (Instant::now(), self.registry.cache.all(Kind::Node));
+        let is_tainted = |name: &String| {
+            let found = troubled.binary_search_by(|entry| entry.key.cmp(name));
+            found.is_ok_and(|at| troubled[at].object.as_node().and_then(node_loss::unreachable).is_some())
+        };
+        let is_heard =
+            |entry: &&Arc<Entry>| !is_tainted(&entry.key) && self.sessions.silence(&entry.key, now) < self.grace;
+        (all.iter().filter(is_heard).count(), all.len())
     }
 
     /// If the node is lost, returns guards that make a move fail when the lease or the Node object changes meanwhile.
@@ -169,7 +175,7 @@ impl<'a> Remover<'a> {
     pub(super) async fn empty_deleted(&mut self) -> Result<(), ApiError> {
         let Registry { cache, storage, .. } = self.registry;
         let mut deleted = cache.nodes_with_pods();
-        deleted.retain(|node| cache.get(Kind::Node, node).is_none());
+        deleted.retain(|node| !cache.has(Kind::Node, node));
         self.deleted.retain(|node, _| deleted.contains(node));
         for node in deleted {
             let since = self.deleted.entry(node.clone()).or_insert_with(Instant::now).elapsed();

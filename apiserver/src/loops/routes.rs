@@ -1,7 +1,7 @@
 //! Keeps the table of routes: the address and the pod address range of each node. Sessions send it to their agents
 //! whenever it changes.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use minipod_daemon::backoff::Backoff;
@@ -25,7 +25,7 @@ const SETTLE_PER_NODE: Duration = Duration::from_micros(200);
 pub async fn run(cache: Arc<Cache>, storage: Storage, table: watch::Sender<Arc<RouteTable>>) {
     let Ok(filter) = Filter::everything(Kind::Node) else { return };
     caught_up(&cache, &storage).await;
-    let mut is_known = false;
+    let (mut is_known, mut by_node) = (false, RoutesByNode::new());
     while let Ok(mut changes) = cache.subscribe(Kind::Node, filter.clone(), 0) {
         let (mut is_current, mut ended) = (false, false);
         loop {
@@ -33,7 +33,7 @@ pub async fn run(cache: Arc<Cache>, storage: Storage, table: watch::Sender<Arc<R
                 // The content of the change is not needed, because the table is computed from all nodes.
                 ended = changes.next().await.is_err();
             }
-            let routes = routes(&cache, &filter);
+            let routes = routes(&cache, &mut by_node);
             let pause = SETTLE + SETTLE_PER_NODE * u32::try_from(routes.len()).unwrap_or(u32::MAX);
             table.send_if_modified(|old| {
                 let differs = !is_known || old.routes() != routes;
@@ -75,13 +75,25 @@ pub(crate) async fn caught_up(cache: &Cache, storage: &Storage) {
     }
 }
 
-fn routes(cache: &Cache, filter: &Filter) -> Vec<Route> {
-    let (nodes, _) = cache.list(Kind::Node, filter);
-    let route = |entry: &Arc<Entry>| {
-        let node = entry.object.as_node()?;
-        let via = node.address("InternalIP").filter(|via| !via.is_empty())?;
-        let cidr = node.spec().pod_cidr.as_str();
-        (!cidr.is_empty()).then(|| Route { node: entry.key.clone(), pod_cidr: cidr.to_owned(), via: via.to_owned() })
-    };
-    nodes.iter().filter_map(route).collect()
+/// The route of each node, with the revision of the Node object that it was made from.
+type RoutesByNode = HashMap<String, (i64, Option<Route>)>;
+
+/// The routes in the order of the nodes' names. It reads only the nodes that have changed since the last call.
+fn routes(cache: &Cache, by_node: &mut RoutesByNode) -> Vec<Route> {
+    let (mut old, mut routes) = (std::mem::take(by_node), Vec::new());
+    for entry in cache.all(Kind::Node) {
+        let unchanged = old.remove_entry(&entry.key).filter(|(_, (revision, _))| *revision == entry.revision);
+        let (name, known) = unchanged.unwrap_or_else(|| (entry.key.clone(), (entry.revision, route(&entry))));
+        routes.extend(known.1.clone());
+        by_node.insert(name, known);
+    }
+    routes
+}
+
+fn route(entry: &Entry) -> Option<Route> {
+    let object = entry.object.peek();
+    let node = object.as_node()?;
+    let via = node.address("InternalIP").filter(|via| !via.is_empty())?;
+    let cidr = node.spec().pod_cidr.as_str();
+    (!cidr.is_empty()).then(|| Route { node: entry.key.clone(), pod_cidr: cidr.to_owned(), via: via.to_owned() })
 }

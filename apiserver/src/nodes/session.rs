@@ -65,6 +65,8 @@ const REPORTS: usize = 4_096;
 const MAX_CONCURRENT_WRITES: usize = 8;
 /// Pause between two checks whether a waiting resize fits now.
 const GRANT_PAUSE: Duration = Duration::from_millis(200);
+/// Maximum time for which the acknowledgement of a report waits for the pod's change, see [`Session::until_sent`].
+const ACK_DELAY: Duration = Duration::from_millis(50);
 /// Time limit for the first message of a session.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -158,6 +160,7 @@ async fn run(
         control,
         guard: &guard,
         overtaken: &overtaken,
+        sent_revision: watch::Sender::new(0),
     };
     let overtaken_by = async {
         overtaken.notified().await;
@@ -219,6 +222,8 @@ struct Session<'a> {
     guard: &'a Guard,
     /// Notified when `guard` does not hold any more.
     overtaken: &'a Notify,
+    /// The revision of the last change of a pod that `send` has passed on.
+    sent_revision: watch::Sender<i64>,
 }
 
 impl Session<'_> {
@@ -298,6 +303,7 @@ impl Session<'_> {
                 next = pods.next() => match next {
                     Ok(deliveries) => {
                         self.resizes.note(&deliveries);
+                        self.sent_revision.send_replace(deliveries.last().map_or(0, |last| last.revision));
                         match pod_messages(&mut sources, deliveries, std::mem::take(&mut first)) {
                             Ok(messages) => messages,
                             Err(error) => return Some(error.into()),
@@ -450,7 +456,7 @@ impl Session<'_> {
                 let new = Object::from(pod);
                 Ok(if new == *object { Verdict::Keep } else { Verdict::put(new) })
             });
-            written.await?;
+            self.until_sent(written.await?).await;
         }
         if !report.finished {
             let session = (self.node, self.guard, self.renewals.boot_id.as_str());
@@ -468,7 +474,15 @@ impl Session<'_> {
             let pod = self.reported_pod(object, report)?;
             Ok(if pod.is_terminating() { delete::give_up(object, None, registry.now()) } else { Verdict::Keep })
         });
-        removed.await
+        removed.await.map(drop)
+    }
+
+    /// Waits briefly until the change with this revision goes to the agent. The report's acknowledgement then travels in
+    /// the same packet, which saves CPU time on both sides.
+    async fn until_sent(&self, revision: i64) {
+        // After the time limit the acknowledgement goes alone.
+        let _ =
+            tokio::time::timeout(ACK_DELAY, self.sent_revision.subscribe().wait_for(|sent| *sent >= revision)).await;
     }
 
     /// The pod of the report, if it still exists and is bound to this node.

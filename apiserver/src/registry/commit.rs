@@ -99,12 +99,13 @@ impl Registry {
     where
         F: FnMut(&Object) -> Result<Verdict, ApiError>,
     {
-        let written = self.attempt_changes(kind, key, guard, decide, true).await?;
+        let (_, written) = self.attempt_changes(kind, key, guard, decide, true).await?;
         written.ok_or_else(|| ApiError::Unavailable(format!("{kind} {key} was written, but cannot be shown")))
     }
 
     /// As [`Registry::modify_while`], for a caller that does not need the object afterwards. No decoded copy of it
-    /// then waits for the store, which matters when thousands of nodes report at once.
+    /// then waits for the store, which matters when thousands of nodes report at once. Returns the revision of the
+    /// object's last write.
     ///
     /// # Errors
     /// As [`Registry::modify`].
@@ -114,14 +115,15 @@ impl Registry {
         key: &str,
         guard: Option<&Guard>,
         decide: F,
-    ) -> Result<(), ApiError>
+    ) -> Result<i64, ApiError>
     where
         F: FnMut(&Object) -> Result<Verdict, ApiError>,
     {
-        self.attempt_changes(kind, key, guard, decide, false).await.map(drop)
+        self.attempt_changes(kind, key, guard, decide, false).await.map(|(revision, _)| revision)
     }
 
-    /// Decides and writes until a write succeeds. Returns the result if `wants_result` is set.
+    /// Decides and writes until a write succeeds. Returns the revision of the object's last write, and the result if
+    /// `wants_result` is set.
     async fn attempt_changes<F>(
         &self,
         kind: Kind,
@@ -129,7 +131,7 @@ impl Registry {
         guard: Option<&Guard>,
         mut decide: F,
         wants_result: bool,
-    ) -> Result<Option<Written>, ApiError>
+    ) -> Result<(i64, Option<Written>), ApiError>
     where
         F: FnMut(&Object) -> Result<Verdict, ApiError>,
     {
@@ -155,7 +157,7 @@ impl Registry {
             let mut new = match verdict {
                 Verdict::Keep => {
                     let kept = || Written { object: entry.object.clone(), revision: entry.revision, gone: false };
-                    return Ok(wants_result.then(kept));
+                    return Ok((entry.revision, wants_result.then(kept)));
                 }
                 Verdict::Put(object) => Some(object),
                 Verdict::Remove => None,
@@ -172,10 +174,11 @@ impl Registry {
             drop(present);
             match transaction.run(self).await? {
                 Outcome::Done { revision } => {
-                    return Ok(result.map(|mut object| {
+                    let written = result.map(|mut object| {
                         stamp(&mut object, revision);
                         Written { object: *object, revision, gone }
-                    }));
+                    });
+                    return Ok((revision, written));
                 }
                 Outcome::Lost { present } => {
                     self.conflicts.increment();
@@ -302,7 +305,7 @@ impl Registry {
         ledger_hint: Option<Option<Item>>,
     ) -> Result<Transaction, ApiError> {
         // A write that starts from a brief pod would lose the containers' resources, and leave the ledger wrong.
-        if old.is_some_and(|old| old.is_brief) {
+        if old.is_some_and(|old| old.object.is_brief()) {
             return Err(ApiError::Unavailable(format!("{kind} {key} was not read completely")));
         }
         let object_key = keys::object(kind, key);
@@ -319,10 +322,10 @@ impl Registry {
             writes.push(Write::Put(keys::node_identity(key), identity.encode_to_vec()));
         }
         if kind == Kind::Service {
-            addresses::reserve(key, old.map(|old| &old.object), new, (&mut guards, &mut writes));
+            addresses::reserve(key, old.map(|old| &*old.object), new, (&mut guards, &mut writes));
         }
         let mut ledger_write = None;
-        if let Some((node, change)) = ledger_change(old.map(|old| &old.object), new)? {
+        if let Some((node, change)) = ledger_change(old.map(|old| &*old.object), new)? {
             let writer = self.writers.take(&node).await;
             let (ledger, revision) = self.ledger(&node, ledger_hint).await?;
             let next = apply_ledger_change(&node, ledger.as_deref(), change)?;

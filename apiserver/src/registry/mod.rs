@@ -299,7 +299,7 @@ impl Registry {
     /// As [`Registry::get`], with the key already built.
     pub(crate) async fn get_by_key(&self, kind: Kind, key: &str) -> Result<Object, ApiError> {
         let entry = self.read(kind, key).await?;
-        entry.map(|entry| entry.object).ok_or_else(|| ApiError::NotFound { kind, key: key.to_owned() })
+        entry.map(|entry| entry.object.into_object()).ok_or_else(|| ApiError::NotFound { kind, key: key.to_owned() })
     }
 
     /// Waits until the cache has all that was written before the call.

@@ -24,7 +24,7 @@ impl Registry {
             let old = self.read(Kind::Pod, &key).await?.ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
             return Ok(match decide_grant(&old.object, &request)? {
                 Verdict::Put(new) => *new,
-                Verdict::Keep | Verdict::Remove => old.object,
+                Verdict::Keep | Verdict::Remove => old.object.into_object(),
             });
         }
         let first = self.modify(Kind::Pod, &key, |old| decide_grant(old, &request)).await;

@@ -66,7 +66,7 @@ impl Registry {
             let old = self.read(kind, key).await?.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?;
             return Ok(match decide(&old.object)? {
                 Verdict::Put(new) => *new,
-                Verdict::Keep | Verdict::Remove => old.object,
+                Verdict::Keep | Verdict::Remove => old.object.into_object(),
             });
         }
         let Written { mut object, gone, .. } = self.modify(kind, key, decide).await?;

@@ -249,7 +249,7 @@ impl Parts {
         loops::spawn(network::run(registry(), tables), shutdown);
         loops::spawn(events::run(registry(), queue), shutdown);
         loops::spawn(health::run(reporter, cache()), shutdown);
-        loops::spawn(memory::run(), shutdown);
+        loops::spawn(memory::run(cache()), shutdown);
         if let Some(schedule) = config.snapshots.clone() {
             loops::spawn(snapshots::run(schedule, Arc::clone(&self.keeper), self.recorder.clone()), shutdown);
         }

@@ -108,7 +108,7 @@ impl PodAccessApi {
         let key = keys::object_key(Kind::Pod, namespace, name)?;
         let entry = self.writes.registry.read(Kind::Pod, &key).await?;
         let pod = entry
-            .and_then(|entry| Pod::try_from(entry.object).ok())
+            .and_then(|entry| Pod::try_from(entry.object.into_object()).ok())
             .ok_or(ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
         let node = pod.node_name().map(str::to_owned);
         let node = node.ok_or_else(|| ApiError::Precondition(format!("pod {key} is not bound to a node yet")))?;

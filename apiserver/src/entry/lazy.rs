@@ -1,0 +1,140 @@
+//! An object that is decoded at its first use.
+//!
+//! A decoded pod takes ten times the memory of its encoded bytes, and nobody reads most objects of a large cluster for
+//! a long time. So the cache keeps only the bytes of most objects.
+
+use std::{borrow::Cow, collections::BTreeMap, ops::Deref, sync::OnceLock};
+
+use bytes::Bytes;
+use minipod_proto::{
+    Kind,
+    v1::{Object, object},
+};
+use prost::Message;
+
+/// Dereferences to an [`Object`]. It keeps the decoded object once somebody has used it.
+#[derive(Debug)]
+pub struct LazyObject {
+    kind: Kind,
+    encoded: Bytes,
+    /// Whether the decoded object lacks the fields that [`shorten`] removes.
+    is_brief: bool,
+    decoded: OnceLock<Box<Object>>,
+}
+
+/// The part of every kind's message that has the labels.
+#[derive(Message)]
+struct WithLabels {
+    #[prost(message, optional, tag = "3")]
+    metadata: Option<Labels>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Labels {
+    #[prost(btree_map = "string, string", tag = "10")]
+    labels: BTreeMap<String, String>,
+}
+
+impl LazyObject {
+    /// `object` must be what `encoded` decodes to.
+    pub(super) fn new(kind: Kind, encoded: Bytes, object: Object) -> LazyObject {
+        LazyObject { kind, encoded, is_brief: false, decoded: Box::new(object).into() }
+    }
+
+    /// Whether the object lacks the statuses and the resources of its containers, see [`super::Entry::brief`].
+    pub fn is_brief(&self) -> bool {
+        self.is_brief
+    }
+
+    /// Whether the decoded object is in memory.
+    pub fn is_decoded(&self) -> bool {
+        self.decoded.get().is_some()
+    }
+
+    /// The object, without keeping it decoded. This is for loops that read each object of a kind once.
+    pub fn peek(&self) -> Cow<'_, Object> {
+        self.decoded.get().map_or_else(|| Cow::Owned(self.decode()), |object| Cow::Borrowed(&**object))
+    }
+
+    /// The object's labels. It decodes nothing else, so a selector can pass over many objects quickly.
+    pub fn labels(&self) -> Cow<'_, BTreeMap<String, String>> {
+        match self.decoded.get() {
+            Some(object) => Cow::Borrowed(&object.meta().labels),
+            None => {
+                let metadata = WithLabels::decode(&*self.encoded).unwrap_or_default().metadata;
+                Cow::Owned(metadata.unwrap_or_default().labels)
+            }
+        }
+    }
+
+    /// Takes the object out.
+    pub fn into_object(mut self) -> Object {
+        self.decoded.take().map_or_else(|| self.decode(), |object| *object)
+    }
+
+    /// A copy that is not decoded. It is brief if this object is, unless `with_all_fields` is set.
+    pub(super) fn undecoded(&self, with_all_fields: bool) -> LazyObject {
+        let is_brief = self.is_brief && !with_all_fields;
+        LazyObject { kind: self.kind, encoded: self.encoded.clone(), is_brief, decoded: OnceLock::new() }
+    }
+
+    /// The same object with other bytes, which must differ only in the resourceVersion. It is not decoded.
+    pub(super) fn with_bytes(&self, encoded: Bytes) -> LazyObject {
+        LazyObject { encoded, ..self.undecoded(false) }
+    }
+
+    pub(super) fn make_brief(&mut self) {
+        self.is_brief |= self.decoded.get_mut().is_some_and(|object| shorten(object));
+    }
+
+    fn decode(&self) -> Object {
+        // This cannot fail, because the same bytes were decoded before.
+        let mut object = Object::decode_inner(self.kind, &self.encoded).unwrap_or_else(|_| Object::empty(self.kind));
+        if self.is_brief {
+            shorten(&mut object);
+        }
+        object
+    }
+}
+
+impl Deref for LazyObject {
+    type Target = Object;
+
+    fn deref(&self) -> &Object {
+        self.decoded.get_or_init(|| {
+            let mut object = self.decode();
+            object.shrink_to_fit();
+            Box::new(object)
+        })
+    }
+}
+
+/// Removes the statuses and the resources of a pod's containers, if a node has reported statuses. Returns whether it has.
+fn shorten(object: &mut Object) -> bool {
+    if let Some(object::Kind::Pod(pod)) = &mut object.kind
+        && let (Some(spec), Some(status)) = (&mut pod.spec, &mut pod.status)
+        && !status.container_statuses.is_empty()
+    {
+        (status.container_statuses, status.init_container_statuses) = (Vec::new(), Vec::new());
+        spec.containers.iter_mut().chain(&mut spec.init_containers).for_each(|one| one.resources = None);
+        return true;
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_of_every_kind_are_the_same_without_their_decoded_form() {
+        for kind in Kind::ALL {
+            let mut object = Object::empty(kind);
+            object.meta_mut().expect("metadata").labels.insert("app".into(), "web".into());
+            let lazy = LazyObject::new(kind, object.encode_inner().into(), object.clone()).undecoded(false);
+            assert_eq!((&*lazy.labels(), &*lazy.peek()), (&object.meta().labels, &object), "{kind}");
+            assert!(!lazy.is_decoded(), "{kind}");
+            assert!(*lazy == object && lazy.is_decoded(), "{kind}");
+        }
+    }
+}
