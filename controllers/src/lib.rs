@@ -41,6 +41,7 @@ mod triggers;
 mod view;
 
 pub use conditions::Conditions;
+pub use job::indexes as job_indexes;
 use minipod_proto::Kind;
 pub use plan::{Change, Plan, Propagation, Target, Write};
 pub use triggers::{Task, Triggers};

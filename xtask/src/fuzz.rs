@@ -7,12 +7,13 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 5] = [
+const TARGETS: [(&str, Option<&str>); 6] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
     ("shim_protocol", None),
     ("kubernetes", None),
+    ("job_indexes", None),
 ];
 
 /// The version of cargo-fuzz that the targets were written for.

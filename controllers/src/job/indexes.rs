@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 const LIMIT: i64 = 100_000;
 
 /// Parses a set. Leaves out indexes that are `end` or higher, and parts that are invalid.
-pub(super) fn parse(text: &str, end: i64) -> BTreeSet<i64> {
+pub fn parse(text: &str, end: i64) -> BTreeSet<i64> {
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         Some((first.parse::<i64>().ok()?, last.parse::<i64>().ok()?.min(end.min(LIMIT) - 1)))
@@ -19,7 +19,8 @@ pub(super) fn parse(text: &str, end: i64) -> BTreeSet<i64> {
     set
 }
 
-pub(super) fn format(set: &BTreeSet<i64>) -> String {
+/// Writes a set. Three or more indexes in a row become a range.
+pub fn format(set: &BTreeSet<i64>) -> String {
     let indexes: Vec<i64> = set.iter().copied().collect();
     let part = |run: &[i64]| match run {
         [first, _, .., last] => format!("{first}-{last}"),

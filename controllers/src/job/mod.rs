@@ -1,7 +1,7 @@
 //! Runs the pods of a Job until enough of them have succeeded, or too many have failed.
 
 mod count;
-mod indexes;
+pub mod indexes;
 mod pending;
 #[cfg(test)]
 mod tests;

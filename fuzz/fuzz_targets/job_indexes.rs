@@ -1,0 +1,13 @@
+//! Fuzzes the parser of the index sets in a Job's status. No text may make it panic, and each set that it reads must stay
+//! the same when it is written and read again.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use minipod_controllers::job_indexes::{format, parse};
+
+fuzz_target!(|input: (u16, &str)| {
+    let end = i64::from(input.0);
+    let set = parse(input.1, end);
+    assert!(set.iter().all(|index| (0..end).contains(index)));
+    assert_eq!(parse(&format(&set), end), set);
+});
