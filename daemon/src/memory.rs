@@ -13,15 +13,19 @@ const SMALL_BYTES: usize = 4_096;
 /// one has synchronized with that thread, so it sees the flag too.
 static HAS_MANY_OBJECTS: AtomicBool = AtomicBool::new(false);
 
-/// Makes [`Allocator`] take small blocks from mimalloc from now on. That costs about 3 MB.
-pub fn expect_many_objects() {
+/// The number of objects, such as pods and nodes, from which on mimalloc pays off.
+const MANY_OBJECTS: usize = 2_000;
+
+/// If the process has many objects, makes [`Allocator`] take small blocks from mimalloc from now on. That costs about
+/// 3 MB.
+pub fn choose_allocator(objects: usize) {
     // Every allocation reads the flag, so needless writes would slow all threads.
-    if !HAS_MANY_OBJECTS.load(Relaxed) {
+    if objects >= MANY_OBJECTS && !HAS_MANY_OBJECTS.load(Relaxed) {
         HAS_MANY_OBJECTS.store(true, Relaxed);
     }
 }
 
-/// The allocator of a program with an API server. It is glibc's until [`expect_many_objects`] is called.
+/// The allocator of a program with an API server. It is glibc's until [`choose_allocator`] hears of many objects.
 pub struct Allocator;
 
 fn is_for_mimalloc(bytes: usize) -> bool {
@@ -127,7 +131,7 @@ mod tests {
     fn blocks_of_both_allocators_grow_shrink_and_are_freed() {
         let (mut early, freed_later) = (vec![7_u8; 100], vec![1_u8; 100]);
         assert!(!is_of_mimalloc(&early));
-        expect_many_objects();
+        choose_allocator(MANY_OBJECTS);
         for (size, is_small) in [(500, true), (5_000, false), (50, false), (60, true)] {
             early.resize(size, 7);
             early.shrink_to_fit();

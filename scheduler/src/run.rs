@@ -217,6 +217,7 @@ pub async fn run(
     loop {
         scheduler.turn();
         scheduler.record_stall(woke_at);
+        minipod_daemon::memory::choose_allocator(scheduler.planner.core().pod_count());
         let due = scheduler.time_to_next_turn();
         let has_questions = !answering.is_empty();
         // Every arm is cancel safe: receiving from a channel, joining from a set and sleeping lose nothing.

@@ -12,7 +12,13 @@ use tonic::{
     metadata::MetadataValue,
 };
 
-use super::{Access, Caller, Login, recheck::Grounds, table::Right, tokens};
+use super::{
+    Access, Caller, Login,
+    recheck::Grounds,
+    roles::{FIRST_READ_TIMEOUT, FIRST_READ_TIMEOUT_OF_NODES},
+    table::Right,
+    tokens,
+};
 
 const NO_LOGIN: &str =
     "a login is needed: a client certificate or a token; `minictl --kubeconfig FILE` uses those of a file";
@@ -38,7 +44,10 @@ impl Access {
                 // Administrators skip these checks, which need data from the store: they must be able to log in and
                 // repair a store that is down.
                 if !certificate.user.is_in(MASTERS) {
-                    self.roles.known().await?;
+                    let is_node = certificate.user.node_name().is_some();
+                    self.roles
+                        .known_within(if is_node { FIRST_READ_TIMEOUT_OF_NODES } else { FIRST_READ_TIMEOUT })
+                        .await?;
                     self.check_revoked(certificate)?;
                     grounds.certificate = Some(Arc::clone(certificate));
                 }

@@ -17,7 +17,10 @@ use crate::cache::Cache;
 /// The kinds of roles and bindings.
 pub const KINDS: [Kind; 4] = [Kind::Role, Kind::ClusterRole, Kind::RoleBinding, Kind::ClusterRoleBinding];
 /// How long a request waits until a newly started server has read its store.
-const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for the request of a node. A refused agent connects again, and the TLS handshakes of thousands of agents
+/// would delay the read. An agent waits 10 s for its only server, and less if it knows another one.
+pub(super) const FIRST_READ_TIMEOUT_OF_NODES: Duration = Duration::from_secs(8);
 
 /// The roles and bindings of the cluster.
 pub struct Roles {
@@ -56,8 +59,13 @@ impl Roles {
     /// Waits up to `FIRST_READ_TIMEOUT` until the server has read its store, and fails if it has not. Before that read,
     /// the server knows neither roles nor revoked certificates.
     pub(super) async fn known(&self) -> Result<(), Status> {
+        self.known_within(FIRST_READ_TIMEOUT).await
+    }
+
+    /// As [`Roles::known`], with another time limit.
+    pub(super) async fn known_within(&self, limit: Duration) -> Result<(), Status> {
         if self.policy.borrow().is_some()
-            || tokio::time::timeout(FIRST_READ_TIMEOUT, self.changes().wait_for(Option::is_some)).await.is_ok()
+            || tokio::time::timeout(limit, self.changes().wait_for(Option::is_some)).await.is_ok()
         {
             return Ok(());
         }

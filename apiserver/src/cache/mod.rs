@@ -30,7 +30,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_daemon::metrics::Registry;
+use minipod_daemon::{memory, metrics::Registry};
 use minipod_proto::{Kind, disruption::Counted};
 use tokio::sync::{Notify, watch};
 
@@ -57,9 +57,6 @@ use crate::{
 
 /// How long a reader waits for the cache to reach the store's revision. Normally the cache has it already.
 const CATCH_UP: Duration = Duration::from_secs(5);
-
-/// From this number of objects on, the server uses the allocator that is faster for many objects.
-const MANY_OBJECTS: usize = 2_000;
 
 /// The last summary of an API server, see [`ReplicaSummary`].
 #[derive(Debug, Clone)]
@@ -268,6 +265,11 @@ impl Cache {
         entry.map(Entry::complete)
     }
 
+    /// The number of objects of a kind.
+    pub fn count(&self, kind: Kind) -> usize {
+        self.read().kind(kind).objects.len()
+    }
+
     /// Whether an object exists.
     pub fn has(&self, kind: Kind, key: &str) -> bool {
         self.read().kind(kind).objects.contains_key(key)
@@ -463,7 +465,7 @@ impl Cache {
     /// Replaces the content by that of a list. The changes in between are unknown, so all watches end and their clients
     /// have to list again.
     fn replace(&self, mut items: Vec<Item>, revision: i64) {
-        choose_allocator(items.len());
+        memory::choose_allocator(items.len());
         let locked = Locked::take_from(&mut items);
         let decoded = state::decode_items(items);
         self.pending_writes.clear();
@@ -490,7 +492,7 @@ impl Cache {
         let decoded = state::decode_events(events, &self.pending_writes);
         let mut state = self.write();
         let cut = state.apply(decoded, revision);
-        choose_allocator(state.kind(Kind::Pod).objects.len() + state.kind(Kind::Node).objects.len());
+        memory::choose_allocator(state.kind(Kind::Pod).objects.len() + state.kind(Kind::Node).objects.len());
         drop(state);
         self.metrics.cut.add(cut);
         self.metrics.revision.set(revision);
@@ -499,12 +501,6 @@ impl Cache {
             *known = revision.max(*known);
             newer
         });
-    }
-}
-
-fn choose_allocator(objects: usize) {
-    if objects >= MANY_OBJECTS {
-        minipod_daemon::memory::expect_many_objects();
     }
 }
 

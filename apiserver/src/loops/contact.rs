@@ -129,9 +129,13 @@ impl Watcher<'_> {
                 tracing::warn!(server = gone, "another API server has stopped or is silent");
                 self.recorder.of_cluster(("Warning", "APIServerGone", message));
             }
-            let nodes = registry.cache.all(Kind::Node);
-            if tidied.elapsed() >= TIDY_PAUSE_PER_NODE * u32::try_from(nodes.len()).unwrap_or(u32::MAX) {
-                tidied = Instant::now();
+            let (cache, mut nodes) = (&registry.cache, Vec::new());
+            if tidied.elapsed() < TIDY_PAUSE_PER_NODE * u32::try_from(cache.count(Kind::Node)).unwrap_or(u32::MAX) {
+                // Between two cleanups, only the nodes that have missed a heartbeat are checked.
+                let quiet = sessions.quiet_nodes(grace / 3, Instant::now());
+                nodes.extend(quiet.iter().filter_map(|name| cache.get(Kind::Node, name)));
+            } else {
+                (tidied, nodes) = (Instant::now(), cache.all(Kind::Node));
                 if let Err(error) = self.forget_deleted().await.and(remover.empty_deleted().await) {
                     tracing::warn!(%error, "what a deleted node has left cannot be removed yet");
                 }

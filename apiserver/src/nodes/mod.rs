@@ -229,6 +229,16 @@ impl Sessions {
         now.saturating_duration_since(*last)
     }
 
+    /// The known nodes whose last noted contact is older than `age`, in the order of their names. Another server may
+    /// have heard from them since, which [`Sessions::silence`] finds out.
+    pub(crate) fn quiet_nodes(&self, age: Duration, now: Instant) -> Vec<String> {
+        let contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        let quiet = contacts.iter().filter(|(_, last)| now.saturating_duration_since(**last) > age);
+        let mut names: Vec<String> = quiet.map(|(name, _)| name.clone()).collect();
+        names.sort_unstable();
+        names
+    }
+
     /// Ends all sessions, so that their agents connect to other API servers.
     pub(crate) fn end_all(&self, why: Ending) {
         let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
