@@ -91,7 +91,7 @@ struct Answers(usize);
 impl Outbox<u64> for Answers {
     fn send(&mut self, _messages: Vec<Message>) {}
     fn answer(&mut self, _waiter: u64, reply: Reply) {
-        assert!(matches!(reply, Reply::Outcome(_)), "{reply:?}");
+        assert!(matches!(reply, Reply::Outcome(_) | Reply::Read(_)), "{reply:?}");
         self.0 += 1;
     }
 }
@@ -151,6 +151,14 @@ fn the_older_snapshot_and_the_log_make_good_a_damaged_newer_one() {
     damage(&disk, &files[0]);
     let error = open(&disk).map(drop).expect_err("nothing is left to begin with");
     assert!(error.to_string().contains("no usable snapshot in /data/snap"), "{error}");
+}
+
+#[test]
+fn a_read_during_the_start_waits_for_no_tick() {
+    let (mut core, mut answers) = (open_only(&SimDisk::default()).expect("open"), Answers::default());
+    core.read(1);
+    core.advance(&mut answers).expect("advance");
+    assert_eq!(answers.0, 1);
 }
 
 #[test]

@@ -27,7 +27,9 @@ impl<M: Machine, W> Core<M, W> {
             return;
         }
         self.submit_proposals(term_and_leader);
-        if let Some(round) = self.reads.begin_round() {
+        // Raft drops a read until the leader has committed an entry of its term. The repetition would come ticks later.
+        let is_too_early = leader == self.id() && !self.node.raft.commit_to_current_term();
+        if !is_too_early && let Some(round) = self.reads.begin_round() {
             #[cfg(feature = "injected-bugs")]
             if self.settings.injected_bug == Some(super::InjectedBug::StaleRead) {
                 return self.reads.confirm(round, self.applied);
