@@ -51,7 +51,7 @@ pub struct CreateArgs {
     pub new: Option<New>,
 }
 
-/// What `create` makes without a manifest.
+/// The objects that `create` makes without a manifest.
 #[derive(Debug, Subcommand)]
 pub enum New {
     #[command(flatten)]

@@ -39,12 +39,12 @@ const CHURN: i64 = 20_000;
 /// Clock ticks per second in /proc: sysconf(_SC_CLK_TCK) is 100 on every Linux that we support.
 const TICKS_PER_S: f64 = 100.0;
 
-/// What to measure.
+/// The benchmarks.
 #[derive(Debug, Parser)]
 enum Bench {
     /// From a create to Running, beside podman.
     Podstart,
-    /// What daemons and resting pods cost, beside podman.
+    /// Memory and CPU time of daemons and resting pods, beside podman.
     Footprint,
     /// A thousand pods on one node: how fast they come and go, and what they cost at rest.
     Density {
@@ -61,7 +61,7 @@ enum Bench {
         /// How many nodes. Each gets 20 pods, and reports one change a second in the stream.
         #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u16).range(1..=15_000))]
         nodes: u16,
-        /// Where the store keeps its data: on a disk, for it syncs to it.
+        /// The directory for the store's data. It must be on a disk, because the store syncs its writes.
         #[arg(long, default_value = ".")]
         dir: PathBuf,
     },
@@ -94,7 +94,7 @@ struct Flags {
     /// All clients use the secure port.
     #[arg(long)]
     tls: bool,
-    /// Where the stores keep their data: on a disk, for they sync to it.
+    /// The directory for the stores' data. It must be on a disk, because the stores sync their writes.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
 }
