@@ -129,8 +129,8 @@ impl<K: Resource + Send + Sync + 'static> Reflector<K> {
     /// As [`Reflector::start_with_deltas`], for a subscriber that keeps its own summary of each object. The reflector
     /// keeps no copies, which saves some kilobytes for each pod.
     ///
-    /// So two kinds of objects have only a namespace, a name, a uid and a resourceVersion: `old` in [`Delta::Modified`],
-    /// and a deleted object whose deletion the watch has missed.
+    /// In two cases, an object therefore has only its namespace, name, uid and resourceVersion. One is `old` in
+    /// [`Delta::Modified`]. The other is a deleted object whose deletion the watch has missed.
     #[must_use]
     pub fn start_deltas_only(self) -> Deltas<K> {
         self.launch_with_deltas(Table { keeps_copies: false, ..Table::default() }).1

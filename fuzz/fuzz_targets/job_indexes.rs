@@ -1,5 +1,5 @@
-//! Fuzzes the parser of the index sets in a Job's status. No text may make it panic, and each set that it reads must stay
-//! the same when it is written and read again.
+//! Fuzzes the parser of the index sets in a Job's status. No text may make the parser panic. Formatting a parsed set
+//! and parsing it again must give the same set.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -74,7 +74,8 @@ impl Controllers {
         &self.writes.registry.cache
     }
 
-    /// Writes the objects that every cluster needs (see [`setup`]). If `is_on`, it then runs the controllers until the shutdown.
+    /// Writes the objects that every cluster needs, see [`setup`]. If `is_on` is true, it then runs the controllers
+    /// until the shutdown.
     pub async fn run(self: Arc<Self>, is_on: bool, shutdown: Shutdown) {
         let work = async {
             setup::run(&self.writes.registry, self.started).await;

@@ -109,7 +109,8 @@ impl Deref for LazyObject {
     }
 }
 
-/// Removes the statuses and the resources of a pod's containers, if a node has reported statuses. Returns whether it has.
+/// Removes the statuses and the resources of a pod's containers, and returns true. Returns false and changes nothing if
+/// the object is not a pod with container statuses.
 fn shorten(object: &mut Object) -> bool {
     if let Some(object::Kind::Pod(pod)) = &mut object.kind
         && let (Some(spec), Some(status)) = (&mut pod.spec, &mut pod.status)

@@ -166,8 +166,8 @@ async fn pass_on(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpi
     let _ = to.shutdown().await;
 }
 
-/// The servers to trust for a `caBundle`, which has certificates as PEM in base64. If it is empty, the CAs of the machine
-/// count.
+/// Turns a `caBundle` (PEM certificates in base64) into the CAs to trust. An empty bundle selects the CAs of this
+/// machine.
 pub(super) fn trust(bundle: &str) -> Trust {
     match base64::decode(bundle).unwrap_or_default().as_slice() {
         [] => Trust::System,

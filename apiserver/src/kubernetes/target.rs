@@ -46,7 +46,7 @@ pub struct Target {
     is_new_event: bool,
 }
 
-/// What to do with a field that the schema lacks. The query parameter `fieldValidation` selects it.
+/// The way in which the server treats a field that the schema lacks. The query parameter `fieldValidation` selects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unknown {
     Refuse,

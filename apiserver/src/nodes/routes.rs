@@ -74,7 +74,7 @@ impl RouteTable {
     }
 }
 
-/// What a session knows about the routes that its agent has.
+/// The session's record of the routes that its agent has.
 pub(super) enum AgentRoutes {
     /// The agent cannot apply changes, and always needs the whole table. Agents of version 0.1.0 are like this.
     NeedsAll,

@@ -477,8 +477,8 @@ impl Session<'_> {
         removed.await.map(drop)
     }
 
-    /// Waits briefly until the change with this revision goes to the agent. The report's acknowledgement then travels in
-    /// the same packet, which saves CPU time on both sides.
+    /// Waits up to `ACK_DELAY` until the session sends the pod's change with this revision to the agent. The change and
+    /// the report's acknowledgement can then share one packet.
     async fn until_sent(&self, revision: i64) {
         // After the time limit the acknowledgement goes alone.
         let _ =

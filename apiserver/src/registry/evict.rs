@@ -29,7 +29,7 @@ const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evicted through
 /// The decision on an eviction.
 #[derive(Debug)]
 struct Plan {
-    /// What happens to the pod.
+    /// The write that the eviction makes to the pod.
     verdict: Verdict,
     /// Key and revision of each budget that selects the pod. The transaction fails if one of them has changed.
     budget_revisions: Vec<(String, i64)>,

@@ -4,10 +4,9 @@
 //! while a transaction is under way, new writes wait, and the next transaction takes all of them. There is no timer: a
 //! write that comes while no transaction is under way goes at once and alone.
 //!
-//! The guards of each write still hold or fail by themselves ([`Storage::txn_each`]). The transaction has a branch for each write,
-//! so a name that is taken makes only its own write fail. The writes of one transaction do not affect each other's
-//! keys, see [`plan`]. A [`Part`] is one caller's write, with its *guards*: the keys that must be unchanged for it to
-//! succeed.
+//! A [`Part`] is one caller's write, with its *guards*: the keys that must be unchanged for it to succeed. The
+//! transaction has a branch for each part ([`Storage::txn_each`]), so a failed guard stops only its own part. The parts
+//! of one transaction do not affect each other's keys, see [`plan`].
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -20,8 +19,8 @@ use tokio::sync::oneshot;
 
 use crate::storage::{Outcome, Part, Storage, StoreError, Write};
 
-/// Maximum number of transactions under way. It is 1, so that all writes that come while the store syncs go into the next
-/// transaction. This spreads the fixed cost of a transaction over more writes. A client that writes alone never waits.
+/// Maximum number of transactions under way. Writes that arrive while the store syncs all go into the next transaction,
+/// and share its fixed cost. A client that writes alone never waits.
 const IN_FLIGHT: usize = 1;
 
 /// Maximum number of bytes of keys and values in one transaction: half of etcd's limit for a request. The other half is

@@ -140,8 +140,8 @@ impl images_server::Images for ImagesApi {
                 let _ = sender.send(Piece::Data(data.clone())).await;
             }
         }
-        // A stream that the user aborted looks like one that ended normally. So the nodes are told that the image is
-        // complete only if the user has sent the message `Complete`.
+        // A stream that the user aborted looks like one that ended normally. So the server tells the nodes that the
+        // image is complete only if the user has sent the message `Complete`.
         for sender in senders.into_iter().filter(|_| complete) {
             let _ = sender.send(Piece::Complete).await;
         }

@@ -16,8 +16,8 @@ const FINISHED: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
 
-/// Plans a write of the status and the revision, if they have changed. Returns whether the rollout is complete. `new` has
-/// the new ReplicaSet's index in `sets`, and its revision.
+/// Plans a write of the status and the revision, if they have changed. Returns whether the rollout is complete. `new`
+/// has the new ReplicaSet's index in `sets`, and its revision.
 pub(super) fn write(
     deployment: &Owner,
     (sets, new): (&[Owner], Option<(usize, i64)>),

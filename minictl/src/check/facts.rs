@@ -11,9 +11,9 @@ pub struct Facts {
     pub store: Stored,
     /// The pods and nodes that each known API server lists, by the server's address.
     pub lists: BTreeMap<String, Result<Listed, Unanswered>>,
-    /// The revision at which the store's members were asked to hash their data, and their answer.
+    /// The revision at which minictl asked the store's members to hash their data, and their answer.
     pub members: Option<(i64, Result<MembersInspection, Unanswered>)>,
-    /// What each node reports about its kernel and disk, by node name.
+    /// Each node's report on its kernel and disk, by node name.
     pub kernels: BTreeMap<String, Result<NodeInspection, Unanswered>>,
 }
 

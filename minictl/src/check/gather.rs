@@ -11,7 +11,7 @@ use minipod_proto::{Kind, Resource, features};
 use super::facts::{Facts, Listed, Stored, Unanswered, is_silent};
 use super::finding::Source;
 
-/// The number of nodes that are asked at the same time. Each request costs the API server a new TLS connection. The
+/// The number of nodes that minictl asks at the same time. Each request costs the API server a new TLS connection. The
 /// server also limits the requests that wait for nodes to 1,024, for all users together.
 const NODES_AT_ONCE: usize = 64;
 

@@ -50,7 +50,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     out
 }
 
-/// What the nodes have of each pod (processes, mounts, addresses, …), each with the name of the node.
+/// The processes, mounts, addresses and other resources of each pod on the nodes, with the name of the node.
 fn all_remains(facts: &Facts) -> impl Iterator<Item = (&str, &PodRemains)> {
     let answered = facts.kernels.iter().filter_map(|(node, answer)| Some((node.as_str(), answer.as_ref().ok()?)));
     answered.flat_map(|(node, kernel)| kernel.pods.iter().map(move |remains| (node, remains)))

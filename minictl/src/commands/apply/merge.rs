@@ -137,7 +137,7 @@ fn removals(last: &Value, manifest: &Value, live: &Value) -> Option<Value> {
     (!patch.is_empty()).then_some(Value::Object(patch))
 }
 
-/// Merges the patch `more` into `patch`. Where both set a value, `more` wins.
+/// Merges the patch `more` into `patch`. If both patches set a value, the value of `more` wins.
 fn add(patch: &mut Option<Value>, more: Option<Value>) {
     match (patch.as_mut(), more) {
         (_, None) => {}
