@@ -7,7 +7,9 @@
 //! the lease. The proposal names the lease's *epoch*, a number that changes with every renewal. A renewal that is
 //! applied first gives the lease a new epoch, and the proposal then does nothing.
 //!
-//! A *checkpoint* is a log entry with the remaining time of a lease. A new leader counts down from that time.
+//! A *checkpoint* is a log entry with the remaining time of a lease. A new leader counts down from that time. A
+//! checkpoint names no epoch, so it undoes a renewal that is applied just before it. The leader then renews the lease
+//! again, see [`Leases::undone_renewals`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -39,6 +41,8 @@ pub struct Leases {
     /// The highest epoch that any lease has had. Epochs are never reused, so the clocks recognise a lease that was
     /// granted again under an old id.
     last_epoch: u64,
+    /// The epoch that each lease got at its grant or its last renewal. Snapshots do not have it.
+    renewal_epochs: HashMap<i64, u64>,
 }
 
 impl Leases {
@@ -81,10 +85,12 @@ impl Leases {
     pub fn insert(&mut self, id: i64, lease: Lease) {
         self.last_epoch += 1;
         self.leases.insert(id, Lease { epoch: self.last_epoch, ..lease });
+        self.renewal_epochs.insert(id, self.last_epoch);
     }
 
     /// Removes a lease.
     pub fn remove(&mut self, id: i64) -> Option<Lease> {
+        self.renewal_epochs.remove(&id);
         self.leases.remove(&id)
     }
 
@@ -95,6 +101,7 @@ impl Leases {
         self.last_epoch += 1;
         lease.epoch = self.last_epoch;
         lease.remaining = 0;
+        self.renewal_epochs.insert(id, self.last_epoch);
         Some(lease.ttl)
     }
 
@@ -106,6 +113,15 @@ impl Leases {
             lease.epoch = self.last_epoch;
             lease.remaining = remaining.clamp(1, lease.ttl);
         }
+    }
+
+    /// The leases that were renewed after the leader decided on `due`, and that its checkpoints have shortened again.
+    pub fn undone_renewals(&self, due: &Due) -> Vec<i64> {
+        let is_undone = |id: &i64| {
+            self.get(*id).is_some_and(|lease| lease.remaining > 0)
+                && self.renewal_epochs.get(id).is_some_and(|epoch| *epoch > due.last_epoch)
+        };
+        due.checkpoints.iter().map(|(id, _)| *id).filter(is_undone).collect()
     }
 
     pub(crate) fn attach(&mut self, id: i64, key: &[u8]) {
@@ -142,6 +158,8 @@ pub struct Due {
     pub expired: Vec<(i64, u64)>,
     /// The ids of leases that need a checkpoint, each with its remaining time in seconds.
     pub checkpoints: Vec<(i64, i64)>,
+    /// The [last epoch](Leases::last_epoch) at the time of the decision; 0 without checkpoints.
+    last_epoch: u64,
 }
 
 /// The time between two checkpoints of a lease. A lease with a shorter time to live gets no checkpoints. Without
@@ -194,6 +212,7 @@ impl Clock {
                     && due.checkpoints.len() < MAX_LEASES_PER_PROPOSAL
                 {
                     due.checkpoints.push((id, left.as_secs() as i64 + 1));
+                    due.last_epoch = leases.last_epoch;
                 }
             }
         }
@@ -263,5 +282,18 @@ mod tests {
         let mut restarted = Clock::default();
         restarted.observe(&leases, start);
         assert_eq!(restarted.remaining_s(7, leases.get(7).unwrap(), start), Some(601));
+    }
+
+    #[test]
+    fn a_renewal_between_the_decision_and_its_checkpoint_is_found() {
+        let (mut leases, mut clock, start) = (Leases::default(), Clock::default(), Instant::now());
+        [7, 8, 9].into_iter().for_each(|id| leases.insert(id, lease(1_000)));
+        clock.due(&leases, 1, start);
+        let due = clock.due(&leases, 1, start + Duration::from_secs(400));
+        leases.renew(8);
+        assert_eq!(leases.undone_renewals(&due), [0; 0], "the checkpoints are not applied yet");
+        due.checkpoints.iter().for_each(|(id, left)| leases.checkpoint(*id, *left));
+        leases.renew(9);
+        assert_eq!(leases.undone_renewals(&due), [8]);
     }
 }

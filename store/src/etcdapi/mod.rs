@@ -147,25 +147,30 @@ impl<R: Replicator> EtcdApi<R> {
             tick.tick().await;
             let status = self.replicator.status();
             let due = self.due_leases(&status);
-            let proposals = [
-                (
-                    Kind::LeaseExpire,
-                    due.expired.iter().flat_map(|(id, epoch)| [*id, *epoch as i64]).collect::<Vec<_>>(),
-                ),
-                (Kind::LeaseCheckpoint, due.checkpoints.iter().flat_map(|(id, left)| [*id, *left]).collect()),
-            ];
-            for (kind, numbers) in proposals {
-                if numbers.is_empty() {
-                    continue;
-                }
-                match self.replicator.propose(number_command(kind, numbers)).await {
-                    Ok(_) => {}
-                    Err(crate::machine::ProposeError::Stopped) => return,
-                    // The next tick repeats the proposal. If both take effect, the second one changes nothing.
-                    Err(error) => tracing::debug!(?kind, %error, "propose what is due of leases"),
-                }
+            let expired = due.expired.iter().flat_map(|(id, epoch)| [*id, *epoch as i64]).collect();
+            let checkpoints = due.checkpoints.iter().flat_map(|(id, left)| [*id, *left]).collect();
+            let undone = || self.shared.read().leases().undone_renewals(&due);
+            let is_running = self.propose_for_leases(Kind::LeaseExpire, expired).await
+                && self.propose_for_leases(Kind::LeaseCheckpoint, checkpoints).await
+                && self.propose_for_leases(Kind::LeaseRenew, undone()).await;
+            if !is_running {
+                return;
             }
         }
+    }
+
+    /// Proposes a command unless `numbers` is empty. Returns false if the replica has stopped.
+    async fn propose_for_leases(&self, kind: Kind, numbers: Vec<i64>) -> bool {
+        if numbers.is_empty() {
+            return true;
+        }
+        match self.replicator.propose(number_command(kind, numbers)).await {
+            Ok(_) => {}
+            Err(crate::machine::ProposeError::Stopped) => return false,
+            // The next tick repeats an expiry or a checkpoint. If both take effect, the second one changes nothing.
+            Err(error) => tracing::debug!(?kind, %error, "a proposal for leases has failed"),
+        }
+        true
     }
 
     fn due_leases(&self, status: &ReplicaStatus) -> Due {
