@@ -35,15 +35,15 @@ pub struct Compactor {
     /// Past revisions, each with a time at which it was the current revision, oldest first. Samples that are older than
     /// the retention time are removed.
     samples: VecDeque<(Instant, i64)>,
-    /// The last revision that [`Self::next_target`] has returned.
-    compacted: i64,
+    /// The revision up to which the history is no longer needed.
+    target: i64,
 }
 
 impl Compactor {
     /// A compactor without any history.
     #[must_use]
     pub const fn new(retention: Retention) -> Self {
-        Self { retention, samples: VecDeque::new(), compacted: 0 }
+        Self { retention, samples: VecDeque::new(), target: 0 }
     }
 
     /// The time between two checks.
@@ -55,9 +55,9 @@ impl Compactor {
         }
     }
 
-    /// Returns the revision to compact to, given the store's current `revision`; `None` if there is nothing new to
-    /// compact. Each target is returned only once.
-    pub fn next_target(&mut self, now: Instant, revision: i64) -> Option<i64> {
+    /// Returns the revision to compact to, given the store's current `revision` and the revision of its last compaction.
+    /// `None` if there is nothing new to compact. So a compaction that has failed is repeated.
+    pub fn next_target(&mut self, now: Instant, revision: i64, compacted: i64) -> Option<i64> {
         let target = match self.retention {
             Retention::All => return None,
             Retention::Revisions(keep) => revision - keep,
@@ -73,11 +73,8 @@ impl Compactor {
                 target
             }
         };
-        if target <= self.compacted {
-            return None;
-        }
-        self.compacted = target;
-        Some(target)
+        self.target = self.target.max(target);
+        (self.target > compacted.max(0)).then_some(self.target)
     }
 }
 
@@ -89,8 +86,9 @@ pub async fn keep_compacting<R: Replicator>(replicator: R, shared: Arc<Shared>, 
     loop {
         tick.tick().await;
         let (revision, status) = (shared.read().revision(), replicator.status());
+        let compacted = shared.read().compacted();
         // Followers also record samples, so that a member knows the past revisions when it becomes the leader.
-        let Some(target) = compactor.next_target(Instant::now(), revision) else { continue };
+        let Some(target) = compactor.next_target(Instant::now(), revision, compacted) else { continue };
         if status.leader_id != status.member_id {
             continue;
         }
@@ -109,17 +107,18 @@ mod tests {
     #[test]
     fn keeps_so_many_revisions() {
         let mut compactor = Compactor::new(Retention::Revisions(100));
-        let now = Instant::now();
+        let (now, mut compacted) = (Instant::now(), -1);
         for (revision, target) in [(50, None), (100, None), (150, Some(50)), (150, None), (151, Some(51)), (151, None)]
         {
-            assert_eq!(compactor.next_target(now, revision), target, "at {revision}");
+            assert_eq!(compactor.next_target(now, revision, compacted), target, "at {revision}");
+            compacted = target.unwrap_or(compacted);
         }
     }
 
     #[test]
     fn keeps_what_was_the_present_within_the_time() {
         let mut compactor = Compactor::new(Retention::Time(Duration::from_secs(10)));
-        let start = Instant::now();
+        let (start, mut compacted) = (Instant::now(), -1);
         for (second, revision, target) in [
             (0, 10, None),
             (5, 20, None),
@@ -131,16 +130,24 @@ mod tests {
             (60, 50, None),
         ] {
             assert_eq!(
-                compactor.next_target(start + Duration::from_secs(second), revision),
+                compactor.next_target(start + Duration::from_secs(second), revision, compacted),
                 target,
                 "after {second} s"
             );
+            compacted = target.unwrap_or(compacted);
         }
         assert!(compactor.samples.len() < 20);
     }
 
     #[test]
+    fn a_compaction_that_has_not_happened_is_repeated() {
+        let (mut compactor, start) = (Compactor::new(Retention::Time(Duration::from_secs(10))), Instant::now());
+        let targets = [0, 10, 11].map(|second| compactor.next_target(start + Duration::from_secs(second), 7, -1));
+        assert_eq!(targets, [None, Some(7), Some(7)]);
+    }
+
+    #[test]
     fn keeps_all() {
-        assert_eq!(Compactor::new(Retention::All).next_target(Instant::now(), 1_000_000), None);
+        assert_eq!(Compactor::new(Retention::All).next_target(Instant::now(), 1_000_000, -1), None);
     }
 }
