@@ -152,6 +152,9 @@ fn files_and_addresses_are_checked_before_anything_is_begun() {
     certs::make(&dir, &members("a=https://127.0.0.1:1"), 1).expect("certs");
     // Existing certificates are not replaced, and a member's name cannot lead to another directory.
     assert!(certs::make(&dir, &members("a=https://127.0.0.1:1"), 1).is_err());
+    // A call that fails at its second member leaves nothing of the first.
+    assert!(certs::make(&dir, &members("0=https://127.0.0.1:1,a=https://127.0.0.1:2"), 1).is_err());
+    certs::make(&dir, &members("0=https://127.0.0.1:1"), 1).expect("the call is repeated without the old member");
     for name in ["../a", "ca", ".", "a b"] {
         let message = certs::make(&dir, &members(&format!("{name}=https://h:1")), 1).expect_err("refused").to_string();
         assert!(message.contains(name), "{message}");

@@ -67,7 +67,8 @@ pub enum CertsError {
 /// creates the API servers' keys in the subdirectory [`CLUSTER_KEYS`].
 ///
 /// # Errors
-/// When a file already exists or cannot be written, or when a name cannot be used.
+/// When a file already exists or cannot be written, or when a name cannot be used. No new file stays then, so the call
+/// can be repeated.
 pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> {
     for name in members.keys() {
         let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter));
@@ -76,7 +77,8 @@ pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> 
         }
     }
     std::fs::create_dir_all(dir).map_err(|source| file_error("make", dir, source))?;
-    let issuer = load_or_create_authority(dir)?;
+    let mut files = Vec::new();
+    let issuer = load_or_create_authority(dir, &mut files)?;
     for (name, urls) in members {
         let failed = |source| CertsError::Make { whom: format!("member {name}"), source };
         let hosts: Vec<String> =
@@ -90,14 +92,21 @@ pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> 
         set_validity(&mut params, days);
         let key = KeyPair::generate().map_err(failed)?;
         let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
-        write(&dir.join(format!("{name}-key.pem")), &key.serialize_pem(), 0o600)?;
-        write(&dir.join(format!("{name}.pem")), &certificate.pem(), 0o644)?;
+        files.push(NewFile { path: dir.join(format!("{name}-key.pem")), text: key.serialize_pem(), mode: 0o600 });
+        files.push(NewFile { path: dir.join(format!("{name}.pem")), text: certificate.pem(), mode: 0o644 });
     }
-    Ok(())
+    write_all(&files)
 }
 
-/// Loads the authority from a directory, or creates it if the directory has none.
-fn load_or_create_authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, CertsError> {
+/// A file that [`make`] has to create.
+struct NewFile {
+    path: PathBuf,
+    text: String,
+    mode: u32,
+}
+
+/// Loads the authority from a directory. If the directory has none, creates one and adds its files to `files`.
+fn load_or_create_authority(dir: &Path, files: &mut Vec<NewFile>) -> Result<Issuer<'static, KeyPair>, CertsError> {
     let failed = |source| CertsError::Make { whom: "the authority".to_owned(), source };
     let mut params = CertificateParams::default();
     params.distinguished_name = distinguished_name(AUTHORITY);
@@ -110,25 +119,25 @@ fn load_or_create_authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, Cert
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let key = KeyPair::generate().map_err(failed)?;
             let certificate = params.self_signed(&key).map_err(failed)?;
-            // Write the certificate before the key: if the key exists, the next run assumes that the authority is
-            // complete.
-            write(&dir.join("ca.pem"), &certificate.pem(), 0o644)?;
-            write(&key_file, &key.serialize_pem(), 0o600)?;
-            make_cluster_keys(&dir.join(CLUSTER_KEYS))?;
+            files.extend(new_cluster_keys(&dir.join(CLUSTER_KEYS))?);
+            // The key comes last: if it exists, the next run assumes that the authority is complete.
+            files.push(NewFile { path: dir.join("ca.pem"), text: certificate.pem(), mode: 0o644 });
+            files.push(NewFile { path: key_file, text: key.serialize_pem(), mode: 0o600 });
             Ok(Issuer::new(params, key))
         }
         Err(source) => Err(file_error("read", &key_file, source)),
     }
 }
 
-/// Creates the keys that API servers share, unless the directory has them.
-fn make_cluster_keys(dir: &Path) -> Result<(), CertsError> {
+/// The files with new keys that API servers share; none if the directory has such keys.
+fn new_cluster_keys(dir: &Path) -> Result<Vec<NewFile>, CertsError> {
     if dir.join(cluster_keys::AUTHORITY_CERTIFICATE).exists() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     std::fs::create_dir_all(dir).map_err(|source| file_error("make", dir, source))?;
     let keys = cluster_keys::generate(SystemTime::now())?;
-    cluster_keys::files(&keys).into_iter().try_for_each(|(name, text)| write(&dir.join(name), text, 0o600))
+    let file = |(name, text): (&str, &str)| NewFile { path: dir.join(name), text: text.to_owned(), mode: 0o600 };
+    Ok(cluster_keys::files(&keys).map(file).into())
 }
 
 fn distinguished_name(name: &str) -> DistinguishedName {
@@ -146,13 +155,20 @@ fn set_validity(params: &mut CertificateParams, days: u32) {
     params.not_after = if days == 0 { epoch + now.saturating_sub(DAY) } else { epoch + now + DAY * days };
 }
 
-fn write(file: &Path, text: &str, mode: u32) -> Result<(), CertsError> {
-    let write = || {
-        let mut opened = OpenOptions::new().write(true).create_new(true).mode(mode).open(file)?;
-        opened.write_all(text.as_bytes())?;
-        opened.sync_all()
-    };
-    write().map_err(|source| file_error("write", file, source))
+/// Creates all files, or none.
+fn write_all(files: &[NewFile]) -> Result<(), CertsError> {
+    let mut created = Vec::new();
+    let written = files.iter().try_for_each(|NewFile { path, text, mode }| {
+        let failed = |source| file_error("write", path, source);
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(*mode).open(path).map_err(failed)?;
+        created.push(path);
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)
+    });
+    if written.is_err() {
+        // The caller needs the error of the write, not that of a removal.
+        created.into_iter().for_each(|path| drop(std::fs::remove_file(path)));
+    }
+    written
 }
 
 fn file_error(operation: &'static str, file: &Path, source: std::io::Error) -> CertsError {
