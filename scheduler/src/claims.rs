@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use minipod_client::cache::Delta;
-use minipod_proto::v1::{NodeSelectorRequirement, PersistentVolumeClaim, Pod, PodSchedulingGate};
+use minipod_proto::v1::{NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim, Pod, PodSchedulingGate};
 use minipod_proto::{Resource, claims, scheduling};
 
 /// All volume claims, and the pods that use them.
@@ -232,9 +232,12 @@ fn require_node(pod: &mut Pod, node: &str) {
     let terms =
         &mut affinity.required_during_scheduling_ignored_during_execution.get_or_insert_default().node_selector_terms;
     if terms.is_empty() {
-        terms.push(Default::default());
+        terms.push(NodeSelectorTerm { match_fields: vec![on_node], ..NodeSelectorTerm::default() });
+        return;
     }
-    terms.iter_mut().for_each(|term| term.match_fields.push(on_node.clone()));
+    // An empty term matches no node, and must not begin to match this one.
+    let stated = terms.iter_mut().filter(|term| **term != NodeSelectorTerm::default());
+    stated.for_each(|term| term.match_fields.push(on_node.clone()));
 }
 
 #[cfg(test)]
@@ -263,6 +266,16 @@ mod tests {
 
     fn allows(modified: &PlannerPod<'_>, node: &str) -> bool {
         scheduling::node_matches(modified.pod.spec(), &BTreeMap::new(), node)
+    }
+
+    #[test]
+    fn the_node_of_the_data_does_not_make_an_empty_term_match() {
+        let mut pod = Pod::clone(&pod(&["a"]));
+        let affinity = pod.spec_mut().affinity.get_or_insert_default().node_affinity.get_or_insert_default();
+        let required = affinity.required_during_scheduling_ignored_during_execution.get_or_insert_default();
+        required.node_selector_terms.push(NodeSelectorTerm::default());
+        require_node(&mut pod, "x");
+        assert!(!scheduling::node_matches(pod.spec(), &BTreeMap::new(), "x"));
     }
 
     #[test]
