@@ -203,14 +203,14 @@ impl Profile {
                     continue;
                 }
                 let rule = entry.rule()?;
+                let is_restriction = !matches!(rule.action, Action::Allow | Action::Log);
+                let must_know_names = otherwise == Action::Allow || (otherwise == Action::Log && is_restriction);
                 for name in entry.names.iter().chain(Some(&entry.name).filter(|name| !name.is_empty())) {
                     match (known.number)(name) {
                         Some(number) => calls.entry(number).or_default().push(rule.clone()),
                         // If the default refuses system calls, an unknown name does no harm. If the default allows
                         // them, a mistake in a name would allow a call that the profile wants to restrict.
-                        None if otherwise == Action::Allow
-                            && KNOWN.iter().all(|known| (known.number)(name).is_none()) =>
-                        {
+                        None if must_know_names && KNOWN.iter().all(|known| (known.number)(name).is_none()) => {
                             let wanted = "the name of a system call, the default lets all others through";
                             return Err(ProfileError::InvalidValue {
                                 field: "syscalls.names",
@@ -398,6 +398,10 @@ mod tests {
             (r#"{"defaultAction": "SCMP_ACT_ALLOW", "flags": ["SECCOMP_FILTER_FLAG_SPEC_ALLOW"]}"#, "flags"),
             (
                 r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["mout"], "action": "SCMP_ACT_ERRNO"}]}"#,
+                "syscalls.names \"mout\"",
+            ),
+            (
+                r#"{"defaultAction": "SCMP_ACT_LOG", "syscalls": [{"names": ["mout"], "action": "SCMP_ACT_ERRNO"}]}"#,
                 "syscalls.names \"mout\"",
             ),
             (
