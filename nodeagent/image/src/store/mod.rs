@@ -135,12 +135,22 @@ pub struct ImageStore {
     /// By image id: the last time when a pod asked for the image or the image was loaded, on the clock of
     /// [`ImageStore::now_ms`]. These times are not written to disk.
     last_used: Mutex<HashMap<Digest, u64>>,
+    /// The last result of [`ImageStore::resolve_user`]. Containers that start together often have the same image.
+    last_user: Mutex<Option<LastUser>>,
     /// The time when the store was opened, on the wall clock and on the boot clock. The store does not know when images
     /// were used before that time.
     opened_wall_ms: u64,
     opened_boot_ms: u64,
     /// The lock on the directory, held as long as the store is open.
     _lock: File,
+}
+
+/// A user, resolved with the files of these layers.
+#[derive(Debug)]
+struct LastUser {
+    layers: Vec<Digest>,
+    text: String,
+    resolved: ResolvedUser,
 }
 
 impl ImageStore {
@@ -169,6 +179,7 @@ impl ImageStore {
             records_lock,
             load_slots,
             last_used,
+            last_user: Mutex::default(),
             opened_wall_ms,
             opened_boot_ms,
             _lock: lock,
@@ -385,8 +396,15 @@ impl ImageStore {
     /// # Errors
     /// [`ImageError::User`] when a name is not in these files.
     pub fn resolve_user(&self, record: &ImageRecord, user: &str) -> Result<ResolvedUser, ImageError> {
+        let last_user = || self.last_user.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(last) = last_user().as_ref().filter(|last| last.layers == record.layers && last.text == user) {
+            return Ok(last.resolved.clone());
+        }
         let view = View::open(&self.lower_dirs(record))?;
-        user::resolve(user, &view.read("/etc/passwd")?, &view.read("/etc/group")?)
+        let resolved = user::resolve(user, &view.read("/etc/passwd")?, &view.read("/etc/group")?)?;
+        *last_user() =
+            Some(LastUser { layers: record.layers.clone(), text: user.to_owned(), resolved: resolved.clone() });
+        Ok(resolved)
     }
 
     // ------------------------------------------------------------------------------------------------------ files

@@ -18,9 +18,9 @@ use std::path::{Component, Path, PathBuf};
 use libc::{MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY};
 use minipod_podshim::protocol::{ContainerSpec, Mount, MountKind, Propagation};
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, OFlag, ResolveFlag, open};
+use nix::fcntl::{AT_FDCWD, OFlag, ResolveFlag, open, openat};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sys::stat::{Mode, fstat};
+use nix::sys::stat::{Mode, fstat, mkdirat};
 use nix::unistd::{chdir, chroot, fchdir, pivot_root, symlinkat};
 
 pub use super::dev::spare_dev;
@@ -270,7 +270,10 @@ fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(Strin
     sys::attach(&top, target_fd).node("mount on", target)?;
     for (names, dir) in hierarchies(cgroups) {
         let dir_name = names.join(",");
-        let target_fd = open_mount_point(root, &format!("{target}/{dir_name}"), true)?;
+        // The tmpfs is new, so it has no links that the path could follow.
+        mkdirat(&top, dir_name.as_str(), Mode::from_bits_truncate(0o755)).node("make a directory in", target)?;
+        let target_fd = openat(&top, dir_name.as_str(), OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty());
+        let target_fd = target_fd.node("open a directory in", target)?;
         sys::attach(bind_mount(dir)?, target_fd).node("mount on", target)?;
         for name in names.iter().filter(|name| **name != dir_name) {
             symlinkat(dir_name.as_str(), &top, *name).node("make a link in", target)?;

@@ -73,8 +73,8 @@ struct Worker {
     /// The bytes that were last written for `record`, to skip a write without changes. A copy of the [`Record`] would
     /// serve too, but takes ten times the memory.
     saved_bytes: Box<[u8]>,
-    /// Whether a stage in `record` has ended since the last write.
-    has_unsaved_stages: bool,
+    /// Whether `record` has changes whose write may wait, see [`Worker::publish_stages`].
+    has_unsaved_changes: bool,
     /// The images that were prepared, by container.
     images: BTreeMap<String, Box<ImageRecord>>,
     /// Set if the pod arrived while the node was under pressure, and the node therefore refuses the pod.
@@ -140,7 +140,7 @@ impl Worker {
             observed: ObservedPod::default(),
             record: Record::default(),
             saved_bytes: Box::default(),
-            has_unsaved_stages: false,
+            has_unsaved_changes: false,
             images: BTreeMap::new(),
             refused_on_arrival: None,
             supervisor: Supervisor::default(),
@@ -380,7 +380,7 @@ impl Worker {
     }
 
     fn save(&mut self) {
-        self.has_unsaved_stages = false;
+        self.has_unsaved_changes = false;
         self.record.note(&self.observed);
         if !self.observed.dir || self.observed.in_flight.contains(&Step::RemovePodDir) {
             return;

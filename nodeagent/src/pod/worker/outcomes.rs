@@ -120,7 +120,15 @@ impl Worker {
             (step, StepOutput::Hooked(outcome)) => self.handle_hook_result(step, outcome),
             (step, _) => tracing::error!(?step, "a step answered something else than it is for"),
         }
-        self.save();
+        match step {
+            // These results are saved before a container starts. If the agent dies earlier, the next one finds them on
+            // the node or repeats the step.
+            Step::EnsurePodDir | Step::SpawnShim | Step::PrepareImage { .. } | Step::WriteEtcFiles { .. } => {
+                self.record.note(&self.observed);
+                self.has_unsaved_changes = true;
+            }
+            _ => self.save(),
+        }
     }
 
     /// Notes that a sandbox was created, unless the event of its end came first.

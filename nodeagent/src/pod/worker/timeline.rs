@@ -48,13 +48,13 @@ impl Worker {
         let progress = Progress { spec: &self.spec, observed: &self.observed, view: &plan.view, is_ready };
         let ended = self.record.stages.follow(progress, wall_us());
         ended.iter().for_each(|stage| self.send_spans(stage));
-        self.has_unsaved_stages |= !ended.is_empty() || !self.record.stages.is_open();
+        self.has_unsaved_changes |= !ended.is_empty() || !self.record.stages.is_open();
     }
 
-    /// Publishes the stages for other tasks, and saves them. The outcome of each step saves the record anyway, so this
-    /// function writes only if no step runs, or if all running steps fetch images, which may take long.
+    /// Publishes the stages for other tasks, and saves the record's changes. The start of a container saves the record
+    /// anyway, so this function writes only if no step runs, or if all running steps fetch images, which may take long.
     pub(super) fn publish_stages(&mut self) {
-        if self.has_unsaved_stages && self.observed.in_flight.iter().all(Step::fetches) {
+        if self.has_unsaved_changes && self.observed.in_flight.iter().all(Step::fetches) {
             self.save();
         }
         self.state.send_if_modified(|state| {
