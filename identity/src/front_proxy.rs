@@ -11,7 +11,7 @@ use crate::authority::{Authority, AuthorityError, KeyAndCertificate, Subject};
 pub const CLIENT: &str = "front-proxy-client";
 /// The name of the CA. Servers of all versions must agree on it.
 const AUTHORITY: &str = "minipod front proxy";
-/// A client certificate serves one connection. It lasts longer because the clocks of machines differ.
+/// A client certificate is used for an hour. It lasts longer because the clocks of machines differ.
 const LIFETIME: Duration = Duration::from_secs(2 * 86_400);
 
 /// The front proxy's CA. Its certificate has the same bytes on each API server of the cluster, and after each restart.

@@ -10,11 +10,7 @@ use std::{
 };
 
 use hyper::body::Incoming;
-use minipod_identity::{
-    User, front_proxy,
-    tls::{OwnCertificate, Trust},
-    user::MASTERS,
-};
+use minipod_identity::{User, tls::Trust, user::MASTERS};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
 use serde_json::Value as Json;
@@ -129,8 +125,7 @@ impl Extensions {
             headers.append(GROUP_HEADER, value(group)?);
         }
         let pki = self.pki.get().ok_or("this API server does not have the cluster's CA yet")?;
-        let own = front_proxy::client(&pki.authority, SystemTime::now()).map_err(|error| error.to_string())?;
-        let own = OwnCertificate::new(&own).map_err(|error| error.to_string())?;
+        let own = pki.front_proxy(SystemTime::now()).map_err(|error| error.to_string())?;
         let connection = self.to_service(namespace, service, port).await.map_err(|error| error.to_string())?;
         dial::send(dial::secure(connection, &host, trust, Some(own)).await?, request).await
     }

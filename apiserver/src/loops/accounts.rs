@@ -8,14 +8,14 @@ use minipod_daemon::backoff::Backoff;
 use minipod_proto::{
     Kind,
     accounts::DEFAULT_ACCOUNT,
-    v1::{ConfigMap, ObjectMeta, UpdateRequest, object},
+    v1::{ConfigMap, ObjectMeta},
 };
 
 use crate::{
     cache::{Filter, Subscription},
     error::ApiError,
     pki::PkiSlot,
-    registry::{ANY_WRITE, Registry},
+    registry::Registry,
 };
 
 /// The ConfigMap with the CA's certificate, as in Kubernetes.
@@ -84,14 +84,5 @@ async fn create_missing_objects(registry: &Registry, namespace: &str, authority:
     registry.ensure_default_account(namespace).await?;
     let meta = ObjectMeta { namespace: namespace.to_owned(), name: AUTHORITY.to_owned(), ..ObjectMeta::default() };
     let data = [(AUTHORITY_KEY.to_owned(), authority.to_owned())].into();
-    let map = ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() };
-    match registry.cache.get(Kind::ConfigMap, &format!("{namespace}/{AUTHORITY}")) {
-        None => registry.create_if_missing(map.into()).await,
-        Some(entry) => match &entry.object.kind {
-            Some(object::Kind::ConfigMap(known)) if known.data != map.data => {
-                registry.update(UpdateRequest { object: Some(map.into()), dry_run: false }, ANY_WRITE).await.map(drop)
-            }
-            _ => Ok(()),
-        },
-    }
+    registry.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await
 }

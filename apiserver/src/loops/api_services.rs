@@ -8,9 +8,9 @@ use minipod_controllers::Conditions;
 use minipod_identity::{authority::Authority, front_proxy};
 use minipod_proto::{
     Kind,
-    v1::{ConfigMap, Document, Object, ObjectMeta, UpdateRequest},
+    v1::{ConfigMap, Document, Object, ObjectMeta},
 };
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use crate::{
     cache::{Follower, States},
@@ -38,9 +38,10 @@ pub async fn run(registry: Arc<Registry>, extensions: Arc<Extensions>, pki: PkiS
     let (pki, follower) = (pki.wait().await, registry.cache.follow(|kind, _| kind == Kind::APIService));
     loop {
         let entries = registry.cache.all(Kind::APIService);
-        let backends: Vec<_> = entries.iter().map(|entry| Backend::read(&entry.object.to_json())).collect();
+        let services: Vec<Json> = entries.iter().map(|entry| entry.object.to_json()).collect();
+        let backends: Vec<_> = services.iter().map(Backend::read).collect();
         let mut writes = Vec::new();
-        if entries.iter().any(|entry| entry.object.to_json()["spec"]["service"].is_object()) {
+        if services.iter().any(|json| json["spec"]["service"].is_object()) {
             writes.push(publish_authorities(&registry, &pki.authority).await);
         }
         let checks = join_all(backends.iter().map(|backend| check(&extensions, backend.as_ref()))).await;
@@ -49,8 +50,8 @@ pub async fn run(registry: Arc<Registry>, extensions: Arc<Extensions>, pki: PkiS
         let offers = backends.into_iter().zip(checks).filter_map(|(it, check)| Some((it?.api_version, check?.ok()?)));
         // A client that has waited for the condition must find the resources, so the offers come first.
         extensions.set_offers(offers.collect());
-        for (entry, condition) in entries.iter().zip(conditions) {
-            writes.push(write_condition(&registry, entry, condition).await);
+        for (service, condition) in entries.iter().zip(services).zip(conditions) {
+            writes.push(write_condition(&registry, service, condition).await);
         }
         for error in writes.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, "a write for APIServices has failed");
@@ -92,10 +93,9 @@ type Written = Result<(), Box<dyn Error + Send + Sync>>;
 
 async fn write_condition(
     registry: &Registry,
-    entry: &Entry,
+    (entry, mut json): (&Arc<Entry>, Json),
     (status, reason, message): (&str, &str, String),
 ) -> Written {
-    let mut json = entry.object.to_json();
     let mut conditions = Conditions::of(&json["status"], registry.now(), None);
     conditions.set("Available", status, reason, &message);
     let status = json!({"conditions": conditions.into_json()});
@@ -124,14 +124,7 @@ async fn publish_authorities(registry: &Registry, cluster: &Authority) -> Writte
     ];
     let meta = ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() };
     let data = data.map(|(key, value)| (key.to_owned(), value)).into();
-    let settings = Object::from(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() });
-    match registry.cache.get(Kind::ConfigMap, &settings.key()) {
-        None => registry.create_if_missing(settings).await?,
-        Some(known) if known.object.to_json()["data"] != settings.to_json()["data"] => {
-            registry.update(UpdateRequest { object: Some(settings), dry_run: false }, ANY_WRITE).await?;
-        }
-        Some(_) => {}
-    }
+    registry.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await?;
     let rule = json!({"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": ["get", "list", "watch"]});
     let metadata = json!({"namespace": namespace, "name": format!("{name}-reader")});
     let role = Object::from(Document::from_json(json!({"kind": "Role", "metadata": metadata, "rules": [rule]}))?);

@@ -9,10 +9,15 @@ mod files;
 pub mod logins;
 mod serving;
 
-use std::{path::PathBuf, sync::Arc, time::SystemTime};
+use std::{
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, SystemTime},
+};
 
 use minipod_identity::{
     authority::{Authority, AuthorityError},
+    front_proxy,
     tls::{ClientCertificates, OwnCertificate, TlsError},
     token::{TokenKey, TokenKeyError},
 };
@@ -36,7 +41,12 @@ pub struct Pki {
     pub clients: Arc<ClientCertificates>,
     /// Signs and checks the tokens of service accounts.
     pub tokens: TokenKey,
+    /// The last result of [`Pki::front_proxy`], and when it was issued.
+    front_proxy: Mutex<Option<(Arc<OwnCertificate>, SystemTime)>>,
 }
+
+/// The front proxy's certificate is replaced after this time, which is a small part of its life.
+const FRONT_PROXY_RENEWAL: Duration = Duration::from_secs(3_600);
 
 /// Why the shared files cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +75,23 @@ impl Pki {
         let own = OwnCertificate::new(&serving::issue(&authority, hosts, SystemTime::now())?)?;
         let clients = ClientCertificates::of(authority.certificate())?;
         let tokens = TokenKey::from_pem(&shared.token_key)?;
-        Ok(Pki { authority, shared, own, clients, tokens })
+        Ok(Pki { authority, shared, own, clients, tokens, front_proxy: Mutex::default() })
+    }
+
+    /// The certificate that this server shows to the servers of APIServices.
+    ///
+    /// # Errors
+    /// When the CA cannot issue it.
+    pub fn front_proxy(&self, now: SystemTime) -> Result<Arc<OwnCertificate>, PkiError> {
+        let mut kept = self.front_proxy.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((certificate, issued)) = &*kept
+            && now.duration_since(*issued).is_ok_and(|age| age < FRONT_PROXY_RENEWAL)
+        {
+            return Ok(Arc::clone(certificate));
+        }
+        let certificate = OwnCertificate::new(&front_proxy::client(&self.authority, now)?)?;
+        *kept = Some((Arc::clone(&certificate), now));
+        Ok(certificate)
     }
 
     /// Replaces this server's certificate by a new one for `hosts`.

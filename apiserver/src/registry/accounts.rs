@@ -5,11 +5,13 @@ use std::sync::Arc;
 use minipod_proto::{
     Kind, Resource as _,
     accounts::DEFAULT_ACCOUNT,
-    v1::{CreateRequest, Document, LocalObjectReference, Object, ObjectMeta, PodSpec, object},
+    v1::{
+        ConfigMap, CreateRequest, Document, LocalObjectReference, Object, ObjectMeta, PodSpec, UpdateRequest, object,
+    },
 };
 use serde_json::Value as Json;
 
-use super::{Registry, admission};
+use super::{ANY_WRITE, Registry, admission};
 use crate::{entry::Entry, error::ApiError};
 
 impl Registry {
@@ -74,6 +76,20 @@ impl Registry {
             Ok(_) | Err(ApiError::Exists { .. } | ApiError::Precondition(_)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    /// Creates a ConfigMap of the server's own, or corrects it if it has other data.
+    ///
+    /// # Errors
+    /// When the write fails.
+    pub(crate) async fn ensure_config_map(&self, wanted: ConfigMap) -> Result<(), ApiError> {
+        let Some(entry) = self.cache.get(Kind::ConfigMap, &wanted.key()) else {
+            return self.create_if_missing(wanted.into()).await;
+        };
+        if matches!(&entry.object.kind, Some(object::Kind::ConfigMap(known)) if known.data != wanted.data) {
+            self.update(UpdateRequest { object: Some(wanted.into()), dry_run: false }, ANY_WRITE).await?;
+        }
+        Ok(())
     }
 }
 
