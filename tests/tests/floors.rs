@@ -67,7 +67,7 @@ const STD_ONLY: &[&str] = &["xtask"];
 
 /// Paths where `unsafe` is allowed.
 const UNSAFE_ALLOWED: &[&str] =
-    &["nodeagent/podshim/", "nodeagent/pause/", "nodeagent/src/security/identity.rs", "daemon/src/memory.rs"];
+    &["nodeagent/podshim/", "nodeagent/pause/", "nodeagent/src/security/identity.rs", "daemon/src/memory/"];
 
 /// Modules whose child modules must not depend on each other in a circle. Each entry is a directory and its module
 /// path.

@@ -58,6 +58,9 @@ use crate::{
 /// needs many acknowledgements. Messages about pods have a queue of their own.
 const CONTROL: usize = 256;
 
+/// A session with its connection takes as much memory as so many objects in the cache.
+const OBJECTS_PER_SESSION: usize = 25;
+
 /// A pod is removed this long after its Node object was deleted. Kubernetes' pod garbage collector waits as long.
 pub const ORPHAN_GRACE: Duration = Duration::from_secs(40);
 
@@ -200,6 +203,7 @@ impl Sessions {
             old.end.send_replace(Some(Ending::Replaced));
         }
         self.count.set(i64::try_from(open.len()).unwrap_or(i64::MAX));
+        minipod_daemon::memory::choose_allocator(open.len() * OBJECTS_PER_SESSION);
         drop(open);
         self.note_contact(node);
         Ok(SessionSlot { sessions: Arc::clone(self), node: node.to_owned(), revision, control, sender, end: receiver })

@@ -24,6 +24,9 @@ use minipod_tests::plane::Port;
 use minipod_tests::podman::Podman;
 use minipod_tests::scale;
 
+#[global_allocator]
+static ALLOCATOR: minipod_daemon::memory::Allocator = minipod_daemon::memory::Allocator;
+
 /// Number of pods in a block. In `podstart`, minipod and podman take turns, and each starts one block in its turn. If
 /// they alternated after every pod, neither would find its programs in the processor's caches. On a real node the
 /// programs are cached.
