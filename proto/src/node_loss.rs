@@ -71,6 +71,12 @@ fn can_evict(taint: &Taint) -> bool {
     taint.effect == NO_EXECUTE && taint.time_added.is_some()
 }
 
+/// Whether an API server has marked the node as silent, by setting its Ready condition to `Unknown`.
+#[must_use]
+pub fn is_marked_silent(node: &Node) -> bool {
+    node.condition("Ready").is_some_and(|ready| ready.status == "Unknown")
+}
+
 /// The taint with which an API server has marked the node as silent.
 pub fn unreachable(node: &Node) -> Option<&Taint> {
     node.spec().taints.iter().find(|taint| taint.key == UNREACHABLE && can_evict(taint))

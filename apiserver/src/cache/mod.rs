@@ -261,8 +261,12 @@ impl Cache {
 
     /// One object, complete.
     pub fn get(&self, kind: Kind, key: &str) -> Option<Arc<Entry>> {
-        let entry = self.read().kind(kind).objects.get(key).cloned();
-        entry.map(Entry::complete)
+        self.get_brief(kind, key).map(Entry::complete)
+    }
+
+    /// One object as the cache keeps it. A pod may be brief.
+    pub fn get_brief(&self, kind: Kind, key: &str) -> Option<Arc<Entry>> {
+        self.read().kind(kind).objects.get(key).cloned()
     }
 
     /// The number of objects of a kind.
@@ -460,6 +464,11 @@ impl Cache {
     /// decodes to.
     pub fn note(&self, key: Vec<u8>, value: &[u8], decoded: DecodedValue) -> WriteNote {
         self.pending_writes.note(key, value, decoded)
+    }
+
+    /// Whether so few writes wait for the store that their decoded objects take little memory.
+    pub fn has_few_notes(&self) -> bool {
+        self.pending_writes.are_few()
     }
 
     /// Replaces the content by that of a list. The changes in between are unknown, so all watches end and their clients

@@ -10,6 +10,7 @@ use std::{
 use minipod_proto::{
     Kind,
     disruption::Counted,
+    node_loss::is_marked_silent,
     scheduling::NO_EXECUTE,
     v1::{Node, Object, Pod, object, watch_event::Type},
 };
@@ -200,7 +201,8 @@ enum Record {
 }
 
 pub(super) fn decode_items(items: Vec<Item>) -> Vec<Decoded> {
-    items.iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision)).collect()
+    // Each item is freed at once, so that the next objects can use its memory.
+    items.into_iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision)).collect()
 }
 
 pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<Decoded> {
@@ -571,6 +573,10 @@ impl State {
             let gone = Some(Arc::new(before.deleted(revision)));
             return Some(Change { revision, before: Some(before), after: None, gone });
         };
+        // A writer cannot use a brief pod, so a large cache keeps only its bytes. The decoded pod is freed as soon as the
+        // watchers have it, while it is still in the processor's cache.
+        let keeps_bytes = entry.object.is_brief() && objects.len() > self.limits.decoded;
+        let kept = |entry: &Arc<Entry>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
         // One lookup for reading and writing: with many objects, comparing keys is a large part of a change's cost.
         let before = match objects.entry(key) {
             btree_map::Entry::Occupied(mut present) => {
@@ -584,13 +590,13 @@ impl State {
                         after.spec_revision = before.spec_revision;
                     }
                 }
-                Some(present.insert(Arc::clone(&entry)))
+                Some(present.insert(kept(&entry)))
             }
             btree_map::Entry::Vacant(place) => {
                 if let Some(new) = Arc::get_mut(&mut entry) {
                     new.committed_us = seen_us;
                 }
-                place.insert(Arc::clone(&entry));
+                place.insert(kept(&entry));
                 None
             }
         };
@@ -600,7 +606,9 @@ impl State {
         }
         self.index(kind, &entry.key, before.as_deref(), Some(&entry));
         self.count(before.as_deref(), Some(&entry));
-        self.decoded.push_back((kind, Arc::downgrade(&entry)));
+        if !keeps_bytes {
+            self.decoded.push_back((kind, Arc::downgrade(&entry)));
+        }
         if self.decoded.len() > self.limits.decoded
             && let Some((kind, oldest)) = self.decoded.pop_front()
             && let Some(oldest) = oldest.upgrade()
@@ -713,8 +721,7 @@ impl State {
 }
 
 fn is_troubled(node: &Node) -> bool {
-    node.condition("Ready").is_some_and(|ready| ready.status == "Unknown")
-        || node.spec().taints.iter().any(|taint| taint.effect == NO_EXECUTE)
+    is_marked_silent(node) || node.spec().taints.iter().any(|taint| taint.effect == NO_EXECUTE)
 }
 
 fn pod_of(entry: Option<&Entry>) -> Option<&Pod> {

@@ -406,15 +406,37 @@ fn a_pod_keeps_the_time_of_its_creation_unless_the_store_replays_it() {
     assert_eq!((committed_us("old"), committed_us("new")), (0, first_us));
 }
 
-#[test]
-fn a_running_pod_is_kept_brief_and_read_completely() {
+/// The pod `a`, with the fields that a brief pod lacks.
+fn running_pod_bytes() -> Vec<u8> {
     use minipod_proto::v1::{Container, ContainerStatus, ResourceRequirements};
     let mut pod =
         Pod::try_from(Object::decode_inner(Kind::Pod, &pod_bytes("a", "n", "x")).expect("decodes")).expect("a pod");
     let resources = Some(ResourceRequirements { requests: [("cpu".into(), "1".into())].into(), ..Default::default() });
     pod.spec_mut().containers = vec![Container { resources, ..Container::default() }];
     pod.status_mut().container_statuses = vec![ContainerStatus { restart_count: 3, ..ContainerStatus::default() }];
-    let value = Object::from(pod).encode_inner();
+    Object::from(pod).encode_inner()
+}
+
+#[tokio::test]
+async fn a_large_cache_keeps_the_bytes_of_a_running_pod_until_a_writer_hands_it_over() {
+    let cache = cache(Limits { decoded: 0, ..Limits::default() });
+    cache.apply(vec![put(11, "b", "n", "x")], 11);
+    let mut watch = cache.subscribe(Kind::Pod, pods("", "", ""), 11).expect("a watch");
+    cache.apply(vec![RawEvent { value: Some(running_pod_bytes()), ..gone(12, "a") }], 12);
+    let delivered = watch.next().await.expect("an event").remove(0).entry.expect("a pod");
+    let kept = cache.get_brief(Kind::Pod, "d/a").expect("the pod");
+    assert!(delivered.object.is_decoded() && !kept.object.is_decoded());
+
+    let complete = Arc::clone(&kept).complete();
+    assert_ne!(*complete.object, *delivered.object);
+    kept.take_decoded(complete);
+    assert!(kept.object.is_decoded() && kept.object.is_brief());
+    assert_eq!(*kept.object, *delivered.object);
+}
+
+#[test]
+fn a_running_pod_is_kept_brief_and_read_completely() {
+    let value = running_pod_bytes();
     let whole = Entry::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
     let cache = cache(Limits::default());
     cache.apply(vec![RawEvent { value: Some(value), ..gone(11, "a") }], 11);

@@ -83,6 +83,17 @@ impl LazyObject {
         LazyObject { encoded, ..self.undecoded(false) }
     }
 
+    /// Takes over the decoded object of `copy`, which must have the same bytes, unless this one is decoded already.
+    pub(super) fn take_decoded(&self, mut copy: LazyObject) {
+        if let Some(mut object) = copy.decoded.take() {
+            if self.is_brief {
+                shorten(&mut object);
+            }
+            // This fails if a reader has decoded the object meanwhile.
+            let _ = self.decoded.set(object);
+        }
+    }
+
     pub(super) fn make_brief(&mut self) {
         self.is_brief |= self.decoded.get_mut().is_some_and(|object| shorten(object));
     }

@@ -91,6 +91,14 @@ impl Entry {
         if self.object.is_brief() { Arc::new(self.with_object(self.object.undecoded(true))) } else { self }
     }
 
+    /// Takes over the decoded object of `complete`, which [`Entry::complete`] has made from this entry. The next reader
+    /// of this entry then need not decode it.
+    pub(crate) fn take_decoded(&self, complete: Arc<Entry>) {
+        if let Some(complete) = Arc::into_inner(complete) {
+            self.object.take_decoded(complete.object);
+        }
+    }
+
     /// A copy that has only the encoded object, until somebody uses `object`.
     pub(crate) fn undecoded(&self) -> Entry {
         self.with_object(self.object.undecoded(false))

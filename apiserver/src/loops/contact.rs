@@ -13,7 +13,8 @@ use std::{
 
 use minipod_daemon::shutdown::Shutdown;
 use minipod_proto::{
-    Kind, node_loss,
+    Kind,
+    node_loss::{self, is_marked_silent},
     v1::{Node, Object, Pod},
 };
 use prost::Message;
@@ -26,7 +27,7 @@ use crate::{
     keys,
     nodes::{
         Ending, ORPHAN_GRACE, SessionLocation, Sessions,
-        outage::{self, CONNECTED, is_marked_silent},
+        outage::{self, CONNECTED},
     },
     registry::{Registry, Verdict},
     storage::{Guard, Write},

@@ -3,17 +3,15 @@
 //! A node is *silent* when no API server hears from its agent. An API server *marks* it by setting its Ready condition
 //! to `Unknown`.
 
-use minipod_proto::v1::{Node, NodeStatus, ObjectMeta, Time};
+use minipod_proto::{
+    node_loss::is_marked_silent,
+    v1::{Node, NodeStatus, ObjectMeta, Time},
+};
 
 use crate::events::Recorder;
 
 /// Reason and message of the Ready condition of a node whose agent is connected.
 pub const CONNECTED: (&str, &str) = ("AgentReady", "the node's agent is connected");
-
-/// Whether an API server has marked the node as silent.
-pub fn is_marked_silent(node: &Node) -> bool {
-    node.condition("Ready").is_some_and(|ready| ready.status == "Unknown")
-}
 
 /// For how many seconds the node has been marked as silent; `None` if it is not marked.
 pub fn end(node: &Node, now: Time) -> Option<i64> {

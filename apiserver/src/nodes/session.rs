@@ -3,14 +3,19 @@
 //! One task runs these loops. When one of them ends, the session ends:
 //! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
 //! - `store` writes the agent's reports into the store.
-//! - `send` sends pods (from the cache's watch), acknowledgements, routes and Services.
+//! - `send` sends pods (from the cache's watch) and acknowledgements.
+//! - `send_tables` sends routes, Services and the addresses of API servers.
 //! - `renewals` renews the lease that lets the node run movable pods, see [`super::lease`].
 //! - `grant` grants resizes of pods that wait for free resources.
 
 use std::{
     collections::{HashMap, VecDeque},
     net::Ipv4Addr,
-    sync::{Arc, Mutex, PoisonError},
+    pin::pin,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -22,10 +27,10 @@ use futures_util::{
 use minipod_daemon::backoff::Backoff;
 use minipod_proto::{
     Kind, Resource as _,
-    node_loss::is_stopped_by_shutdown,
+    node_loss::{is_marked_silent, is_stopped_by_shutdown},
     v1::{
-        AgentHello, AgentMessage, ApiServers, Heartbeat, NodeStatus, Object, PodGone, PodStatusAck, PodStatusReport,
-        ServerMessage, agent_message, server_message, watch_event::Type,
+        AgentHello, AgentMessage, ApiServers, Heartbeat, NodeStatus, Object, Pod, PodGone, PodStatus, PodStatusAck,
+        PodStatusReport, ServerMessage, agent_message, server_message, watch_event::Type,
     },
 };
 use tokio::sync::{Notify, mpsc, watch};
@@ -36,7 +41,7 @@ use super::{
     Ending, RouteTable, SessionSlot, Sessions,
     lease::Renewals,
     network::{AgentRules, RuleTables},
-    outage::{self, CONNECTED, is_marked_silent},
+    outage::{self, CONNECTED},
     pressure::follow_pressure,
     register::connected_status,
     routes::AgentRoutes,
@@ -44,7 +49,7 @@ use super::{
     sources::Sources,
 };
 use crate::{
-    cache::{Filter, Subscription},
+    cache::{Cut, Delivery, Filter, Subscription},
     error::ApiError,
     events::Recorder,
     keys,
@@ -161,6 +166,8 @@ async fn run(
         guard: &guard,
         overtaken: &overtaken,
         sent_revision: watch::Sender::new(0),
+        out: &out,
+        has_sent_snapshot: AtomicBool::new(false),
     };
     let overtaken_by = async {
         overtaken.notified().await;
@@ -179,7 +186,7 @@ async fn run(
     // may or may not happen, so the agent repeats its reports in the next session.
     let mut parts: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
     parts.push(Box::pin(session.read(inbound)));
-    parts.push(Box::pin(session.send(&mut slot, pods, (AgentRoutes::new(hello.routes_version), rules), &out)));
+    parts.push(Box::pin(session.send(&mut slot, pods, (AgentRoutes::new(hello.routes_version), rules))));
     parts.push(Box::pin(session.store()));
     parts.push(Box::pin(session.grant()));
     parts.push(Box::pin(session.renewals.run(&shared.registry, (&node, &guard), shared.grace, &session.control)));
@@ -224,30 +231,37 @@ struct Session<'a> {
     overtaken: &'a Notify,
     /// The revision of the last change of a pod that `send` has passed on.
     sent_revision: watch::Sender<i64>,
+    /// The stream to the agent.
+    out: &'a Out,
+    /// Until this is set, only `send` may write to `out`.
+    has_sent_snapshot: AtomicBool,
 }
 
 impl Session<'_> {
     async fn read(&self, mut inbound: Streaming<AgentMessage>) -> Option<Status> {
+        // Moving one timer is cheaper than starting a new one for each message.
+        let mut silence = pin!(tokio::time::sleep(self.shared.grace));
         loop {
-            let message = match tokio::time::timeout(self.shared.grace, inbound.message()).await {
-                Ok(Ok(Some(message))) => message,
-                Ok(Ok(None)) => return None,
-                Ok(Err(status)) => {
-                    tracing::debug!(node = self.node, %status, "the session's stream broke");
-                    return None;
-                }
-                Err(_) => {
+            // Both arms are cancel safe.
+            let message = tokio::select! {
+                biased;
+                message = inbound.message() => match message {
+                    Ok(message) => message?,
+                    Err(status) => {
+                        tracing::debug!(node = self.node, %status, "the session's stream broke");
+                        return None;
+                    }
+                },
+                () = &mut silence => {
                     let seconds = self.shared.grace.as_secs_f64();
                     return Some(Status::deadline_exceeded(format!("node {} was silent for {seconds} s", self.node)));
                 }
             };
+            silence.as_mut().reset(tokio::time::Instant::now() + self.shared.grace);
             self.shared.sessions.note_contact(self.node);
             let outcome = match message.message {
                 Some(agent_message::Message::Heartbeat(Heartbeat { sequence })) => {
-                    let echo =
-                        ServerMessage { message: Some(server_message::Message::Heartbeat(Heartbeat { sequence })) };
-                    // If the channel is full, the agent gets enough other messages to know that the server is alive.
-                    let _ = self.control.try_send(Box::new(echo));
+                    self.echo(sequence);
                     Ok(())
                 }
                 Some(agent_message::Message::LeaseRequest(request)) => {
@@ -274,13 +288,64 @@ impl Session<'_> {
         }
     }
 
+    /// Answers a heartbeat. If a channel is full, the agent gets enough other messages to know that the server is alive.
+    fn echo(&self, sequence: u64) {
+        let echo =
+            Box::new(ServerMessage { message: Some(server_message::Message::Heartbeat(Heartbeat { sequence })) });
+        if self.has_sent_snapshot.load(Relaxed) {
+            let _ = self.out.try_send(Ok(EncodedMessage::Plain(echo)));
+        } else {
+            let _ = self.control.try_send(echo);
+        }
+    }
+
+    /// Sends the snapshot of the node's pods, and then everything else.
     async fn send(
         &self,
         slot: &mut SessionSlot,
         mut pods: Subscription,
-        (mut agent_routes, mut rules): (AgentRoutes, Option<AgentRules>),
-        out: &Out,
+        (routes, mut rules): (AgentRoutes, Option<AgentRules>),
     ) -> Option<Status> {
+        // The first pods must find the names of Services.
+        if let Some(rules) = &mut rules {
+            self.send_all([rules.next().await]).await?;
+        }
+        let mut sources = Sources::new(Arc::clone(&self.shared.registry.cache));
+        match self.messages_of(pods.next().await, &mut sources, true) {
+            Ok(snapshot) => self.send_all(snapshot).await?,
+            Err(error) => return Some(error.into()),
+        }
+        self.has_sent_snapshot.store(true, Relaxed);
+        // As in `run`, only the loop that was woken is polled. The tables change rarely, and all sessions wait for them.
+        let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
+        loops.push(Box::pin(self.send_changes(slot, pods, sources)));
+        loops.push(Box::pin(self.send_tables(routes, rules)));
+        loops.next().await.flatten()
+    }
+
+    /// Sends the changes of the pods and of their sources, and the messages of other tasks.
+    async fn send_changes(
+        &self,
+        slot: &mut SessionSlot,
+        mut pods: Subscription,
+        mut sources: Sources,
+    ) -> Option<Status> {
+        loop {
+            // All arms are cancel safe.
+            let messages = tokio::select! {
+                biased;
+                next = pods.next() => self.messages_of(next, &mut sources, false),
+                changed = sources.changed() => changed.map_err(ApiError::from),
+                Some(message) = slot.control.recv() => Ok(vec![EncodedMessage::Plain(message)]),
+            };
+            match messages {
+                Ok(messages) => self.send_all(messages).await?,
+                Err(error) => return Some(error.into()),
+            }
+        }
+    }
+
+    async fn send_tables(&self, mut agent_routes: AgentRoutes, mut rules: Option<AgentRules>) -> Option<Status> {
         // The clone reports the present table as changed, because nobody has read the original receiver. So each
         // session sends the table at its start.
         let mut routes = self.shared.routes.clone();
@@ -290,49 +355,44 @@ impl Session<'_> {
         if servers.borrow().len() > 1 {
             servers.mark_changed();
         }
-        let mut first = true;
-        let mut sources = Sources::new(Arc::clone(&self.shared.registry.cache));
-        // The first pods must find the names of Services.
-        if let Some(rules) = &mut rules {
-            out.send(Ok(rules.next().await)).await.ok()?;
-        }
         loop {
-            // All arms are cancel safe. The snapshot must come before all other messages.
-            let messages = tokio::select! {
+            // All arms are cancel safe.
+            let message = tokio::select! {
                 biased;
-                next = pods.next() => match next {
-                    Ok(deliveries) => {
-                        self.resizes.note(&deliveries);
-                        self.sent_revision.send_replace(deliveries.last().map_or(0, |last| last.revision));
-                        match pod_messages(&mut sources, deliveries, std::mem::take(&mut first)) {
-                            Ok(messages) => messages,
-                            Err(error) => return Some(error.into()),
-                        }
-                    }
-                    Err(cut) => return Some(ApiError::from(cut).into()),
-                },
-                changed = sources.changed(), if !first => match changed {
-                    Ok(messages) => messages,
-                    Err(cut) => return Some(ApiError::from(cut).into()),
-                },
-                Some(message) = slot.control.recv(), if !first => vec![EncodedMessage::Plain(message)],
-                Ok(()) = routes.changed(), if !first => {
+                Ok(()) = routes.changed() => {
                     let table = Arc::clone(&routes.borrow_and_update());
-                    vec![agent_routes.update(table, self.node)]
+                    agent_routes.update(table, self.node)
                 }
-                Some(message) = OptionFuture::from(rules.as_mut().map(AgentRules::next)), if !first => vec![message],
-                Ok(()) = servers.changed(), if !first => {
+                Some(message) = OptionFuture::from(rules.as_mut().map(AgentRules::next)) => message,
+                Ok(()) = servers.changed() => {
                     let message = server_message::Message::ApiServers(self.shared.api_servers());
-                    vec![EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))]
+                    EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))
                 }
-                () = out.closed() => return None,
+                () = self.out.closed() => return None,
             };
-            for message in messages {
-                if out.send(Ok(message)).await.is_err() {
-                    return None;
-                }
-            }
+            self.send_all([message]).await?;
         }
+    }
+
+    /// `None`: the stream has ended.
+    async fn send_all(&self, messages: impl IntoIterator<Item = EncodedMessage>) -> Option<()> {
+        for message in messages {
+            self.out.send(Ok(message)).await.ok()?;
+        }
+        Some(())
+    }
+
+    /// The messages for the next events of the pods' watch.
+    fn messages_of(
+        &self,
+        next: Result<Vec<Delivery>, Cut>,
+        sources: &mut Sources,
+        is_snapshot: bool,
+    ) -> Result<Vec<EncodedMessage>, ApiError> {
+        let deliveries = next?;
+        self.resizes.note(&deliveries);
+        self.sent_revision.send_replace(deliveries.last().map_or(0, |last| last.revision));
+        pod_messages(sources, deliveries, is_snapshot)
     }
 
     /// Writes the newest report of each pod. Runs until it is dropped.
@@ -451,10 +511,13 @@ impl Session<'_> {
         let registry = &self.shared.registry;
         if let Some(status) = &report.status {
             let written = registry.modify_without_result(Kind::Pod, key, Some(self.guard), |object| {
-                let mut pod = self.reported_pod(object, report)?.clone();
-                pod.status = Some(merge_report(&pod, status.clone()));
-                let new = Object::from(pod);
-                Ok(if new == *object { Verdict::Keep } else { Verdict::put(new) })
+                let pod = self.reported_pod(object, report)?;
+                let status = merge_report(pod, status.clone());
+                Ok(if pod.status.as_ref() == Some(&status) {
+                    Verdict::Keep
+                } else {
+                    Verdict::put(with_status(pod, status))
+                })
             });
             self.until_sent(written.await?).await;
         }
@@ -486,11 +549,7 @@ impl Session<'_> {
     }
 
     /// The pod of the report, if it still exists and is bound to this node.
-    fn reported_pod<'p>(
-        &self,
-        object: &'p Object,
-        report: &PodStatusReport,
-    ) -> Result<&'p minipod_proto::v1::Pod, ApiError> {
+    fn reported_pod<'p>(&self, object: &'p Object, report: &PodStatusReport) -> Result<&'p Pod, ApiError> {
         let pod = object.as_pod().filter(|_| object.meta().uid == report.uid);
         let pod = pod.ok_or_else(|| {
             let (key, uid) = (object.key(), &object.meta().uid);
@@ -508,7 +567,7 @@ impl Session<'_> {
 /// needs any more come last.
 fn pod_messages(
     sources: &mut Sources,
-    deliveries: Vec<crate::cache::Delivery>,
+    deliveries: Vec<Delivery>,
     snapshot: bool,
 ) -> Result<Vec<EncodedMessage>, ApiError> {
     let mut messages = Vec::new();
@@ -529,7 +588,7 @@ fn pod_messages(
     Ok(messages)
 }
 
-fn pod_message(delivery: crate::cache::Delivery) -> Option<EncodedMessage> {
+fn pod_message(delivery: Delivery) -> Option<EncodedMessage> {
     let entry = delivery.entry?;
     if delivery.kind != Type::Deleted {
         return Some(EncodedMessage::Upsert(entry));
@@ -537,6 +596,12 @@ fn pod_message(delivery: crate::cache::Delivery) -> Option<EncodedMessage> {
     let meta = entry.object.meta();
     let gone = PodGone { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
     Some(EncodedMessage::Plain(Box::new(ServerMessage { message: Some(server_message::Message::PodGone(gone)) })))
+}
+
+/// A copy of the pod with another status.
+fn with_status(pod: &Pod, status: PodStatus) -> Pod {
+    let (api_version, kind) = (pod.api_version.clone(), pod.kind.clone());
+    Pod { api_version, kind, metadata: pod.metadata.clone(), spec: pod.spec.clone(), status: Some(status) }
 }
 
 fn same_but_for_heartbeats(new: &NodeStatus, old: &NodeStatus) -> bool {
@@ -557,7 +622,7 @@ struct WaitingResizes {
 }
 
 impl WaitingResizes {
-    fn note(&self, deliveries: &[crate::cache::Delivery]) {
+    fn note(&self, deliveries: &[Delivery]) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         for delivery in deliveries {
             let Some(pod) = delivery.entry.as_ref().and_then(|entry| entry.object.as_pod()) else { continue };

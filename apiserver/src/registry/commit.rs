@@ -12,7 +12,7 @@ use prost::Message;
 
 use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses};
 use crate::{
-    cache::{DecodedValue, NodeIdentity},
+    cache::{DecodedValue, NodeIdentity, WriteNote},
     entry::Entry,
     error::ApiError,
     keys,
@@ -67,8 +67,18 @@ impl Transaction {
 /// The present state of an object.
 struct CurrentState {
     entry: Arc<Entry>,
-    /// The state comes from the cache, which may be behind the store.
-    cached: bool,
+    /// The cache's own entry, if the state comes from the cache. The cache may be behind the store.
+    cached: Option<Arc<Entry>>,
+}
+
+impl CurrentState {
+    fn from_cache(cached: Arc<Entry>) -> CurrentState {
+        CurrentState { entry: Arc::clone(&cached).complete(), cached: Some(cached) }
+    }
+
+    fn from_store(entry: Entry) -> CurrentState {
+        CurrentState { entry: Arc::new(entry), cached: None }
+    }
 }
 
 impl Registry {
@@ -103,9 +113,8 @@ impl Registry {
         written.ok_or_else(|| ApiError::Unavailable(format!("{kind} {key} was written, but cannot be shown")))
     }
 
-    /// As [`Registry::modify_while`], for a caller that does not need the object afterwards. No decoded copy of it
-    /// then waits for the store, which matters when thousands of nodes report at once. Returns the revision of the
-    /// object's last write.
+    /// As [`Registry::modify_while`], for a caller that does not need the object afterwards. The cache gets the
+    /// decoded object instead, see [`Registry::hand_to_cache`]. Returns the revision of the object's last write.
     ///
     /// # Errors
     /// As [`Registry::modify`].
@@ -135,7 +144,7 @@ impl Registry {
     where
         F: FnMut(&Object) -> Result<Verdict, ApiError>,
     {
-        let mut base = self.cache.get(kind, key).map(|entry| CurrentState { entry, cached: true });
+        let mut base = self.cache.get_brief(kind, key).map(CurrentState::from_cache);
         let mut ledger_hint = None;
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         for attempt in 0..ATTEMPTS {
@@ -143,15 +152,14 @@ impl Registry {
                 Some(base) => base,
                 None => {
                     let read = self.read(kind, key).await?;
-                    let entry = read.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?;
-                    CurrentState { entry: Arc::new(entry), cached: false }
+                    CurrentState::from_store(read.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?)
                 }
             };
             let entry = &*present.entry;
             let verdict = match decide(&entry.object) {
                 // These results write nothing, so no guard would detect a stale cache. Decide again with the store's
                 // state.
-                Ok(Verdict::Keep) | Err(_) if present.cached => continue,
+                Ok(Verdict::Keep) | Err(_) if present.cached.is_some() => continue,
                 verdict => verdict?,
             };
             let mut new = match verdict {
@@ -170,10 +178,16 @@ impl Registry {
             let transaction =
                 self.transaction(kind, key, Some(entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await?;
             let gone = new.is_none();
-            let result = new.or_else(|| wants_result.then(|| Box::new(entry.object.clone()))).filter(|_| wants_result);
-            drop(present);
+            let (result, note) = if wants_result {
+                let result = new.unwrap_or_else(|| Box::new(entry.object.clone()));
+                drop(present);
+                (Some(result), None)
+            } else {
+                (None, self.hand_to_cache(present, new, &transaction))
+            };
             match transaction.run(self).await? {
                 Outcome::Done { revision } => {
+                    note.into_iter().for_each(WriteNote::written);
                     let written = result.map(|mut object| {
                         stamp(&mut object, revision);
                         Written { object: *object, revision, gone }
@@ -194,8 +208,7 @@ impl Registry {
                         )));
                     }
                     let object = object.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?;
-                    let entry = Entry::decode(kind, key, &object.value, object.revision)?;
-                    base = Some(CurrentState { entry: Arc::new(entry), cached: false });
+                    base = Some(CurrentState::from_store(Entry::decode(kind, key, &object.value, object.revision)?));
                     ledger_hint = present.next();
                 }
             }
@@ -205,6 +218,17 @@ impl Registry {
         }
         let detail = format!("others changed it {ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
+    }
+
+    /// Gives the cache both decoded states of an object, which it needs when the store reports the write. If many writes
+    /// wait, this drops both states instead: when thousands of nodes report at once, they would take too much memory.
+    fn hand_to_cache(&self, old: CurrentState, new: Option<Box<Object>>, write: &Transaction) -> Option<WriteNote> {
+        let Some(Write::Put(key, value)) = write.part.writes.first() else { return None };
+        let new = new.filter(|_| self.cache.has_few_notes())?;
+        if let Some(cached) = old.cached {
+            cached.take_decoded(old.entry);
+        }
+        Some(self.cache.note(key.clone(), value, DecodedValue::Object(new)))
     }
 
     /// Writes a new object.
