@@ -23,6 +23,9 @@ use crate::{
 /// second. Both limits are a small part of what the store can write.
 const BURST: f64 = 200.0;
 const PER_SECOND: f64 = 50.0;
+/// The event of a binding waits this long if no other event came shortly before. So its write does not slow down the
+/// start of the pod.
+const BINDING_DELAY: Duration = Duration::from_millis(50);
 /// Events are kept this long after they were last seen (Kubernetes: `--event-ttl`).
 const EVENT_TTL: Duration = Duration::from_secs(3_600);
 /// Pause between two deletions of old events.
@@ -42,6 +45,9 @@ pub async fn run(registry: Arc<Registry>, mut queue: Queue) {
         tokio::select! {
             pending = queue.receiver.recv() => {
                 let Some(pending) = pending else { return };
+                if pending.report.reason == "Scheduled" && tokens.at.elapsed() > BINDING_DELAY * 2 {
+                    tokio::time::sleep(BINDING_DELAY).await;
+                }
                 if !tokens.take(Instant::now()) {
                     queue.dropped.increment();
                 } else if let Err(error) = store(&registry, &pending).await {

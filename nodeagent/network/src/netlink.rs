@@ -34,7 +34,10 @@ pub(super) type Request = (RouteNetlinkMessage, u16);
 impl Netlink {
     /// Opens a socket in this thread's namespace.
     pub(super) fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_ROUTE)?;
+        Self::connect(Socket::new(NETLINK_ROUTE)?)
+    }
+
+    fn connect(mut socket: Socket) -> io::Result<Self> {
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
         // With this option, the kernel's error messages have no copy of the request.
@@ -44,7 +47,7 @@ impl Netlink {
 
     /// Opens a socket in another namespace.
     pub(super) fn open_in(netns: &Netns) -> io::Result<Self> {
-        netns.run(Self::open)?
+        Self::connect(netns.netlink_socket()?)
     }
 
     /// Sends all requests at once. The kernel executes them in order and goes on after one that fails. Returns one

@@ -4,14 +4,20 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use netlink_sys::{Socket, protocols::NETLINK_ROUTE};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::stat::fstat;
 
 /// An open network namespace. The namespace exists at least as long as this value.
 #[derive(Debug)]
-pub struct Netns(OwnedFd);
+pub struct Netns {
+    fd: OwnedFd,
+    /// See [`Netns::open_socket_ahead`].
+    socket: Mutex<Option<Socket>>,
+}
 
 impl Netns {
     /// The network namespace of a process. The caller must be sure that the process still lives, for example because it
@@ -28,7 +34,7 @@ impl Netns {
     /// # Errors
     /// When it cannot be opened.
     pub fn at(path: &Path) -> io::Result<Self> {
-        Ok(Self(File::open(path)?.into()))
+        Ok(OwnedFd::from(File::open(path)?).into())
     }
 
     /// Whether `self` and `other` are the same namespace.
@@ -37,8 +43,21 @@ impl Netns {
     /// When the kernel cannot read the file's attributes.
     pub fn is(&self, other: &Self) -> io::Result<bool> {
         // A namespace is a file in nsfs. All descriptors of it have the same device and inode number (ioctl_ns(2)).
-        let (own, its) = (fstat(&self.0)?, fstat(&other.0)?);
+        let (own, its) = (fstat(&self.fd)?, fstat(&other.fd)?);
         Ok((own.st_dev, own.st_ino) == (its.st_dev, its.st_ino))
+    }
+
+    /// Opens a netlink socket in the namespace now, so that the pod which gets the namespace starts faster. After an
+    /// error the pod opens the socket itself.
+    #[must_use]
+    pub fn open_socket_ahead(self) -> Self {
+        Self { socket: Mutex::new(self.netlink_socket().ok()), ..self }
+    }
+
+    /// A new netlink socket for the links and routes of the namespace.
+    pub(super) fn netlink_socket(&self) -> io::Result<Socket> {
+        let opened_ahead = self.socket.lock().unwrap_or_else(PoisonError::into_inner).take();
+        opened_ahead.map_or_else(|| self.run(|| Socket::new(NETLINK_ROUTE))?, Ok)
     }
 
     /// Runs `work` in the namespace, on a new thread that ends afterwards. So no thread that also does other work ever
@@ -49,7 +68,7 @@ impl Netns {
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         thread::scope(|scope| {
             let inside = thread::Builder::new().name("netns".to_owned()).spawn_scoped(scope, || {
-                setns(&self.0, CloneFlags::CLONE_NEWNET)?;
+                setns(&self.fd, CloneFlags::CLONE_NEWNET)?;
                 Ok(work())
             })?;
             inside.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -59,12 +78,12 @@ impl Netns {
 
 impl From<OwnedFd> for Netns {
     fn from(fd: OwnedFd) -> Self {
-        Self(fd)
+        Self { fd, socket: Mutex::default() }
     }
 }
 
 impl AsFd for Netns {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.fd.as_fd()
     }
 }

@@ -117,7 +117,7 @@ async fn start(podshim: &Program, pods: &Path) -> std::io::Result<ReadySpare> {
     // The runtime reaps the process when it ends. Dropping the handle does not kill it.
     drop(child);
     let wait_task = tokio::task::spawn_blocking(move || {
-        let network = wait_until_ready(&agent_end)?;
+        let network = wait_until_ready(&agent_end)?.map(Netns::open_socket_ahead);
         Ok::<_, std::io::Error>(ReadySpare { socket: agent_end, network })
     });
     let ready = wait_task.await.map_err(std::io::Error::other)??;
