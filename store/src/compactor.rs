@@ -55,7 +55,7 @@ impl Compactor {
         }
     }
 
-    /// Returns the revision to compact to, given the store's current `revision` and the revision of its last compaction.
+    /// Returns the revision to compact to, given the store's `revision` and the revision of its last compaction.
     /// `None` if there is nothing new to compact. So a compaction that has failed is repeated.
     pub fn next_target(&mut self, now: Instant, revision: i64, compacted: i64) -> Option<i64> {
         let target = match self.retention {

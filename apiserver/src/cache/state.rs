@@ -573,8 +573,8 @@ impl State {
             let gone = Some(Arc::new(before.deleted(revision)));
             return Some(Change { revision, before: Some(before), after: None, gone });
         };
-        // A writer cannot use a brief pod, so a large cache keeps only its bytes. The decoded pod is freed as soon as the
-        // watchers have it, while it is still in the processor's cache.
+        // A writer cannot use a brief pod, so a large cache keeps only its bytes. The decoded pod is freed as soon as
+        // the watchers have it, while it is still in the processor's cache.
         let keeps_bytes = entry.object.is_brief() && objects.len() > self.limits.decoded;
         let kept = |entry: &Arc<Entry>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
         // One lookup for reading and writing: with many objects, comparing keys is a large part of a change's cost.

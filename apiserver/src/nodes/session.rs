@@ -288,7 +288,7 @@ impl Session<'_> {
         }
     }
 
-    /// Answers a heartbeat. If a channel is full, the agent gets enough other messages to know that the server is alive.
+    /// Answers a heartbeat. A full channel drops the answer, but then other messages show that the server is alive.
     fn echo(&self, sequence: u64) {
         let echo =
             Box::new(ServerMessage { message: Some(server_message::Message::Heartbeat(Heartbeat { sequence })) });
@@ -316,7 +316,7 @@ impl Session<'_> {
             Err(error) => return Some(error.into()),
         }
         self.has_sent_snapshot.store(true, Relaxed);
-        // As in `run`, only the loop that was woken is polled. The tables change rarely, and all sessions wait for them.
+        // As in `run`, only the loop that was woken is polled. So a change of a pod does not poll the tables.
         let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
         loops.push(Box::pin(self.send_changes(slot, pods, sources)));
         loops.push(Box::pin(self.send_tables(routes, rules)));

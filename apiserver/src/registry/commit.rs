@@ -220,8 +220,8 @@ impl Registry {
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
-    /// Gives the cache both decoded states of an object, which it needs when the store reports the write. If many writes
-    /// wait, this drops both states instead: when thousands of nodes report at once, they would take too much memory.
+    /// Gives the cache both decoded states of an object, which it needs when the store reports the write. If many
+    /// writes wait, this drops both states instead, because thousands of them would take too much memory.
     fn hand_to_cache(&self, old: CurrentState, new: Option<Box<Object>>, write: &Transaction) -> Option<WriteNote> {
         let Some(Write::Put(key, value)) = write.part.writes.first() else { return None };
         let new = new.filter(|_| self.cache.has_few_notes())?;

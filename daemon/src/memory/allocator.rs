@@ -79,8 +79,8 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the block is in use, so mimalloc knows exactly whether it is one of its own. The layout is that of the
-        // allocation, so it has the same class.
+        // SAFETY: the block is in use, so mimalloc knows exactly whether it is one of its own. The layout is that of
+        // the allocation, so it has the same class.
         unsafe {
             if !is_for_mimalloc(layout) || !mi_is_in_heap_region(block.cast()) {
                 return System.dealloc(block, layout);

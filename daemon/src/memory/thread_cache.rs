@@ -34,7 +34,7 @@ struct Stack {
 }
 
 thread_local! {
-    static STACKS: [Stack; CLASSES] = const { [const { Stack { top: Cell::new(null_mut()), bytes: Cell::new(0) } }; CLASSES] };
+    static STACKS: [Stack; CLASSES] = const { [const { Stack::empty() }; CLASSES] };
 }
 
 impl Class {
@@ -87,6 +87,10 @@ impl Class {
 }
 
 impl Stack {
+    const fn empty() -> Stack {
+        Stack { top: Cell::new(null_mut()), bytes: Cell::new(0) }
+    }
+
     fn pop(&self) -> Option<*mut u8> {
         let block = Some(self.top.get()).filter(|block| !block.is_null())?;
         // SAFETY: `give_back` has written this address, and nobody else has used the block since.
