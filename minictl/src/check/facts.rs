@@ -41,8 +41,3 @@ pub struct Unanswered {
     /// Whether the source may answer if the checker asks it again soon.
     pub is_transient: bool,
 }
-
-/// Whether the API servers have lost contact with the node's agent.
-pub fn is_silent(node: &Node) -> bool {
-    node.condition("Ready").is_some_and(|ready| ready.status == "Unknown")
-}

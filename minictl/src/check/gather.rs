@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use minipod_client::{Client, ClientError, Query};
+use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::{Node, NodeInspection, Object, Pod, StoredObject};
 use minipod_proto::{Kind, Resource, features};
 
-use super::facts::{Facts, Listed, Stored, Unanswered, is_silent};
+use super::facts::{Facts, Listed, Stored, Unanswered};
 use super::finding::Source;
 
 /// The number of nodes that minictl asks at the same time. Each request costs the API server a new TLS connection. The
@@ -91,7 +92,7 @@ async fn listed(server: &Client) -> Result<Listed, Unanswered> {
 
 async fn named_kernel(client: &Client, node: &Node) -> (String, Result<NodeInspection, Unanswered>) {
     let not_asked = |reason: &str| Err(Unanswered { reason: reason.to_owned(), is_transient: false });
-    let answer = if is_silent(node) {
+    let answer = if is_marked_silent(node) {
         not_asked("it is silent")
     } else if !node.status().declared_features.iter().any(|feature| feature == features::INSPECTION) {
         not_asked("its agent is too old to tell what the kernel has")

@@ -195,7 +195,7 @@ async fn warn_of_silent_nodes(connection: &Connection, ending: &[(Kind, Object)]
         // An error does not matter here, because this is only a warning. The wait that follows asks the server again
         // and reports errors.
         let Ok(node) = connection.client.get::<Node>("", name).await else { continue };
-        if node.condition("Ready").is_some_and(|ready| ready.status == "Unknown") {
+        if minipod_proto::node_loss::is_marked_silent(&node) {
             let name = text::line(name);
             print_stderr!("node {name} is silent: its pods go when it is back, or with --force, and may run on there");
         }

@@ -84,7 +84,7 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
         Some(ready) => line(&mut out, 0, &format!("node {name} is not ready {}", since_and_message(ready))),
         None => line(&mut out, 0, &format!("node {name} has never been ready")),
     }
-    if node.condition("Ready").is_some_and(|ready| ready.status == "Unknown") {
+    if minipod_proto::node_loss::is_marked_silent(node) {
         line(&mut out, 1, "what follows is what it said last; the log of minipod-nodeagent there says why");
     }
     if let Some(cut_off) = node.condition("NetworkUnavailable").filter(|condition| condition.status == "True") {

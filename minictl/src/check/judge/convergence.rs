@@ -1,10 +1,11 @@
 //! Finds work that the cluster should have done by now, and nodes that are silent, not ready or under pressure. A pod
 //! that fits on no node, keeps failing or has finished is not a finding.
 
+use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::{Node, Pod};
 use minipod_proto::{Resource, defaults};
 
-use crate::check::facts::{Stored, is_silent};
+use crate::check::facts::Stored;
 use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Bounded, Converged};
 use crate::check::finding::Proof::{Lasting, Twice};
@@ -23,7 +24,7 @@ pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
 
 fn judge_node(node: &Node, out: &mut Vec<Finding>) {
     let name = node.name();
-    if is_silent(node) {
+    if is_marked_silent(node) {
         // Two looks are enough, because the API server has already waited for the node's grace period.
         out.push(Finding::new(Converged, Twice, format!("node {name} is silent")));
         return;
