@@ -126,12 +126,24 @@ pub trait Disk: Send + Sync + Debug {
 /// # Errors
 /// When the system fails.
 pub fn read_all(file: &dyn DiskFile, path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    read_into(file, path, &mut bytes)?;
+    Ok(bytes)
+}
+
+/// As [`read_all`], but replaces the content of `bytes`. Reusing the memory for many large files saves page faults.
+///
+/// # Errors
+/// When the disk fails.
+pub fn read_into(file: &dyn DiskFile, path: &Path, bytes: &mut Vec<u8>) -> Result<()> {
     let len = usize::try_from(file.len()?)
         .map_err(|_| DiskError::new("read", path, io::Error::from(io::ErrorKind::FileTooLarge)))?;
-    let mut bytes = vec![0; len];
-    let read = file.read_at(0, &mut bytes)?;
+    if bytes.len() < len {
+        *bytes = vec![0; len];
+    }
+    let read = file.read_at(0, &mut bytes[..len])?;
     bytes.truncate(read);
-    Ok(bytes)
+    Ok(())
 }
 
 /// The file system of this machine.
@@ -147,6 +159,10 @@ struct RealFile {
 /// Maximum size of one write when a new file is preallocated, in bytes. Newer kernels keep each write as one unit of
 /// the page cache (a folio), and a later small write makes that whole folio dirty.
 const ZEROS: usize = 16 << 10;
+/// A large file is synced after this many bytes. One sync of 64 MiB makes the syncs of the log wait for about 90 ms.
+pub(crate) const SYNC_EVERY_BYTES: u64 = 1 << 20;
+/// Another thread frees a removed file of this size, so that the log need not wait for that.
+const SLOW_TO_FREE_BYTES: u64 = 32 << 20;
 
 impl RealDisk {
     /// Preallocates a new file by writing zeros. With `fallocate` instead, the first fdatasync after a write to a block
@@ -158,6 +174,9 @@ impl RealDisk {
             let piece = usize::try_from(len - offset).unwrap_or(ZEROS).min(ZEROS);
             file.write_all_at(&zeros[..piece], offset)?;
             offset += piece as u64;
+            if offset.is_multiple_of(SYNC_EVERY_BYTES) && offset < len {
+                file.sync_data()?;
+            }
         }
         Ok(())
     }
@@ -206,7 +225,14 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        std::fs::remove_file(path).map_err(|source| DiskError::new("remove", path, source))
+        // The kernel frees a file when its last name and descriptor are gone, which takes long for a large file.
+        let large = File::open(path).ok().filter(|file| file.metadata().is_ok_and(|it| it.len() >= SLOW_TO_FREE_BYTES));
+        std::fs::remove_file(path).map_err(|source| DiskError::new("remove", path, source))?;
+        if let Some(file) = large {
+            // Without a thread, this one closes the file.
+            let _ = std::thread::Builder::new().name("store-free".to_owned()).spawn(move || drop(file));
+        }
+        Ok(())
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<()> {
@@ -238,5 +264,30 @@ impl DiskFile for RealFile {
 
     fn sync(&self) -> Result<()> {
         self.file.sync_data().map_err(|source| DiskError::new("sync", &self.path, source))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_file_is_filled_to_its_length_and_its_name_goes_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, len) = (dir.path().join("large"), SLOW_TO_FREE_BYTES + 5);
+        assert_eq!(RealDisk.create(&path, len).unwrap().len().unwrap(), len);
+        RealDisk.remove(&path).unwrap();
+        assert!(RealDisk.list(dir.path()).unwrap().is_empty() && RealDisk.remove(&path).is_err());
+    }
+
+    #[test]
+    fn a_reused_buffer_has_only_the_last_file() {
+        let (dir, mut bytes) = (tempfile::tempdir().unwrap(), Vec::new());
+        for content in ["long text", "short", "", "the longest text"] {
+            let path = dir.path().join("file");
+            std::fs::write(&path, content).unwrap();
+            read_into(&*RealDisk.open(&path).unwrap(), &path, &mut bytes).unwrap();
+            assert_eq!(bytes, content.as_bytes());
+        }
     }
 }

@@ -10,7 +10,7 @@
 //!
 //! A file has a temporary name until it is complete and durable. So a crash leaves no incomplete snapshot.
 
-use crate::disk::{Disk, DiskError, DiskFile};
+use crate::disk::{Disk, DiskError, DiskFile, SYNC_EVERY_BYTES};
 use crate::records::SnapshotMeta;
 use crate::wal::Marker;
 use bytes::Bytes;
@@ -29,8 +29,6 @@ const MAX_CHUNK: usize = 16 << 20;
 const MAX_META: usize = 64 << 20;
 /// Writes are combined until they have this many bytes.
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
-/// A file is synced after this many bytes. One sync of a whole large file would make the syncs of the log wait.
-const SYNC_EVERY_BYTES: u64 = 4 << 20;
 
 /// Why a snapshot cannot be written or read.
 #[derive(Debug, thiserror::Error)]

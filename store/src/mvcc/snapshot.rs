@@ -56,7 +56,8 @@ impl Iterator for Versions {
 
     fn next(&mut self) -> Option<Bytes> {
         let next = self.next.take()?;
-        let mut chunk = vec![b'V'];
+        let mut chunk = Vec::with_capacity(MAX_CHUNK_BYTES);
+        chunk.push(b'V');
         for version in self.log.from(next.main).skip_while(|version| version.at < next) {
             // 17 bytes precede each version: main, sub, tombstone and length.
             if chunk.len() > 1 && chunk.len() + version.encoded().len() + 17 > MAX_CHUNK_BYTES {

@@ -442,6 +442,11 @@ impl Replicator for Replica {
     }
 }
 
+/// The niceness of the thread that writes a snapshot for which somebody waits. It gets a tenth of a busy core.
+const AWAITED_NICE: i32 = 10;
+/// The same for any other snapshot: a thirtieth of a busy core. With less, the log could grow for minutes.
+const ROUTINE_NICE: i32 = 15;
+
 /// The state of the replica's thread.
 struct Runner<M: Machine> {
     core: Core<M, Waiter>,
@@ -553,7 +558,7 @@ impl<M: Machine> Runner<M> {
         let started = std::thread::Builder::new().name("store-snapshot".to_owned()).spawn(move || {
             // On a busy machine, the snapshot must not delay the clients' writes. Linux lowers the priority of this
             // thread alone. If it refuses, the snapshot is written all the same.
-            let _ = rustix::process::nice(10);
+            let _ = rustix::process::nice(if job.is_awaited { AWAITED_NICE } else { ROUTINE_NICE });
             let begun = Instant::now();
             let done = job.run();
             match &done {

@@ -23,6 +23,8 @@ pub struct SnapshotJob {
     snapshots: Snapshots,
     meta: SnapshotMeta,
     chunks: Box<dyn Iterator<Item = Bytes> + Send>,
+    /// Whether a follower or a caller waits for the snapshot. Otherwise it only shortens the log.
+    pub is_awaited: bool,
 }
 
 /// A snapshot that was written.
@@ -81,7 +83,12 @@ impl<M: Machine, W> Core<M, W> {
         self.snapshot_running = true;
         self.log_bytes = 0;
         let meta = self.meta(term);
-        Some(SnapshotJob { snapshots: self.snapshots.clone(), meta, chunks: self.machine.snapshot() })
+        Some(SnapshotJob {
+            snapshots: self.snapshots.clone(),
+            meta,
+            chunks: self.machine.snapshot(),
+            is_awaited: wanted,
+        })
     }
 
     fn meta(&self, term: u64) -> SnapshotMeta {

@@ -6,7 +6,7 @@
 
 use super::format::{self, FIRST_RECORD, Header, HeaderProblem, Record, VERSION};
 use super::{Identity, Marker, Options, SNAPSHOTS, Sealed, State, Wal, WalError, segment_name, segment_sequence};
-use crate::disk::{Disk, DiskError, DiskFile, read_all};
+use crate::disk::{Disk, DiskError, DiskFile, read_all, read_into};
 use raft::eraftpb::Entry;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -212,11 +212,11 @@ impl Wal {
         let mut sealed = VecDeque::new();
         let mut current: Option<(ScannedSegment, Box<dyn DiskFile>)> = None;
         let last = sequences.last().copied();
-        let mut unfinished = None;
+        let (mut unfinished, mut bytes) = (None, Vec::new());
         for sequence in sequences.drain(..) {
             let path = dir.join(segment_name(sequence));
             let file = disk.open(&path)?;
-            let bytes = read_all(&*file, &path)?;
+            read_into(&*file, &path, &mut bytes)?;
             let Some(mut scanned) = scan(&path, &bytes, Some(sequence) == last)? else {
                 unfinished = Some(path);
                 break;
