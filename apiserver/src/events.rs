@@ -27,6 +27,29 @@ pub(crate) struct PendingEvent {
     pub(crate) report: EventReport,
     pub(crate) component: String,
     pub(crate) host: String,
+    /// Whether a pod is about to start, whose own writes should reach the store first.
+    pub(crate) precedes_start: bool,
+}
+
+impl PendingEvent {
+    fn new(kind: Kind, report: EventReport, component: &str) -> PendingEvent {
+        PendingEvent { kind, report, component: component.to_owned(), host: String::new(), precedes_start: false }
+    }
+
+    /// An event about a pod. `what` has its type, reason and message. An empty `component` stands for the scheduler.
+    fn of_pod((namespace, pod, uid): (&str, &str, &str), component: &str, what: (&str, &str, String)) -> PendingEvent {
+        let component = if component.is_empty() { "scheduler" } else { component };
+        PendingEvent::new(Kind::Pod, report((namespace, pod, uid), what), component)
+    }
+}
+
+fn report(
+    (namespace, name, uid): (&str, &str, &str),
+    (severity, reason, message): (&str, &str, String),
+) -> EventReport {
+    let (namespace, pod, uid) = (namespace.to_owned(), name.to_owned(), uid.to_owned());
+    let (r#type, reason) = (severity.to_owned(), reason.to_owned());
+    EventReport { namespace, pod, uid, r#type, reason, message, ..EventReport::default() }
 }
 
 /// Queues events. Clones are cheap.
@@ -47,7 +70,7 @@ impl Recorder {
 
     /// Records an event that an agent reports about a pod.
     pub fn reported(&self, report: EventReport, node: &str) {
-        self.record(PendingEvent { kind: Kind::Pod, report, component: "nodeagent".into(), host: node.to_owned() });
+        self.record(PendingEvent { host: node.to_owned(), ..PendingEvent::new(Kind::Pod, report, "nodeagent") });
     }
 
     /// Records an event about a node. `what` has its type (`Normal` or `Warning`), reason and message.
@@ -61,70 +84,37 @@ impl Recorder {
         self.without_namespace((Kind::Namespace, NODES_NAMESPACE, ""), what);
     }
 
-    fn without_namespace(&self, (object, name, uid): (Kind, &str, &str), what: (&str, &str, String)) {
-        let (kind, reason, message) = what;
-        let report = EventReport {
-            namespace: NODES_NAMESPACE.into(),
-            pod: name.to_owned(),
-            uid: uid.to_owned(),
-            r#type: kind.into(),
-            reason: reason.into(),
-            message,
-            ..EventReport::default()
-        };
-        self.record(PendingEvent { kind: object, report, component: "apiserver".into(), host: String::new() });
+    fn without_namespace(&self, (kind, name, uid): (Kind, &str, &str), what: (&str, &str, String)) {
+        self.record(PendingEvent::new(kind, report((NODES_NAMESPACE, name, uid), what), "apiserver"));
     }
 
     /// As [`Recorder::of_node`], about a pod.
     pub fn of_pod(&self, meta: &ObjectMeta, what: (&str, &str, String)) {
-        self.of_component(meta.namespace.clone(), meta.name.clone(), meta.uid.clone(), "apiserver", what);
+        self.record(PendingEvent::of_pod((&meta.namespace, &meta.name, &meta.uid), "apiserver", what));
     }
 
     /// As [`Recorder::of_node`], about a workload or another object that one of the built-in controllers manages.
-    pub fn of_controlled(&self, kind: Kind, meta: &ObjectMeta, (severity, reason, message): (&str, &str, String)) {
-        let (namespace, pod, uid) = (meta.namespace.clone(), meta.name.clone(), meta.uid.clone());
-        let (r#type, reason) = (severity.to_owned(), reason.to_owned());
-        let report = EventReport { namespace, pod, uid, r#type, reason, message, ..EventReport::default() };
-        self.record(PendingEvent { kind, report, component: "controllers".into(), host: String::new() });
+    pub fn of_controlled(&self, kind: Kind, meta: &ObjectMeta, what: (&str, &str, String)) {
+        self.record(PendingEvent::new(kind, report((&meta.namespace, &meta.name, &meta.uid), what), "controllers"));
     }
 
     /// Records that a pod was bound.
     pub fn scheduled(&self, item: &Item, scheduler: &str) {
-        let message = format!("bound {}/{} to {}", item.namespace, item.pod, item.node);
-        self.of_component(
-            item.namespace.clone(),
-            item.pod.clone(),
-            item.uid.clone(),
-            scheduler,
-            ("Normal", "Scheduled", message),
-        );
+        let what = ("Normal", "Scheduled", format!("bound {}/{} to {}", item.namespace, item.pod, item.node));
+        let event = PendingEvent::of_pod((&item.namespace, &item.pod, &item.uid), scheduler, what);
+        self.record(PendingEvent { precedes_start: true, ..event });
     }
 
     /// Records that no node can take a pod.
     pub fn unschedulable(&self, namespace: &str, pod: &str, uid: &str, scheduler: &str, message: &str) {
         let what = ("Warning", "FailedScheduling", message.to_owned());
-        self.of_component(namespace.into(), pod.into(), uid.into(), scheduler, what);
+        self.record(PendingEvent::of_pod((namespace, pod, uid), scheduler, what));
     }
 
     /// Records that a pod was ended to free resources for a pod with a higher priority.
     pub fn preempted(&self, namespace: &str, pod: &str, uid: &str, scheduler: &str, message: &str) {
         let what = ("Normal", "Preempted", message.to_owned());
-        self.of_component(namespace.into(), pod.into(), uid.into(), scheduler, what);
-    }
-
-    fn of_component(&self, namespace: String, pod: String, uid: String, component: &str, what: (&str, &str, String)) {
-        let (kind, reason, message) = what;
-        let report = EventReport {
-            namespace,
-            pod,
-            uid,
-            r#type: kind.into(),
-            reason: reason.into(),
-            message,
-            ..EventReport::default()
-        };
-        let component = if component.is_empty() { "scheduler" } else { component };
-        self.record(PendingEvent { kind: Kind::Pod, report, component: component.into(), host: String::new() });
+        self.record(PendingEvent::of_pod((namespace, pod, uid), scheduler, what));
     }
 
     fn record(&self, event: PendingEvent) {

@@ -23,9 +23,10 @@ use crate::{
 /// second. Both limits are a small part of what the store can write.
 const BURST: f64 = 200.0;
 const PER_SECOND: f64 = 50.0;
-/// The event of a binding waits this long if no other event came shortly before. So its write does not slow down the
-/// start of the pod.
-const BINDING_DELAY: Duration = Duration::from_millis(50);
+/// An event that precedes a pod's start waits this long, so that its write does not slow down the start.
+const START_DELAY: Duration = Duration::from_millis(50);
+/// Such an event waits only if no other event came for this long. In a burst, the waits would add up.
+const QUIET: Duration = Duration::from_millis(100);
 /// Events are kept this long after they were last seen (Kubernetes: `--event-ttl`).
 const EVENT_TTL: Duration = Duration::from_secs(3_600);
 /// Pause between two deletions of old events.
@@ -38,17 +39,19 @@ const MESSAGE_LIMIT: usize = 1_024;
 
 /// Writes the events of a queue.
 pub async fn run(registry: Arc<Registry>, mut queue: Queue) {
-    let mut tokens = TokenBucket { level: BURST, at: Instant::now() };
+    let mut last_event = Instant::now();
+    let mut tokens = TokenBucket { level: BURST, at: last_event };
     let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     loop {
         // Both arms are cancel safe: `recv` and `tick` lose nothing.
         tokio::select! {
             pending = queue.receiver.recv() => {
                 let Some(pending) = pending else { return };
-                if pending.report.reason == "Scheduled" && tokens.at.elapsed() > BINDING_DELAY * 2 {
-                    tokio::time::sleep(BINDING_DELAY).await;
+                if pending.precedes_start && last_event.elapsed() > QUIET {
+                    tokio::time::sleep(START_DELAY).await;
                 }
-                if !tokens.take(Instant::now()) {
+                last_event = Instant::now();
+                if !tokens.take(last_event) {
                     queue.dropped.increment();
                 } else if let Err(error) = store(&registry, &pending).await {
                     tracing::debug!(%error, "an event is lost");

@@ -73,7 +73,7 @@ struct Worker {
     /// The bytes that were last written for `record`, to skip a write without changes. A copy of the [`Record`] would
     /// serve too, but takes ten times the memory.
     saved_bytes: Box<[u8]>,
-    /// Whether `record` has changes whose write may wait, see [`Worker::publish_stages`].
+    /// Whether `record` has changes whose write may wait, see [`Worker::save_and_publish`].
     has_unsaved_changes: bool,
     /// The images that were prepared, by container.
     images: BTreeMap<String, Box<ImageRecord>>,
@@ -266,7 +266,7 @@ impl Worker {
             }
             self.cancel_fetches(&plan.given_up);
             self.begin_steps(&plan, now_ms);
-            self.publish_stages();
+            self.save_and_publish();
             let probe_at_ms = self.begin_probes();
             let event = self.wait([plan.wake_at_ms, probe_at_ms].into_iter().flatten().min()).await;
             if !self.handle(event).await {

@@ -53,7 +53,7 @@ impl Worker {
 
     /// Publishes the stages for other tasks, and saves the record's changes. The start of a container saves the record
     /// anyway, so this function writes only if no step runs, or if all running steps fetch images, which may take long.
-    pub(super) fn publish_stages(&mut self) {
+    pub(super) fn save_and_publish(&mut self) {
         if self.has_unsaved_changes && self.observed.in_flight.iter().all(Step::fetches) {
             self.save();
         }
