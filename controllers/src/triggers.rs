@@ -50,7 +50,8 @@ pub struct Triggers {
 
 impl Triggers {
     /// Returns the tasks that follow from a change, and updates the kept selectors. `before` is `None` for a new
-    /// object, and `after` is `None` for a removed object.
+    /// object, and `after` is `None` for a removed object. Of a pod it reads only the metadata, the phase and the
+    /// address, so the caller need not decode the rest.
     pub fn after(&mut self, view: &dyn View, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
         let Some((object, kind)) = after.or(before).and_then(|object| Some((object, object.kind_of()?))) else {
             return Vec::new();

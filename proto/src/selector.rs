@@ -538,6 +538,11 @@ impl FieldSelector {
         self.terms.is_empty()
     }
 
+    /// The number of the selector's comparisons.
+    pub fn comparisons(&self) -> usize {
+        self.terms.len()
+    }
+
     /// The value that the selector requires of this field; `None` if it requires none. A caller can look up this value
     /// in an index, instead of testing every object.
     pub fn exact(&self, field: &str) -> Option<&str> {

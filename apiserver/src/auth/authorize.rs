@@ -4,10 +4,7 @@ use minipod_identity::{
     User,
     rbac::{Decision, Request as Question},
 };
-use minipod_proto::{
-    Kind,
-    references::{Reference, references},
-};
+use minipod_proto::{Kind, references::Reference};
 use tonic::Status;
 
 use super::{Access, table::Right};
@@ -61,7 +58,6 @@ impl Access {
             _ => return false,
         };
         let pods = self.cache.pods_of(node);
-        let pods = pods.iter().filter(|entry| entry.namespace() == namespace);
-        pods.filter_map(|entry| entry.object.as_pod()).any(|pod| references(pod).contains(&wanted))
+        pods.iter().any(|pod| pod.namespace() == namespace && pod.outline.references.contains(&wanted))
     }
 }

@@ -86,8 +86,14 @@ impl Doors {
         (Doors { sender }, receiver)
     }
 
-    /// Accepts connections at a port until the server ends.
-    pub async fn accept(&self, listener: TcpListener, door: Door) {
+    /// Adds a connection that was accepted elsewhere.
+    pub async fn pass(&self, connection: io::Result<Connection>) {
+        // This fails only if the server has ended.
+        let _ = self.sender.send(connection).await;
+    }
+
+    /// Accepts connections at a port until the server ends. Cancel safe.
+    pub async fn accept(&self, listener: &TcpListener, door: Door) {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,

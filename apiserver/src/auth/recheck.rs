@@ -17,7 +17,7 @@ use tonic::{Status, body::Body, codegen::http::HeaderMap};
 
 use super::{Access, table::Right};
 
-/// Pause between two checks of a call.
+/// The longest pause between two checks of a call.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The time of each check is rounded down to a multiple of this, so that the server wakes up once for many calls.
 const GRID_NS: u128 = 100_000_000;
@@ -101,8 +101,10 @@ impl http_body::Body for CheckedBody {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        while self.next_check.as_mut().poll(context).is_ready() {
-            self.next_check.as_mut().reset(next_check());
+        // A call that is awake anyway is checked early. So a node's session is checked at its heartbeats.
+        let is_due_soon = |timer: &Sleep| timer.deadline() < Instant::now() + INTERVAL / 2;
+        while is_due_soon(&self.next_check) || self.next_check.as_mut().poll(context).is_ready() {
+            self.next_check.as_mut().reset(Instant::now() + INTERVAL);
             let Recheck(access, grounds) = &self.recheck;
             if let Err(refusal) = grounds.check(access) {
                 self.body = Body::empty();

@@ -91,6 +91,11 @@ impl Counts {
         Some(self.budgets.get(namespace)?.get(key)?.with_replicas(get))
     }
 
+    /// Whether a namespace has a budget.
+    pub fn has_budgets(&self, namespace: &str) -> bool {
+        self.budgets.contains_key(namespace)
+    }
+
     /// Updates the counts after a pod was created, changed or deleted.
     pub fn pod(&mut self, namespace: &str, before: Option<&Pod>, after: Option<&Pod>) {
         for count in self.budgets.get_mut(namespace).into_iter().flat_map(BTreeMap::values_mut) {

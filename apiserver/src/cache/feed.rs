@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use minipod_daemon::{backoff::Backoff, shutdown::Shutdown};
 
-use super::Cache;
+use super::{Cache, listing::Listing};
 use crate::storage::{PREFIX, Storage, StoreError};
 
 /// After its start, the server lists the store as it was up to this many revisions ago, and gets the changes since then
@@ -96,13 +96,19 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
     // Only the first list reads an old revision. A later list follows a gap in the changes, which an older revision
     // would not close.
     let start = if cache.revision() == 0 { first_revision(now, storage.last_writes(PREFIX).await?) } else { now };
-    let read = storage.all(PREFIX, start).await;
-    let (items, revision) = match read {
-        Err(StoreError::Compacted { .. }) => storage.all(PREFIX, now).await?,
-        read => read?,
-    };
-    tracing::info!(items = items.len(), revision, "the store is listed");
-    cache.replace(items, revision);
+    match list_at(cache, storage, start).await {
+        Err(StoreError::Compacted { .. }) => list_at(cache, storage, now).await,
+        done => done,
+    }
+}
+
+async fn list_at(cache: &Cache, storage: &Storage, revision: i64) -> Result<(), StoreError> {
+    let mut listing = Listing::new(cache.read().limits.decoded);
+    let revision = storage.each_page(PREFIX, revision, |page| listing.add(page)).await?;
+    let ended = || StoreError::Unavailable { operation: "list", detail: "this server is going down".to_owned() };
+    let listed = listing.finish().await.ok_or_else(ended)?;
+    tracing::info!(items = listed.records.len(), revision, "the store is listed");
+    cache.replace(listed, revision);
     Ok(())
 }
 

@@ -22,11 +22,17 @@ fn name(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key.strip_prefix(SECRETS.as_bytes())?).ok()
 }
 
+impl FromIterator<String> for Locked {
+    fn from_iter<I: IntoIterator<Item = String>>(secrets: I) -> Locked {
+        Locked(Arc::new(secrets.into_iter().collect()))
+    }
+}
+
 impl Locked {
-    /// Takes the locked Secrets out of a list of the store.
-    pub(super) fn take_from(items: &mut Vec<Item>) -> Locked {
+    /// Takes the locked Secrets out of a list of the store, and returns their names.
+    pub(super) fn take_from(items: &mut Vec<Item>) -> Vec<String> {
         let locked = items.extract_if(.., |item| is_locked(&item.key, &item.value));
-        Locked(Arc::new(locked.filter_map(|item| name(&item.key).map(str::to_owned)).collect()))
+        locked.filter_map(|item| name(&item.key).map(str::to_owned)).collect()
     }
 
     /// Whether an event adds, changes or removes a locked Secret.

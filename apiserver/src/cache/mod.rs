@@ -8,7 +8,8 @@
 //! protobuf merges into the message. So no event is encoded again, however many watchers get it. Watchers are indexed
 //! by node and by namespace, so that a change costs little for those that it does not concern.
 //!
-//! Only the objects that were written or read lately are decoded in memory, see [`crate::entry::LazyObject`].
+//! Only the objects that were written or read lately are decoded in memory, see [`crate::entry::LazyObject`]. The
+//! indexes use each object's [`crate::entry::Outline`].
 //!
 //! The cache keeps running pods in a *brief* form, without the decoded statuses and resources of their containers. A
 //! read by key returns a complete pod. Lists and watches return brief ones, and [`Entry::complete`] adds the rest.
@@ -18,6 +19,7 @@ pub mod feed;
 mod followers;
 mod history;
 mod leases;
+mod listing;
 mod locked;
 mod pending_writes;
 mod state;
@@ -36,6 +38,7 @@ use tokio::sync::{Notify, watch};
 
 pub use followers::{Follower, States};
 pub use leases::{LeaseRecord, LeaseSeen};
+use listing::Listed;
 pub use locked::Locked;
 use pending_writes::PendingWrites;
 pub use pending_writes::{DecodedValue, WriteNote};
@@ -52,7 +55,7 @@ use crate::{
         counter::ChangesSince,
         registered_rules::{CONFLICT_KEYS, RegisteredRules},
     },
-    storage::{ENCRYPTION, Item, RawEvent},
+    storage::{ENCRYPTION, RawEvent},
 };
 
 /// How long a reader waits for the cache to reach the store's revision. Normally the cache has it already.
@@ -466,20 +469,12 @@ impl Cache {
         self.pending_writes.note(key, value, decoded)
     }
 
-    /// Whether so few writes wait for the store that their decoded objects take little memory.
-    pub fn has_few_notes(&self) -> bool {
-        self.pending_writes.are_few()
-    }
-
     /// Replaces the content by that of a list. The changes in between are unknown, so all watches end and their clients
     /// have to list again.
-    fn replace(&self, mut items: Vec<Item>, revision: i64) {
-        memory::choose_allocator(items.len());
-        let locked = Locked::take_from(&mut items);
-        let decoded = state::decode_items(items);
+    fn replace(&self, Listed { records, locked }: Listed, revision: i64) {
         self.pending_writes.clear();
         let mut state = self.write();
-        state.replace(decoded, revision);
+        state.replace(records, revision);
         // Keep the old `Arc` if the set is equal: `check_locked` compares pointers, and would take a new one for a
         // change.
         if state.locked != locked {

@@ -14,19 +14,22 @@ use std::{
 
 use minipod_proto::v1::Object;
 
-use crate::{entry::SUFFIX_BYTES, ledger::Ledger};
+use crate::{
+    entry::{Outline, SUFFIX_BYTES},
+    ledger::Ledger,
+};
 
 /// Maximum number of notes, about as many as fit into the transactions under way. The feed decodes the values for which
 /// there is no note.
 const LIMIT: usize = 8_192;
-/// Fewer notes than this are few, see [`PendingWrites::are_few`]. So many running pods take about 10 MB.
-const FEW: usize = 512;
 
 /// A decoded value of the store.
 #[derive(Debug)]
 pub enum DecodedValue {
     /// An object, without resourceVersion, like the value in the store.
     Object(Box<Object>),
+    /// Only the outline of an object. The cache then keeps the object's bytes, and decodes them at their first use.
+    Outline(Outline),
     /// A node's ledger.
     Ledger(Arc<Ledger>),
 }
@@ -82,10 +85,6 @@ impl PendingWrites {
             return None;
         }
         writes.by_key.remove(key).map(|write| (write.decoded, write.value))
-    }
-
-    pub fn are_few(&self) -> bool {
-        self.writes().by_key.len() < FEW
     }
 
     /// Removes all notes. After a list of the store, the watch does not report earlier writes.

@@ -56,8 +56,7 @@ impl Change {
     /// creation. This happens when a pod moves away from a lost node.
     fn per_object(mut self) -> impl Iterator<Item = Change> {
         let (revision, after) = (self.revision, self.after.as_ref());
-        let replaced =
-            self.before.take_if(|old| after.is_some_and(|new| new.object.meta().uid != old.object.meta().uid));
+        let replaced = self.before.take_if(|old| after.is_some_and(|new| new.outline.uid != old.outline.uid));
         let deletion = replaced.map(|old| {
             let gone = Some(Arc::new(old.deleted(revision)));
             Change { revision, before: Some(old), after: None, gone }
@@ -200,14 +199,24 @@ enum Record {
     ConflictKey(usize, Option<Vec<u8>>),
 }
 
-pub(super) fn decode_items(items: Vec<Item>) -> Vec<Decoded> {
+/// Decodes a page of a list. Without `keeps_decoded`, the entries keep only their bytes.
+pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<Decoded> {
+    let entry: MakeEntry = if keeps_decoded { brief_entry } else { Entry::undecoded_from };
     // Each item is freed at once, so that the next objects can use its memory.
-    items.into_iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision)).collect()
+    items.into_iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision, entry)).collect()
+}
+
+/// Makes the entry of an object from its kind, key, value and revision.
+type MakeEntry = fn(Kind, &str, &[u8], i64) -> Result<Entry, ApiError>;
+
+fn brief_entry(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
+    Entry::decode(kind, key, value, revision).map(Entry::brief)
 }
 
 pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<Decoded> {
     let decoded = |event: &RawEvent| {
-        take_own_write(event, pending).or_else(|| decode(&event.key, event.value.as_deref(), event.revision))
+        take_own_write(event, pending)
+            .or_else(|| decode(&event.key, event.value.as_deref(), event.revision, brief_entry))
     };
     events.iter().filter_map(decoded).collect()
 }
@@ -220,19 +229,23 @@ fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<Decoded> 
             let entry = Entry::from_decoded(kind, key, *object, value, event.revision);
             Record::Object(kind, key.to_owned(), Some(Arc::new(entry.brief())))
         }
+        (Parsed::Object(kind, key), DecodedValue::Outline(outline)) => {
+            let entry = Entry::from_outline(kind, key, outline, value, event.revision);
+            Record::Object(kind, key.to_owned(), Some(Arc::new(entry)))
+        }
         (Parsed::Ledger(node), DecodedValue::Ledger(ledger)) => Record::Ledger(node.to_owned(), Some(ledger)),
         _ => return None,
     };
     Some(Decoded { revision: event.revision, content })
 }
 
-fn decode(key: &[u8], value: Option<&[u8]>, revision: i64) -> Option<Decoded> {
+fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> Option<Decoded> {
     let content = match keys::parse(key) {
         Parsed::Object(kind, key) => {
-            let entry = value.map(|value| Entry::decode(kind, key, value, revision)).transpose();
+            let entry = value.map(|value| entry(kind, key, value, revision)).transpose();
             // An object that cannot be decoded is invisible until the next write of its key.
             let entry = entry.inspect_err(|error| tracing::error!(%error, "an object is not served")).ok()?;
-            Record::Object(kind, key.to_owned(), entry.map(Entry::brief).map(Arc::new))
+            Record::Object(kind, key.to_owned(), entry.map(Arc::new))
         }
         Parsed::Ledger(node) => {
             let ledger = value.map(|value| Ledger::decode(value).map(Arc::new)).transpose();
@@ -581,7 +594,7 @@ impl State {
         let before = match objects.entry(key) {
             btree_map::Entry::Occupied(mut present) => {
                 let (before, after) = (present.get(), &entry);
-                let (old, new) = (before.object.meta(), after.object.meta());
+                let (old, new) = (&before.outline, &after.outline);
                 let (same_object, same_generation) = (old.uid == new.uid, old.generation == new.generation);
                 // `get_mut` always succeeds, because the new entry is not shared yet.
                 if let Some(after) = Arc::get_mut(&mut entry) {
@@ -600,8 +613,8 @@ impl State {
                 None
             }
         };
-        let old_labels = before.as_ref().map(|before| &before.object.meta().labels);
-        if kind == Kind::Namespace && old_labels != Some(&entry.object.meta().labels) {
+        let old_labels = || before.as_ref().map(|before| &before.object.meta().labels);
+        if kind == Kind::Namespace && old_labels() != Some(&entry.object.meta().labels) {
             self.namespaces_relabelled = revision;
         }
         self.index(kind, &entry.key, before.as_deref(), Some(&entry));
@@ -637,19 +650,17 @@ impl State {
     fn count(&mut self, before: Option<&Entry>, after: Option<&Entry>) {
         let Some(one) = after.or(before) else { return };
         let namespace = one.namespace();
-        match &one.object.kind {
-            Some(object::Kind::Pod(_)) => {
-                self.counts.pod(namespace, pod_of(before), pod_of(after));
+        match one.object.stored_kind() {
+            Kind::Pod if self.counts.has_budgets(namespace) => {
+                self.counts.pod(namespace, pod_of(before), pod_of(after))
             }
-            Some(object::Kind::PodDisruptionBudget(budget)) => {
-                if after.is_none() {
-                    self.counts.forget(namespace, &one.key);
-                } else if before.is_none_or(|before| before.spec_revision != one.spec_revision) {
-                    let prefix = format!("{namespace}/");
-                    let pods = self.kinds[Kind::Pod as usize].objects.range(prefix.clone()..);
-                    let pods = pods.take_while(|(key, _)| key.starts_with(&prefix));
-                    self.counts.budget(&one.key, budget, pods.filter_map(|(_, entry)| entry.object.as_pod()));
-                }
+            Kind::PodDisruptionBudget if after.is_none() => self.counts.forget(namespace, &one.key),
+            Kind::PodDisruptionBudget if before.is_none_or(|before| before.spec_revision != one.spec_revision) => {
+                let Some(object::Kind::PodDisruptionBudget(budget)) = &one.object.kind else { return };
+                let prefix = format!("{namespace}/");
+                let pods = self.kinds[Kind::Pod as usize].objects.range(prefix.clone()..);
+                let pods = pods.take_while(|(key, _)| key.starts_with(&prefix));
+                self.counts.budget(&one.key, budget, pods.filter_map(|(_, entry)| entry.object.as_pod()));
             }
             _ => {}
         }
@@ -658,7 +669,7 @@ impl State {
     /// Updates the indexes by owner and by node, and the set of troubled nodes.
     fn index(&mut self, kind: Kind, key: &str, before: Option<&Entry>, after: Option<&Entry>) {
         self.dependents.change(kind, before, after);
-        if after.and_then(|entry| entry.object.as_node()).is_some_and(is_troubled) {
+        if kind == Kind::Node && after.and_then(|entry| entry.object.as_node()).is_some_and(is_troubled) {
             self.troubled_nodes.insert(key.to_owned());
         } else if kind == Kind::Node {
             self.troubled_nodes.remove(key);

@@ -1,10 +1,11 @@
 use minipod_proto::v1::{Object, Pod, watch_event::Type};
 
 use super::*;
+use crate::{entry::Outline, storage::Item};
 
 fn cache(limits: Limits) -> Arc<Cache> {
     let cache = Cache::new(limits, &Registry::default());
-    cache.replace(Vec::new(), 10);
+    cache.replace(Listed::default(), 10);
     cache
 }
 
@@ -154,7 +155,7 @@ async fn what_is_forgotten_cannot_be_resumed() {
     let mut oldest = cache.subscribe(Kind::Pod, pods("", "", ""), 13).expect("opens");
     assert_eq!(next(&mut oldest).await, "~a@14>14");
     // After a gap the cache is filled by a list, and the changes in between are unknown.
-    cache.replace(Vec::new(), 40);
+    cache.replace(Listed::default(), 40);
     assert_eq!(next(&mut oldest).await, "~a@15>15");
     assert_eq!(oldest.next().await.expect_err("cut"), Cut::Relisted { oldest: 40 });
     assert!(cache.subscribe(Kind::Pod, pods("", "", ""), 39).is_err());
@@ -377,8 +378,8 @@ fn budgets_are_counted_as_if_anew() {
                 };
                 cache.all(kind).into_iter().map(item).collect::<Vec<_>>()
             });
-            let all = all.collect();
-            cache.replace(all, revision);
+            let records = state::decode_items(all.collect(), test_rng.one_in(2));
+            cache.replace(Listed { records, ..Listed::default() }, revision);
             seen[2] += 1;
         }
         for entry in cache.all(Kind::PodDisruptionBudget) {
@@ -418,7 +419,7 @@ fn running_pod_bytes() -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_large_cache_keeps_the_bytes_of_a_running_pod_until_a_writer_hands_it_over() {
+async fn a_large_cache_keeps_the_bytes_of_a_running_pod() {
     let cache = cache(Limits { decoded: 0, ..Limits::default() });
     cache.apply(vec![put(11, "b", "n", "x")], 11);
     let mut watch = cache.subscribe(Kind::Pod, pods("", "", ""), 11).expect("a watch");
@@ -426,12 +427,43 @@ async fn a_large_cache_keeps_the_bytes_of_a_running_pod_until_a_writer_hands_it_
     let delivered = watch.next().await.expect("an event").remove(0).entry.expect("a pod");
     let kept = cache.get_brief(Kind::Pod, "d/a").expect("the pod");
     assert!(delivered.object.is_decoded() && !kept.object.is_decoded());
-
-    let complete = Arc::clone(&kept).complete();
-    assert_ne!(*complete.object, *delivered.object);
-    kept.take_decoded(complete);
-    assert!(kept.object.is_decoded() && kept.object.is_brief());
     assert_eq!(*kept.object, *delivered.object);
+}
+
+#[test]
+fn a_write_with_a_noted_outline_is_not_decoded() {
+    let (cache, value) = (cache(Limits::default()), running_pod_bytes());
+    let whole = Entry::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
+    let event = RawEvent { value: Some(value.clone()), ..gone(11, "a") };
+    cache.note(event.key.clone(), &value, DecodedValue::Outline(Outline::of(&whole.object))).written();
+    cache.apply(vec![event], 11);
+
+    let kept = cache.pods_of("n").remove(0);
+    assert!(!kept.object.is_decoded() && kept.object.is_brief());
+    assert_eq!(*kept.complete().object, *whole.object);
+}
+
+#[tokio::test]
+async fn a_large_list_is_indexed_and_sent_to_nodes_without_staying_decoded() {
+    use minipod_controllers::View;
+    use minipod_proto::v1::OwnerReference;
+    let item = |name: &str, node| {
+        let mut pod = Object::decode_inner(Kind::Pod, &pod_bytes(name, node, "x")).expect("decodes");
+        let owner = OwnerReference { uid: format!("owner-of-{node}"), ..OwnerReference::default() };
+        pod.meta_mut().expect("metadata").owner_references.push(owner);
+        Item { key: gone(0, name).key, value: pod.encode_inner(), revision: 11 }
+    };
+    let (cache, mut listing) = (cache(Limits::default()), listing::Listing::new(1));
+    listing.add(vec![item("a", "n")]);
+    listing.add(vec![item("b", "m"), Item { value: vec![0xff], ..item("damaged", "n") }, item("c", "n")]);
+    cache.replace(listing.finish().await.expect("a list"), 11);
+
+    let mut watch = cache.subscribe(Kind::Pod, pods("", "", "spec.nodeName=n"), 0).expect("a watch");
+    assert_eq!(cache.dependents("owner-of-n").len(), 2);
+    let decoded: Vec<bool> = cache.all(Kind::Pod).iter().map(|entry| entry.object.is_decoded()).collect();
+    assert_eq!(decoded, [true, false, false]);
+    assert_eq!(next(&mut watch).await, "+a@11>0 +c@11>0 =>11");
+    assert_eq!(cache.list(Kind::Pod, &pods("", "", "spec.nodeName=n,metadata.name!=a")).0.len(), 1);
 }
 
 #[test]

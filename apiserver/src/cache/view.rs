@@ -30,8 +30,8 @@ pub(super) struct Dependents(HashMap<String, BTreeSet<(Kind, String)>>);
 
 impl Dependents {
     pub fn change(&mut self, kind: Kind, before: Option<&Entry>, after: Option<&Entry>) {
-        fn owners(entry: Option<&Entry>) -> impl Iterator<Item = &String> {
-            entry.into_iter().flat_map(|entry| &entry.object.meta().owner_references).map(|owner| &owner.uid)
+        fn owners(entry: Option<&Entry>) -> impl Iterator<Item = &str> {
+            entry.into_iter().flat_map(|entry| &entry.outline.owners).map(|uid| &**uid)
         }
         let Some(entry) = before.or(after).filter(|_| !owners(before).eq(owners(after))) else { return };
         let key = (kind, entry.key.clone());
@@ -41,7 +41,7 @@ impl Dependents {
             }
         }
         for uid in owners(after) {
-            self.0.entry(uid.clone()).or_default().insert(key.clone());
+            self.0.entry(uid.to_owned()).or_default().insert(key.clone());
         }
     }
 }

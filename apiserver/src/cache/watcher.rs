@@ -80,7 +80,14 @@ impl Filter {
     pub(super) fn selects_entry(&self, entry: &Entry) -> bool {
         self.fields.exact("metadata.name").is_none_or(|name| entry.key.ends_with(name))
             && (self.labels.is_everything() || self.labels.matches(&entry.object.labels()))
-            && (self.fields.is_everything() || self.fields.matches(&entry.object))
+            && self.selects_fields(entry)
+    }
+
+    fn selects_fields(&self, entry: &Entry) -> bool {
+        match self.node() {
+            Some(node) if self.fields.comparisons() == 1 => entry.node() == node,
+            _ => self.fields.is_everything() || self.fields.matches(&entry.object),
+        }
     }
 
     /// Whether an object with this key is in the selected collection and namespace.

@@ -32,6 +32,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     cache::{Cache, States},
+    entry::Entry,
     nodes::Identity,
     services::{usage::UsageApi, writes::Writes},
 };
@@ -118,23 +119,21 @@ impl Controllers {
     async fn note(&self, changes: Option<Vec<States>>, triggers: &mut Triggers, queue: &mut Queue) {
         let changes = changes.unwrap_or_else(|| {
             *triggers = Triggers::default();
-            // Nodes without owners are skipped. A new node triggers the tasks of all DaemonSets and Services, and these
-            // tasks are queued here anyway.
             let all = self.cache().in_namespace("").into_iter().flat_map(|(_, entries)| entries);
-            let all = all.filter(|it| it.object.as_node().is_none() || !it.object.meta().owner_references.is_empty());
+            let all = all.filter(|entry| has_own_task(entry));
             all.map(|entry| (None, Some(entry))).collect()
         });
         for (before, after) in changes {
+            let [old, new] = [&before, &after].map(|state| state.as_ref().map(|entry| entry.object.peek_head()));
             if let (Some(gone), None) = (&before, &after)
-                && let Some(kind) = gone.object.kind_of()
+                && let Some(kind) = old.as_ref().and_then(|object| object.kind_of())
             {
                 queue.forget(kind, &gone.key);
                 if kind == Kind::HorizontalPodAutoscaler {
                     self.histories.lock().unwrap_or_else(PoisonError::into_inner).remove(&gone.key);
                 }
             }
-            let [before, after] = [&before, &after].map(|state| state.as_ref().map(|entry| &*entry.object));
-            triggers.after(self.cache(), before, after).into_iter().for_each(|task| queue.push(task));
+            triggers.after(self.cache(), old.as_deref(), new.as_deref()).into_iter().for_each(|task| queue.push(task));
             tokio::task::coop::consume_budget().await;
         }
     }
@@ -180,4 +179,12 @@ impl Controllers {
         histories.extend(plan.again_at.map(|_| (key.to_owned(), history)));
         plan
     }
+}
+
+/// Whether an object may need a task that no other object triggers. A new node or pod triggers the tasks of workloads
+/// and Services, but these trigger their own tasks too. So only the garbage collector may have to look at it.
+fn has_own_task(entry: &Entry) -> bool {
+    !matches!(entry.object.stored_kind(), Kind::Node | Kind::Pod)
+        || !entry.outline.owners.is_empty()
+        || entry.outline.is_terminating
 }

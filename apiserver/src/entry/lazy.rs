@@ -8,7 +8,7 @@ use std::{borrow::Cow, collections::BTreeMap, ops::Deref, sync::OnceLock};
 use bytes::Bytes;
 use minipod_proto::{
     Kind,
-    v1::{Object, object},
+    v1::{Object, ObjectMeta, Pod, PodStatus, object},
 };
 use prost::Message;
 
@@ -19,6 +19,8 @@ pub struct LazyObject {
     encoded: Bytes,
     /// Whether the decoded object lacks the fields that [`shorten`] removes.
     is_brief: bool,
+    /// Whether this is a copy for one reader. It is freed soon, so shrinking it would save no memory.
+    is_short_lived: bool,
     decoded: OnceLock<Box<Object>>,
 }
 
@@ -35,10 +37,37 @@ struct Labels {
     labels: BTreeMap<String, String>,
 }
 
+/// The part of a `Pod` that [`LazyObject::peek_head`] decodes.
+#[derive(Message)]
+struct PodHead {
+    #[prost(message, optional, tag = "3")]
+    metadata: Option<ObjectMeta>,
+    #[prost(message, optional, tag = "5")]
+    status: Option<StatusHead>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StatusHead {
+    #[prost(string, tag = "2")]
+    phase: String,
+    #[prost(string, tag = "9")]
+    pod_ip: String,
+}
+
 impl LazyObject {
     /// `object` must be what `encoded` decodes to.
     pub(super) fn new(kind: Kind, encoded: Bytes, object: Object) -> LazyObject {
-        LazyObject { kind, encoded, is_brief: false, decoded: Box::new(object).into() }
+        LazyObject { kind, encoded, is_brief: false, is_short_lived: false, decoded: Box::new(object).into() }
+    }
+
+    /// An object that is not decoded yet. `encoded` must be valid.
+    pub(super) fn from_bytes(kind: Kind, encoded: Bytes, is_brief: bool) -> LazyObject {
+        LazyObject { kind, encoded, is_brief, is_short_lived: false, decoded: OnceLock::new() }
+    }
+
+    /// The kind under which the store keeps the object.
+    pub fn stored_kind(&self) -> Kind {
+        self.kind
     }
 
     /// Whether the object lacks the statuses and the resources of its containers, see [`super::Entry::brief`].
@@ -54,6 +83,16 @@ impl LazyObject {
     /// The object, without keeping it decoded. This is for loops that read each object of a kind once.
     pub fn peek(&self) -> Cow<'_, Object> {
         self.decoded.get().map_or_else(|| Cow::Owned(self.decode()), |object| Cow::Borrowed(&**object))
+    }
+
+    /// As [`LazyObject::peek`], but of a pod it may decode only the metadata, the phase and the address.
+    pub fn peek_head(&self) -> Cow<'_, Object> {
+        if self.kind != Kind::Pod || self.is_decoded() {
+            return self.peek();
+        }
+        let PodHead { metadata, status } = PodHead::decode(&*self.encoded).unwrap_or_default();
+        let status = status.map(|StatusHead { phase, pod_ip }| PodStatus { phase, pod_ip, ..PodStatus::default() });
+        Cow::Owned(Pod { metadata, status, ..Pod::default() }.into())
     }
 
     /// The object's labels. It decodes nothing else, so a selector can pass over many objects quickly.
@@ -72,26 +111,19 @@ impl LazyObject {
         self.decoded.take().map_or_else(|| self.decode(), |object| *object)
     }
 
-    /// A copy that is not decoded. It is brief if this object is, unless `with_all_fields` is set.
-    pub(super) fn undecoded(&self, with_all_fields: bool) -> LazyObject {
-        let is_brief = self.is_brief && !with_all_fields;
-        LazyObject { kind: self.kind, encoded: self.encoded.clone(), is_brief, decoded: OnceLock::new() }
+    /// A copy that is not decoded.
+    pub(super) fn undecoded(&self) -> LazyObject {
+        LazyObject { encoded: self.encoded.clone(), decoded: OnceLock::new(), ..*self }
+    }
+
+    /// A copy with all fields, for one reader.
+    pub(super) fn complete(&self) -> LazyObject {
+        LazyObject { is_brief: false, is_short_lived: true, ..self.undecoded() }
     }
 
     /// The same object with other bytes, which must differ only in the resourceVersion. It is not decoded.
     pub(super) fn with_bytes(&self, encoded: Bytes) -> LazyObject {
-        LazyObject { encoded, ..self.undecoded(false) }
-    }
-
-    /// Takes over the decoded object of `copy`, which must have the same bytes, unless this one is decoded already.
-    pub(super) fn take_decoded(&self, mut copy: LazyObject) {
-        if let Some(mut object) = copy.decoded.take() {
-            if self.is_brief {
-                shorten(&mut object);
-            }
-            // This fails if a reader has decoded the object meanwhile.
-            let _ = self.decoded.set(object);
-        }
+        LazyObject { encoded, ..self.undecoded() }
     }
 
     pub(super) fn make_brief(&mut self) {
@@ -114,18 +146,24 @@ impl Deref for LazyObject {
     fn deref(&self) -> &Object {
         self.decoded.get_or_init(|| {
             let mut object = self.decode();
-            object.shrink_to_fit();
+            if !self.is_short_lived {
+                object.shrink_to_fit();
+            }
             Box::new(object)
         })
     }
+}
+
+pub(super) fn can_be_shortened(pod: &Pod) -> bool {
+    pod.spec.is_some() && !pod.status().container_statuses.is_empty()
 }
 
 /// Removes the statuses and the resources of a pod's containers, and returns true. Returns false and changes nothing if
 /// the object is not a pod with container statuses.
 fn shorten(object: &mut Object) -> bool {
     if let Some(object::Kind::Pod(pod)) = &mut object.kind
+        && can_be_shortened(pod)
         && let (Some(spec), Some(status)) = (&mut pod.spec, &mut pod.status)
-        && !status.container_statuses.is_empty()
     {
         (status.container_statuses, status.init_container_statuses) = (Vec::new(), Vec::new());
         spec.containers.iter_mut().chain(&mut spec.init_containers).for_each(|one| one.resources = None);
@@ -143,10 +181,21 @@ mod tests {
         for kind in Kind::ALL {
             let mut object = Object::empty(kind);
             object.meta_mut().expect("metadata").labels.insert("app".into(), "web".into());
-            let lazy = LazyObject::new(kind, object.encode_inner().into(), object.clone()).undecoded(false);
+            let lazy = LazyObject::new(kind, object.encode_inner().into(), object.clone()).undecoded();
             assert_eq!((&*lazy.labels(), &*lazy.peek()), (&object.meta().labels, &object), "{kind}");
             assert!(!lazy.is_decoded(), "{kind}");
             assert!(*lazy == object && lazy.is_decoded(), "{kind}");
         }
+    }
+
+    #[test]
+    fn the_head_of_a_pod_has_its_metadata_its_phase_and_its_address() {
+        let mut head = Pod::default();
+        head.metadata.get_or_insert_default().name = "web".into();
+        head.status = Some(PodStatus { phase: "Failed".into(), pod_ip: "10.0.0.2".into(), ..PodStatus::default() });
+        let mut pod = head.clone();
+        (pod.spec_mut().node_name, pod.status_mut().reason) = ("node".into(), "Evicted".into());
+        let lazy = LazyObject::from_bytes(Kind::Pod, pod.encode_to_vec().into(), false);
+        assert_eq!((&*lazy.peek_head(), lazy.is_decoded()), (&head.into(), false));
     }
 }

@@ -1,12 +1,14 @@
 //! One state of an object, decoded and encoded. The cache, the rules between pods and the services share it.
 
 mod lazy;
+mod outline;
 
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 pub use lazy::LazyObject;
 use minipod_proto::{Kind, v1::Object};
+pub use outline::Outline;
 
 use crate::{error::ApiError, keyring::is_encrypted, storage::StoreError};
 
@@ -18,6 +20,8 @@ pub(crate) const SUFFIX_BYTES: usize = 24;
 pub struct Entry {
     /// The object, with its resourceVersion. It lacks some fields if it is [brief](Entry::brief).
     pub object: LazyObject,
+    /// The facts about the object that can be read without decoding it.
+    pub outline: Arc<Outline>,
     /// `namespace/name` or `name`.
     pub key: String,
     /// The encoded message of the object's kind (such as a Pod, without the `Object` around it), with its
@@ -45,15 +49,25 @@ impl Entry {
     /// # Errors
     /// When the value cannot be decoded, or is a Secret whose key this server lacks.
     pub fn decode(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
-        if kind == Kind::Secret && is_encrypted(value) {
-            return Err(StoreError::locked(key).into());
-        }
-        let object = Object::decode_inner(kind, value).map_err(|source| ApiError::Corrupt {
-            kind: kind.name(),
-            key: key.to_owned(),
-            source,
-        })?;
+        let object = decode_object(kind, key, value)?;
         Ok(Entry::new(kind, key, object, with_revision(value, revision), revision))
+    }
+
+    /// As [`Entry::decode`] and then [`Entry::brief`], but the entry keeps only the bytes until somebody uses `object`.
+    pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
+        let outline = Outline::of(&decode_object(kind, key, value)?);
+        Ok(Entry::with_outline(kind, key, outline, with_revision(value, revision), revision))
+    }
+
+    /// As [`Entry::undecoded_from`], without decoding: `outline` must be that of `value`.
+    pub(crate) fn from_outline(kind: Kind, key: &str, outline: Outline, value: Vec<u8>, revision: i64) -> Entry {
+        Entry::with_outline(kind, key, outline, append_revision(value, revision), revision)
+    }
+
+    fn with_outline(kind: Kind, key: &str, outline: Outline, inner: Bytes, revision: i64) -> Entry {
+        let (object, outline) =
+            (LazyObject::from_bytes(kind, inner.clone(), outline.has_brief_form), Arc::new(outline));
+        Entry { object, outline, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0 }
     }
 
     /// Makes an entry without decoding: `object` must be what `value` decodes to.
@@ -71,8 +85,8 @@ impl Entry {
             meta.resource_version = revision.to_string();
         }
         object.shrink_to_fit();
-        let (key, object) = (key.to_owned(), LazyObject::new(kind, inner.clone(), object));
-        Entry { object, key, inner, revision, spec_revision: revision, committed_us: 0 }
+        let (outline, object) = (Arc::new(Outline::of(&object)), LazyObject::new(kind, inner.clone(), object));
+        Entry { object, outline, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0 }
     }
 
     /// Leaves the statuses and the resources of a pod's containers out of `object`, once a node has reported them.
@@ -88,41 +102,49 @@ impl Entry {
     /// The entry with all fields of its object.
     #[must_use]
     pub fn complete(self: Arc<Entry>) -> Arc<Entry> {
-        if self.object.is_brief() { Arc::new(self.with_object(self.object.undecoded(true))) } else { self }
-    }
-
-    /// Takes over the decoded object of `complete`, which [`Entry::complete`] has made from this entry. The next reader
-    /// of this entry then need not decode it.
-    pub(crate) fn take_decoded(&self, complete: Arc<Entry>) {
-        if let Some(complete) = Arc::into_inner(complete) {
-            self.object.take_decoded(complete.object);
-        }
+        if self.object.is_brief() { Arc::new(self.with_object(self.object.complete())) } else { self }
     }
 
     /// A copy that has only the encoded object, until somebody uses `object`.
     pub(crate) fn undecoded(&self) -> Entry {
-        self.with_object(self.object.undecoded(false))
+        self.with_object(self.object.undecoded())
     }
 
     fn with_object(&self, object: LazyObject) -> Entry {
-        Entry { object, key: self.key.clone(), inner: self.inner.clone(), ..*self }
+        Entry { object, outline: Arc::clone(&self.outline), key: self.key.clone(), inner: self.inner.clone(), ..*self }
     }
 
     /// The last state of an object that was deleted at a revision.
     pub(crate) fn deleted(&self, revision: i64) -> Entry {
         let inner = with_revision(&self.inner, revision);
-        Entry { object: self.object.with_bytes(inner.clone()), key: self.key.clone(), inner, revision, ..*self }
+        let object = self.object.with_bytes(inner.clone());
+        Entry { inner, revision, ..self.with_object(object) }
     }
 
     /// The node of a bound pod; empty for everything else.
     pub(crate) fn node(&self) -> &str {
-        self.object.as_pod().and_then(|pod| pod.node_name()).unwrap_or_default()
+        &self.outline.node
     }
 
     /// The namespace; empty for an object without one.
     pub(crate) fn namespace(&self) -> &str {
-        &self.object.meta().namespace
+        match self.key.split_once('/') {
+            // This spares decoding. The key of a custom resource does not begin with its namespace.
+            Some((namespace, _)) if self.object.stored_kind() != Kind::Custom => namespace,
+            _ => &self.object.meta().namespace,
+        }
     }
+}
+
+fn decode_object(kind: Kind, key: &str, value: &[u8]) -> Result<Object, ApiError> {
+    if kind == Kind::Secret && is_encrypted(value) {
+        return Err(StoreError::locked(key).into());
+    }
+    Object::decode_inner(kind, value).map_err(|source| ApiError::Corrupt {
+        kind: kind.name(),
+        key: key.to_owned(),
+        source,
+    })
 }
 
 /// Appends `metadata.resourceVersion` to an encoded object. Protobuf merges a message field that appears twice, and the

@@ -119,8 +119,8 @@ async fn renew(
     };
     cache.reach(revision).await?;
     let entries = cache.pods_of(node);
-    let bound_uids: HashSet<&String> = entries.iter().map(|entry| &entry.object.meta().uid).collect();
-    pods.retain(|uid| bound_uids.contains(uid));
+    let bound_uids: HashSet<&str> = entries.iter().map(|entry| &*entry.outline.uid).collect();
+    pods.retain(|uid| bound_uids.contains(uid.as_str()));
     Ok(pods)
 }
 

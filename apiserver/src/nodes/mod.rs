@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`register`] | creates and refreshes Node objects, and gives each its pod addresses ([`cidr`], [`ranges`]) |
 //! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
+//! | [`reports`] | the agent's reports while they wait for the store |
 //! | [`routes`] | the table of routes between the nodes, and the messages that send it to the agents |
 //! | `network` | the table of Services and NetworkPolicies, and the messages that send it to the agents |
 //! | [`servers`] | the addresses at which agents and pods reach the API |
@@ -29,6 +30,7 @@ pub mod outage;
 pub mod pressure;
 mod ranges;
 pub mod register;
+pub mod reports;
 mod routes;
 pub mod servers;
 pub mod session;
@@ -51,7 +53,8 @@ use crate::{
     cache::{Cache, ReplicaSummary, SessionRecord},
     error::ApiError,
     keys,
-    storage::{Guard, Outcome, Storage, Write},
+    registry::Registry,
+    storage::{Guard, Outcome, Part, Write},
 };
 
 /// Maximum number of acknowledgements and other messages that wait to be sent to one agent. A burst of status reports
@@ -170,11 +173,11 @@ impl Sessions {
     ///
     /// # Errors
     /// When the store cannot be written.
-    pub async fn write_record(&self, storage: &Storage, node: &str) -> Result<Guard, ApiError> {
+    pub async fn write_record(&self, registry: &Registry, node: &str) -> Result<Guard, ApiError> {
         let Identity { id, relay, key, .. } = &self.identity;
         let record = SessionRecord { replica: id.clone(), relay: relay.clone(), key: key.clone() };
         let write = Write::Put(keys::session(node), record.encode_to_vec());
-        match storage.txn(Vec::new(), vec![write]).await? {
+        match registry.write_batched(Part { guards: Vec::new(), writes: vec![write] }).await? {
             Outcome::Done { revision } => Ok(Guard::new(keys::session(node), revision)),
             // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
             // guards.

@@ -9,7 +9,7 @@
 //! - `grant` grants resizes of pods that wait for free resources.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::HashMap,
     net::Ipv4Addr,
     pin::pin,
     sync::{
@@ -26,16 +26,16 @@ use futures_util::{
 };
 use minipod_daemon::backoff::Backoff;
 use minipod_proto::{
-    Kind, Resource as _,
+    Kind,
     node_loss::{is_marked_silent, is_stopped_by_shutdown},
     v1::{
-        AgentHello, AgentMessage, ApiServers, Heartbeat, NodeStatus, Object, Pod, PodGone, PodStatus, PodStatusAck,
-        PodStatusReport, ServerMessage, agent_message, server_message, watch_event::Type,
+        AgentHello, ApiServers, Heartbeat, Node, NodeStatus, Object, Pod, PodGone, PodStatus, PodStatusAck,
+        ServerMessage, agent_message, server_message, watch_event::Type,
     },
 };
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::{
     Ending, RouteTable, SessionSlot, Sessions,
@@ -44,6 +44,7 @@ use super::{
     outage::{self, CONNECTED},
     pressure::follow_pressure,
     register::connected_status,
+    reports::{Inbound, InboundStream, Report, Reports, decode_status},
     routes::AgentRoutes,
     shutdown,
     sources::Sources,
@@ -64,8 +65,6 @@ pub type MessageStream = ReceiverStream<Result<EncodedMessage, Status>>;
 /// Maximum number of messages that wait for the connection to the agent. Further changes of pods wait in the cache's
 /// bounded queue.
 const MAX_QUEUED_MESSAGES: usize = 32;
-/// Maximum number of pods of one node whose reports are not stored yet. A node runs some hundreds of pods.
-const REPORTS: usize = 4_096;
 /// Maximum number of a node's reports that are written at the same time.
 const MAX_CONCURRENT_WRITES: usize = 8;
 /// Pause between two checks whether a waiting resize fits now.
@@ -108,16 +107,16 @@ impl Shared {
 ///
 /// # Errors
 /// When the first message is not a hello from a registered node, or the cache does not have the newest pods.
-pub async fn open(
-    shared: Arc<Shared>,
-    mut inbound: Streaming<AgentMessage>,
-    is_node: bool,
-) -> Result<MessageStream, ApiError> {
-    let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.message()).await;
-    let hello = match first {
-        Ok(Ok(Some(AgentMessage { message: Some(agent_message::Message::Hello(hello)) }))) => hello,
-        Ok(Err(status)) => return Err(ApiError::Unavailable(format!("the session broke before its hello: {status}"))),
-        _ => return Err(ApiError::Invalid("message: a session begins with hello".into())),
+pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool) -> Result<MessageStream, ApiError> {
+    let hello = match tokio::time::timeout(HELLO_TIMEOUT, inbound.next()).await {
+        Ok(Some(Ok(Inbound::Decoded(first)))) => first.message,
+        Ok(Some(Err(status))) => {
+            return Err(ApiError::Unavailable(format!("the session broke before its hello: {status}")));
+        }
+        _ => None,
+    };
+    let Some(agent_message::Message::Hello(hello)) = hello else {
+        return Err(ApiError::Invalid("message: a session begins with hello".into()));
     };
     let node = keys::object_key(Kind::Node, "", &hello.node)?;
     // The session first sends a snapshot: the list of all pods of the node. The agent ends every pod that is not in it.
@@ -125,12 +124,12 @@ pub async fn open(
     let now = shared.registry.storage.revision().await?;
     shared.registry.cache.reach(now).await?;
     let revoked_before_us = is_node.then(|| shared.registry.cache.revoked_before_us(&node));
-    if shared.registry.cache.get(Kind::Node, &node).is_none() {
+    if !shared.registry.cache.has(Kind::Node, &node) {
         return Err(ApiError::Precondition(format!("node {node} is not registered; call Register first")));
     }
     let filter = Filter::parse(Kind::Pod, "", "", &format!("spec.nodeName={node}"))?;
     let pods = shared.registry.cache.subscribe(Kind::Pod, filter, 0)?.without_bookmarks();
-    let guard = shared.sessions.write_record(&shared.registry.storage, &node).await?;
+    let guard = shared.sessions.write_record(&shared.registry, &node).await?;
     let slot = shared.sessions.open(&node, guard.revision, revoked_before_us)?;
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
     let (out, receiver) = mpsc::channel(MAX_QUEUED_MESSAGES);
@@ -144,7 +143,7 @@ async fn run(
     shared: Arc<Shared>,
     mut slot: SessionSlot,
     guard: Guard,
-    inbound: Streaming<AgentMessage>,
+    inbound: InboundStream,
     pods: Subscription,
     out: Out,
     hello: AgentHello,
@@ -238,15 +237,15 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    async fn read(&self, mut inbound: Streaming<AgentMessage>) -> Option<Status> {
+    async fn read(&self, mut inbound: InboundStream) -> Option<Status> {
         // Moving one timer is cheaper than starting a new one for each message.
         let mut silence = pin!(tokio::time::sleep(self.shared.grace));
         loop {
             // Both arms are cancel safe.
             let message = tokio::select! {
                 biased;
-                message = inbound.message() => match message {
-                    Ok(message) => message?,
+                message = inbound.next() => match message? {
+                    Ok(message) => message,
                     Err(status) => {
                         tracing::debug!(node = self.node, %status, "the session's stream broke");
                         return None;
@@ -259,33 +258,32 @@ impl Session<'_> {
             };
             silence.as_mut().reset(tokio::time::Instant::now() + self.shared.grace);
             self.shared.sessions.note_contact(self.node);
-            let outcome = match message.message {
-                Some(agent_message::Message::Heartbeat(Heartbeat { sequence })) => {
-                    self.echo(sequence);
-                    Ok(())
-                }
-                Some(agent_message::Message::LeaseRequest(request)) => {
-                    self.renewals.submit(request);
-                    Ok(())
-                }
-                Some(agent_message::Message::PodStatus(report)) => self.reports.pod(report),
-                Some(agent_message::Message::NodeStatus(status)) => self.reports.node(status),
-                Some(agent_message::Message::Event(event)) => {
-                    match keys::object_key(Kind::Pod, &event.namespace, &event.pod) {
-                        Ok(_) => self.shared.recorder.reported(event, self.node),
-                        Err(error) => tracing::debug!(node = self.node, %error, "an event is refused"),
-                    }
-                    Ok(())
-                }
-                Some(agent_message::Message::Hello(_)) => {
-                    Err(Status::invalid_argument("message: hello comes once, first"))
-                }
-                None => Ok(()),
+            let outcome = match message {
+                Inbound::Report(report) => self.reports.pod(report),
+                Inbound::Decoded(decoded) => decoded.message.map_or(Ok(()), |message| self.receive(message)),
             };
             if let Err(status) = outcome {
                 return Some(status);
             }
         }
+    }
+
+    /// Handles one message of the agent. An error ends the session.
+    fn receive(&self, message: agent_message::Message) -> Result<(), Status> {
+        match message {
+            agent_message::Message::Heartbeat(Heartbeat { sequence }) => self.echo(sequence),
+            agent_message::Message::LeaseRequest(request) => self.renewals.submit(request),
+            agent_message::Message::PodStatus(report) => self.reports.pod(report.into())?,
+            agent_message::Message::NodeStatus(status) => self.reports.node(status),
+            agent_message::Message::Event(event) => match keys::object_key(Kind::Pod, &event.namespace, &event.pod) {
+                Ok(_) => self.shared.recorder.reported(event, self.node),
+                Err(error) => tracing::debug!(node = self.node, %error, "an event is refused"),
+            },
+            agent_message::Message::Hello(_) => {
+                return Err(Status::invalid_argument("message: hello comes once, first"));
+            }
+        }
+        Ok(())
     }
 
     /// Answers a heartbeat. A full channel drops the answer, but then other messages show that the server is alive.
@@ -397,7 +395,9 @@ impl Session<'_> {
 
     /// Writes the newest report of each pod. Runs until it is dropped.
     async fn store(&self) -> Option<Status> {
-        self.retry_write(|| self.store_node(None)).await;
+        if !self.is_stored_as_connected().await {
+            self.retry_write(|| self.store_node(None)).await;
+        }
         loop {
             let (node, pods) = self.reports.take().await;
             if let Some(status) = node {
@@ -407,6 +407,15 @@ impl Session<'_> {
                 .for_each_concurrent(MAX_CONCURRENT_WRITES, |report| self.store_pod(report))
                 .await;
         }
+    }
+
+    /// Whether the Node object had a Ready condition and no mark of silence after the session's record was
+    /// written. A mark that another server has prepared before then cannot be written any more.
+    async fn is_stored_as_connected(&self) -> bool {
+        let cache = &self.shared.registry.cache;
+        let is_connected = |node: &Node| node.condition("Ready").is_some() && !is_marked_silent(node);
+        cache.reach(self.guard.revision).await.is_ok()
+            && cache.get(Kind::Node, self.node).is_some_and(|entry| entry.object.as_node().is_some_and(is_connected))
     }
 
     /// Grants resizes that wait for free resources, by the priority of their pods. It tries again when the waiting
@@ -492,7 +501,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn store_pod(&self, report: PodStatusReport) {
+    async fn store_pod(&self, report: Report) {
         let refused = match keys::object_key(Kind::Pod, &report.namespace, &report.name) {
             Ok(key) => self.retry_write(|| self.write_report(&key, &report)).await,
             Err(error) => Some(error),
@@ -507,12 +516,15 @@ impl Session<'_> {
         let _ = self.control.send(message).await;
     }
 
-    async fn write_report(&self, key: &str, report: &PodStatusReport) -> Result<(), ApiError> {
+    async fn write_report(&self, key: &str, report: &Report) -> Result<(), ApiError> {
         let registry = &self.shared.registry;
+        let mut is_stopped = false;
         if let Some(status) = &report.status {
             let written = registry.modify_without_result(Kind::Pod, key, Some(self.guard), |object| {
                 let pod = self.reported_pod(object, report)?;
-                let status = merge_report(pod, status.clone());
+                let status = decode_status(status)?;
+                is_stopped = is_stopped_by_shutdown(&status);
+                let status = merge_report(pod, status);
                 Ok(if pod.status.as_ref() == Some(&status) {
                     Verdict::Keep
                 } else {
@@ -524,12 +536,10 @@ impl Session<'_> {
         if !report.finished {
             let session = (self.node, self.guard, self.renewals.boot_id.as_str());
             // The future is boxed, because otherwise its size would add to every report.
-            return match report.status.as_ref().filter(|status| is_stopped_by_shutdown(status)) {
-                Some(_) => {
-                    Box::pin(shutdown::move_pod((registry, &self.shared.recorder), session, key, &report.uid)).await
-                }
-                None => Ok(()),
-            };
+            if is_stopped {
+                Box::pin(shutdown::move_pod((registry, &self.shared.recorder), session, key, &report.uid)).await?;
+            }
+            return Ok(());
         }
         // The agent reports the end of a pod only once, so this decision must not rest on a cache that lacks the pod's
         // deletion mark. `modify_while` ensures that: before it accepts `Keep`, it checks the pod in the store.
@@ -549,7 +559,7 @@ impl Session<'_> {
     }
 
     /// The pod of the report, if it still exists and is bound to this node.
-    fn reported_pod<'p>(&self, object: &'p Object, report: &PodStatusReport) -> Result<&'p Pod, ApiError> {
+    fn reported_pod<'p>(&self, object: &'p Object, report: &Report) -> Result<&'p Pod, ApiError> {
         let pod = object.as_pod().filter(|_| object.meta().uid == report.uid);
         let pod = pod.ok_or_else(|| {
             let (key, uid) = (object.key(), &object.meta().uid);
@@ -574,9 +584,9 @@ fn pod_messages(
     for delivery in &deliveries {
         let Some(entry) = &delivery.entry else { continue };
         if delivery.kind == Type::Deleted {
-            sources.pod_gone(&entry.object.meta().uid);
-        } else if let Some(pod) = entry.object.as_pod() {
-            messages.extend(sources.before(pod)?);
+            sources.pod_gone(&entry.outline.uid);
+        } else {
+            messages.extend(sources.before(entry)?);
         }
     }
     if snapshot {
@@ -625,13 +635,13 @@ impl WaitingResizes {
     fn note(&self, deliveries: &[Delivery]) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         for delivery in deliveries {
-            let Some(pod) = delivery.entry.as_ref().and_then(|entry| entry.object.as_pod()) else { continue };
-            if delivery.kind != Type::Deleted && !pod.is_terminal() && minipod_proto::resize::is_deferred(pod) {
-                waiting.0.insert(pod.key(), pod.spec().priority.unwrap_or(0));
+            let Some(pod) = &delivery.entry else { continue };
+            if let Some(priority) = pod.outline.waiting_resize_priority.filter(|_| delivery.kind != Type::Deleted) {
+                waiting.0.insert(pod.key.clone(), priority);
                 waiting.1 += 1;
                 self.more.notify_one();
             } else if !waiting.0.is_empty() {
-                waiting.0.remove(&pod.key());
+                waiting.0.remove(&pod.key);
             }
         }
     }
@@ -650,63 +660,6 @@ impl WaitingResizes {
                         waiting.0.iter().map(|(key, priority)| (priority.saturating_neg(), key)).collect();
                     all.sort();
                     return (all.into_iter().map(|(_, key)| key.clone()).collect(), waiting.1);
-                }
-            }
-            self.more.notified().await;
-        }
-    }
-}
-
-/// Reports that are not stored yet: the newest of each pod, in the order in which the pods were first reported.
-#[derive(Default)]
-struct Reports {
-    waiting: Mutex<Waiting>,
-    more: Notify,
-}
-
-#[derive(Default)]
-struct Waiting {
-    node: Option<NodeStatus>,
-    order: VecDeque<String>,
-    pods: HashMap<String, PodStatusReport>,
-}
-
-impl Reports {
-    fn node(&self, status: NodeStatus) -> Result<(), Status> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).node = Some(status);
-        self.more.notify_one();
-        Ok(())
-    }
-
-    fn pod(&self, mut report: PodStatusReport) -> Result<(), Status> {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        if waiting.pods.len() >= REPORTS && !waiting.pods.contains_key(&report.uid) {
-            return Err(Status::resource_exhausted(format!("{REPORTS} pods have reports that are not stored yet")));
-        }
-        match waiting.pods.get(&report.uid) {
-            // The new report replaces the older one. It inherits `finished` and the status, because the agent may not
-            // send them again.
-            Some(older) => {
-                report.finished |= older.finished;
-                if report.status.is_none() {
-                    report.status.clone_from(&older.status);
-                }
-            }
-            None => waiting.order.push_back(report.uid.clone()),
-        }
-        waiting.pods.insert(report.uid.clone(), report);
-        self.more.notify_one();
-        Ok(())
-    }
-
-    async fn take(&self) -> (Option<NodeStatus>, Vec<PodStatusReport>) {
-        loop {
-            {
-                let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-                if waiting.node.is_some() || !waiting.order.is_empty() {
-                    let order = std::mem::take(&mut waiting.order);
-                    let mut pods = std::mem::take(&mut waiting.pods);
-                    return (waiting.node.take(), order.into_iter().filter_map(|uid| pods.remove(&uid)).collect());
                 }
             }
             self.more.notified().await;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use futures_util::future::select_all;
 use minipod_proto::{
-    Kind, Resource,
-    references::{Reference, references},
-    v1::{Pod, ServerMessage, SourceGone, object, server_message, watch_event::Type},
+    Kind,
+    references::Reference,
+    v1::{ServerMessage, SourceGone, object, server_message, watch_event::Type},
 };
 
 use crate::{
@@ -44,20 +44,20 @@ impl Sources {
     ///
     /// # Errors
     /// When the objects cannot be watched.
-    pub fn before(&mut self, pod: &Pod) -> Result<Vec<EncodedMessage>, ApiError> {
-        let meta = pod.meta();
-        let source = |reference| match reference {
-            Reference::ConfigMap(name) => (Kind::ConfigMap, format!("{}/{name}", meta.namespace)),
-            Reference::Secret(name) => (Kind::Secret, format!("{}/{name}", meta.namespace)),
-            Reference::Claim(name) => (Kind::PersistentVolumeClaim, format!("{}/{name}", meta.namespace)),
+    pub fn before(&mut self, pod: &Entry) -> Result<Vec<EncodedMessage>, ApiError> {
+        let (namespace, uid) = (pod.namespace(), &*pod.outline.uid);
+        let source = |reference: &Reference| match reference {
+            Reference::ConfigMap(name) => (Kind::ConfigMap, format!("{namespace}/{name}")),
+            Reference::Secret(name) => (Kind::Secret, format!("{namespace}/{name}")),
+            Reference::Claim(name) => (Kind::PersistentVolumeClaim, format!("{namespace}/{name}")),
         };
-        let wanted: BTreeSet<Source> = references(pod).into_iter().map(source).collect();
+        let wanted: BTreeSet<Source> = pod.outline.references.iter().map(source).collect();
         let mut messages = Vec::new();
         for (kind, key) in &wanted {
-            let watch_key = (*kind, meta.namespace.clone());
+            let watch_key = (*kind, namespace.to_owned());
             if !self.watches.contains_key(&watch_key) {
                 // The watch begins before the object is read, so that no change in between is lost.
-                let filter = Filter::parse(*kind, &meta.namespace, "", "")?;
+                let filter = Filter::parse(*kind, namespace, "", "")?;
                 let changes = self.cache.subscribe(*kind, filter, self.cache.revision())?;
                 self.watches.insert(watch_key, changes);
             }
@@ -66,9 +66,9 @@ impl Sources {
             }
         }
         if wanted.is_empty() {
-            self.wanted.remove(&meta.uid);
+            self.wanted.remove(uid);
         } else {
-            self.wanted.insert(meta.uid.clone(), wanted);
+            self.wanted.insert(uid.to_owned(), wanted);
         }
         Ok(messages)
     }

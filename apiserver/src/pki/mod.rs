@@ -72,8 +72,7 @@ impl Pki {
     /// When the files are invalid.
     pub fn new(shared: SharedFiles, hosts: Vec<String>) -> Result<Pki, PkiError> {
         let authority = Authority::from_pem(&shared.authority_certificate, &shared.authority_key)?;
-        let own = OwnCertificate::new(&serving::issue(&authority, hosts, SystemTime::now())?)?;
-        let clients = ClientCertificates::of(authority.certificate())?;
+        let (own, clients) = tls_certificates(&authority, hosts)?;
         let tokens = TokenKey::from_pem(&shared.token_key)?;
         Ok(Pki { authority, shared, own, clients, tokens, front_proxy: Mutex::default() })
     }
@@ -101,6 +100,18 @@ impl Pki {
     pub fn renew(&self, hosts: Vec<String>) -> Result<(), PkiError> {
         Ok(self.own.replace(&serving::issue(&self.authority, hosts, SystemTime::now())?)?)
     }
+}
+
+/// Issues this server's certificate for `hosts`. Returns it, and the checker of the clients' certificates.
+///
+/// # Errors
+/// When a host is invalid, or the CA cannot be used.
+pub fn tls_certificates(
+    authority: &Authority,
+    hosts: Vec<String>,
+) -> Result<(Arc<OwnCertificate>, Arc<ClientCertificates>), PkiError> {
+    let own = OwnCertificate::new(&serving::issue(authority, hosts, SystemTime::now())?)?;
+    Ok((own, ClientCertificates::of(authority.certificate())?))
 }
 
 /// The place where this server's parts find the [`Pki`] once it exists.

@@ -13,7 +13,7 @@ use prost::Message;
 use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses};
 use crate::{
     cache::{DecodedValue, NodeIdentity, WriteNote},
-    entry::Entry,
+    entry::{Entry, Outline},
     error::ApiError,
     keys,
     ledger::{self, Charge, Ledger, Refusal, writers::Writer},
@@ -67,17 +67,17 @@ impl Transaction {
 /// The present state of an object.
 struct CurrentState {
     entry: Arc<Entry>,
-    /// The cache's own entry, if the state comes from the cache. The cache may be behind the store.
-    cached: Option<Arc<Entry>>,
+    /// Whether the state comes from the cache, which may be behind the store.
+    is_cached: bool,
 }
 
 impl CurrentState {
     fn from_cache(cached: Arc<Entry>) -> CurrentState {
-        CurrentState { entry: Arc::clone(&cached).complete(), cached: Some(cached) }
+        CurrentState { entry: cached.complete(), is_cached: true }
     }
 
     fn from_store(entry: Entry) -> CurrentState {
-        CurrentState { entry: Arc::new(entry), cached: None }
+        CurrentState { entry: Arc::new(entry), is_cached: false }
     }
 }
 
@@ -113,8 +113,8 @@ impl Registry {
         written.ok_or_else(|| ApiError::Unavailable(format!("{kind} {key} was written, but cannot be shown")))
     }
 
-    /// As [`Registry::modify_while`], for a caller that does not need the object afterwards. The cache gets the
-    /// decoded object instead, see [`Registry::hand_to_cache`]. Returns the revision of the object's last write.
+    /// As [`Registry::modify_while`], for a caller that does not need the object afterwards. The decoded objects are
+    /// freed before the write, see [`Registry::note_outline`]. Returns the revision of the object's last write.
     ///
     /// # Errors
     /// As [`Registry::modify`].
@@ -159,7 +159,7 @@ impl Registry {
             let verdict = match decide(&entry.object) {
                 // These results write nothing, so no guard would detect a stale cache. Decide again with the store's
                 // state.
-                Ok(Verdict::Keep) | Err(_) if present.cached.is_some() => continue,
+                Ok(Verdict::Keep) | Err(_) if present.is_cached => continue,
                 verdict => verdict?,
             };
             let mut new = match verdict {
@@ -179,12 +179,11 @@ impl Registry {
                 self.transaction(kind, key, Some(entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await?;
             let gone = new.is_none();
             let (result, note) = if wants_result {
-                let result = new.unwrap_or_else(|| Box::new(entry.object.clone()));
-                drop(present);
-                (Some(result), None)
+                (Some(new.unwrap_or_else(|| Box::new(entry.object.clone()))), None)
             } else {
-                (None, self.hand_to_cache(present, new, &transaction))
+                (None, new.and_then(|new| self.note_outline(&new, &transaction)))
             };
+            drop(present);
             match transaction.run(self).await? {
                 Outcome::Done { revision } => {
                     note.into_iter().for_each(WriteNote::written);
@@ -220,15 +219,11 @@ impl Registry {
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
-    /// Gives the cache both decoded states of an object, which it needs when the store reports the write. If many
-    /// writes wait, this drops both states instead, because thousands of them would take too much memory.
-    fn hand_to_cache(&self, old: CurrentState, new: Option<Box<Object>>, write: &Transaction) -> Option<WriteNote> {
+    /// Gives the cache the outline of an object, which it needs when the store reports the write. Passing on the whole
+    /// object would be slower, because it would have left the processor's cache by then.
+    fn note_outline(&self, new: &Object, write: &Transaction) -> Option<WriteNote> {
         let Some(Write::Put(key, value)) = write.part.writes.first() else { return None };
-        let new = new.filter(|_| self.cache.has_few_notes())?;
-        if let Some(cached) = old.cached {
-            cached.take_decoded(old.entry);
-        }
-        Some(self.cache.note(key.clone(), value, DecodedValue::Object(new)))
+        Some(self.cache.note(key.clone(), value, DecodedValue::Outline(Outline::of(new))))
     }
 
     /// Writes a new object.

@@ -157,3 +157,12 @@ pub struct Config {
     /// Limits on the memory of the cache.
     pub limits: Limits,
 }
+
+impl Config {
+    /// A function that returns the present names and addresses for this server's certificate.
+    pub(super) fn hosts(&self) -> impl Fn() -> Vec<String> + Send + use<> {
+        let listen = self.secure.map_or(SocketAddr::from(([0, 0, 0, 0], 0)), |secure| secure.address);
+        let (advertise, names) = (self.advertise.clone(), self.pki.names.clone());
+        move || crate::pki::hosts(listen, &advertise, &names)
+    }
+}

@@ -8,11 +8,13 @@
 //! | `join.rs` | gets the cluster's keys with a join token |
 //! | `store.rs` | opens the store |
 //! | `ports.rs` | the plain port and the secure port |
+//! | `early.rs` | TLS handshakes while the store opens |
 //! | `grpc.rs` | puts the services together, and serves them |
 //! | `upgrades.rs` | serves connections that may switch to WebSocket or SPDY |
 
 mod advertise;
 mod config;
+mod early;
 mod error;
 mod etcd_flags;
 mod grpc;
@@ -115,7 +117,7 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
     let dialer = Dialer { tls, pki: slot.clone() };
     let tunnels = Tunnels::new(Arc::clone(&sessions), Arc::clone(&cache), dialer.clone());
 
-    let store = store::open(&config, dialer.clone(), (&tunnels, &slot), &metrics).await?;
+    let store = ports.prepare_during(store::open(&config, dialer.clone(), (&tunnels, &slot), &metrics)).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
     let access = Access::new(Arc::clone(&cache), slot.clone(), provider);
@@ -210,10 +212,7 @@ impl Parts {
     /// Starts the tasks that get the cluster's keys and this server's certificate, and the task for service accounts.
     fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
-        let listen = config.secure.map_or(SocketAddr::from(([0, 0, 0, 0], 0)), |secure| secure.address);
-        let (advertise, names) = (config.advertise.clone(), config.pki.names.clone());
-        let hosts = move || crate::pki::hosts(listen, &advertise, &names);
-        loops::spawn(pki::run(Arc::clone(&self.keeper), hosts, url), shutdown);
+        loops::spawn(pki::run(Arc::clone(&self.keeper), config.hosts(), url), shutdown);
         loops::spawn(pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
         loops::spawn(accounts::run(Arc::clone(&self.registry), self.pki.clone()), shutdown);
     }

@@ -3,6 +3,7 @@
 
 use std::{io, net::SocketAddr};
 
+use futures_util::future::OptionFuture;
 use minipod_daemon::shutdown::Shutdown;
 use minipod_identity::tls;
 use tokio::{
@@ -10,7 +11,7 @@ use tokio::{
     sync::mpsc,
 };
 
-use super::{Config, SecureListen, StartError};
+use super::{Config, SecureListen, StartError, early::EarlyDoor};
 use crate::{
     auth::door::{Connection, Door, Doors, PlainRule},
     loops,
@@ -21,6 +22,7 @@ use crate::{
 pub struct Ports {
     plain: Option<(TcpListener, PlainRule)>,
     secure: Option<TcpListener>,
+    early: Option<EarlyDoor>,
     /// The address of the plain port.
     pub plain_address: Option<SocketAddr>,
     /// The address of the secure port.
@@ -54,28 +56,39 @@ impl Ports {
                  clients use the secure port"
             );
         }
-        Ok(Ports { plain, secure, plain_address, secure_address })
+        let early = EarlyDoor::new(config, config.hosts()());
+        Ok(Ports { plain, secure, early, plain_address, secure_address })
+    }
+
+    /// Waits for `work`. Meanwhile the secure port may begin its handshakes, see [`EarlyDoor`].
+    pub async fn prepare_during<T>(&self, work: impl Future<Output = T>) -> T {
+        match (&self.early, &self.secure) {
+            (Some(early), Some(listener)) => early.accept_during(listener, work).await,
+            _ => work.await,
+        }
     }
 
     /// Accepts connections until the shutdown. The secure port opens as soon as this server has the cluster's CA. Until
     /// then its clients wait.
-    pub fn open(self, pki: PkiSlot, shutdown: &Shutdown) -> mpsc::Receiver<io::Result<Connection>> {
+    pub fn open(mut self, pki: PkiSlot, shutdown: &Shutdown) -> mpsc::Receiver<io::Result<Connection>> {
         let (doors, connections) = Doors::new();
-        if let Some((listener, rule)) = self.plain {
+        if let Some((listener, rule)) = self.plain.take() {
             let doors = doors.clone();
-            loops::spawn(async move { doors.accept(listener, Door::Plain(rule)).await }, shutdown);
+            loops::spawn(async move { doors.accept(&listener, Door::Plain(rule)).await }, shutdown);
         }
-        if let Some(listener) = self.secure {
-            let open = async move {
-                let pki = pki.wait().await;
-                match tls::server(pki.own.clone(), pki.clients.clone()) {
-                    Ok(config) => doors.accept(listener, Door::Secure { config, clients: pki.clients.clone() }).await,
-                    Err(error) => tracing::error!(%error, "the secure port stays closed"),
-                }
-            };
-            loops::spawn(open, shutdown);
-        }
+        loops::spawn(self.open_secure(pki, doors), shutdown);
         connections
+    }
+
+    async fn open_secure(self, pki: PkiSlot, doors: Doors) {
+        let Some(listener) = &self.secure else { return };
+        let pki = self.prepare_during(pki.wait()).await;
+        let door = match tls::server(pki.own.clone(), pki.clients.clone()) {
+            Ok(config) => Door::Secure { config, clients: pki.clients.clone() },
+            Err(error) => return tracing::error!(%error, "the secure port stays closed"),
+        };
+        let handed_over = OptionFuture::from(self.early.map(|early| early.hand_over(&pki, &doors)));
+        tokio::join!(handed_over, doors.accept(listener, door));
     }
 }
 

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Buf;
 use minipod_proto::v1::{
-    AgentMessage, CreateRequest, ListRequest, WatchRequest, nodes_server::NodesServer, objects_server::ObjectsServer,
+    CreateRequest, ListRequest, WatchRequest, nodes_server::NodesServer, objects_server::ObjectsServer,
 };
 use prost::Message;
 use tonic::{
@@ -29,7 +29,10 @@ use super::{
     objects::{EventStream, ObjectsApi},
     writes::Creator,
 };
-use crate::wire::{Encoded, EncodedEvent, EncodedList, EncodedObject};
+use crate::{
+    nodes::reports::{Inbound, InboundStream},
+    wire::{Encoded, EncodedEvent, EncodedList, EncodedObject},
+};
 
 /// A codec that writes [`Encoded`] messages and reads prost messages.
 struct ReadyCodec<E, D>(PhantomData<fn() -> (E, D)>);
@@ -70,10 +73,24 @@ impl<D: Message + Default + Send + 'static> Decoder for ProstDecoder<D> {
         if !buffer.has_remaining() {
             return Ok(Some(D::default()));
         }
-        D::decode(buffer)
-            .map(Some)
-            .map_err(|error| Status::invalid_argument(format!("the message cannot be decoded: {error}")))
+        D::decode(buffer).map(Some).map_err(|error| undecodable(&error))
     }
+}
+
+/// Reads the messages of a node's agent.
+struct InboundDecoder;
+
+impl Decoder for InboundDecoder {
+    type Item = Inbound;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Inbound>, Status> {
+        Inbound::decode(&buffer.copy_to_bytes(buffer.remaining())).map(Some).map_err(|error| undecodable(&error))
+    }
+}
+
+fn undecodable(error: &prost::DecodeError) -> Status {
+    Status::invalid_argument(format!("the message cannot be decoded: {error}"))
 }
 
 fn grpc<E: Encoded, D: Message + Default + Send + 'static>() -> Grpc<ReadyCodec<E, D>> {
@@ -187,8 +204,8 @@ impl NamedService for Nodes {
 
 /// Answers the call Session.
 async fn session(api: &NodesApi, request: http::Request<Body>) -> http::Response<Body> {
-    let decoder = ProstDecoder::<AgentMessage>(PhantomData);
-    let request = request.map(|body| Streaming::new_request(decoder, body, None, Some(REQUEST_LIMIT_BYTES)));
+    let messages = |body| Streaming::new_request(InboundDecoder, body, None, Some(REQUEST_LIMIT_BYTES));
+    let request = request.map(|body| Box::pin(messages(body)) as InboundStream);
     match api.open_session(Request::from_http(request)).await {
         Ok(messages) => frames::response(messages),
         Err(error) => Status::from(error).into_http(),

@@ -21,6 +21,7 @@ use crate::{
     nodes::{
         labels,
         register::Registrar,
+        reports::{Inbound, InboundStream},
         session::{self, Shared},
     },
     tunnels::Tunnels,
@@ -76,7 +77,7 @@ impl NodesApi {
     ///
     /// # Errors
     /// See [`session::open`].
-    pub async fn open_session(&self, request: Request<Streaming<AgentMessage>>) -> Result<MessageStream, ApiError> {
+    pub async fn open_session(&self, request: Request<InboundStream>) -> Result<MessageStream, ApiError> {
         let is_node = Caller::of(&request).user.node_name().is_some();
         let cache = Arc::clone(&self.shared.registry.cache);
         let locked = cache.locked();
@@ -105,6 +106,9 @@ impl nodes_server::Nodes for NodesApi {
         &self,
         request: Request<Streaming<AgentMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
+        let inbound = |message| Inbound::Decoded(Box::new(message));
+        let request =
+            request.map(|messages| Box::pin(messages.map(move |message| message.map(inbound))) as InboundStream);
         let messages = self.open_session(request).await?;
         Ok(Response::new(Box::pin(messages.map(|message| wire::decoded(&message?)))))
     }

@@ -205,20 +205,35 @@ impl Storage {
     /// # Errors
     /// When the store cannot be read, or the revision is compacted away.
     pub async fn all(&self, prefix: &str, revision: i64) -> Result<(Vec<Item>, i64), StoreError> {
+        let mut items = Vec::new();
+        let revision = self.each_page(prefix, revision, |page| items.extend(page)).await?;
+        Ok((items, revision))
+    }
+
+    /// As [`Storage::all`], but passes each page to `take` as soon as it is read.
+    ///
+    /// # Errors
+    /// As [`Storage::all`].
+    pub async fn each_page(
+        &self,
+        prefix: &str,
+        revision: i64,
+        mut take: impl FnMut(Vec<Item>),
+    ) -> Result<i64, StoreError> {
         // Items of one page: thousands of pods need few requests, and each answer stays within the store's limits.
         const PAGE: i64 = 2_000;
         let end = prefix_end(prefix);
-        let (mut items, mut at, mut from) = (Vec::new(), revision, prefix.as_bytes().to_vec());
+        let (mut at, mut from) = (revision, prefix.as_bytes().to_vec());
         loop {
             let page = self.page(from, end.clone(), PAGE, at).await?;
             if at == 0 {
                 at = page.revision;
             }
-            let last = page.items.last().map(|item| item.key.clone());
-            items.extend(page.items);
-            match last {
-                Some(key) if page.more => from = after(&key),
-                _ => return Ok((items, at)),
+            let next = page.items.last().filter(|_| page.more).map(|last| after(&last.key));
+            take(page.items);
+            match next {
+                Some(next) => from = next,
+                None => return Ok(at),
             }
         }
     }

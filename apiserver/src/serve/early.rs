@@ -1,0 +1,105 @@
+//! Does the TLS handshakes of the secure port while the embedded store still opens.
+//!
+//! A large store needs seconds to open, and uses one core for that. Meanwhile all nodes connect, and their handshakes
+//! need seconds too. The server holds these connections back until the store has confirmed its CA.
+
+use std::io;
+
+use minipod_identity::{authority::Authority, tls};
+use tokio::{net::TcpListener, sync::mpsc};
+
+use super::{Config, StoreAt};
+use crate::{
+    auth::door::{Connection, Door, Doors},
+    members::growth::MemberRecord,
+    pki::{Pki, tls_certificates},
+};
+
+/// Accepts connections with the CA in this server's files, and holds them back.
+pub struct EarlyDoor {
+    door: Door,
+    /// The certificate of that CA.
+    authority: String,
+    doors: Doors,
+    held: mpsc::Receiver<io::Result<Connection>>,
+}
+
+impl EarlyDoor {
+    /// `None` if the server's files have no usable CA. Also `None` if the cluster may have other API servers: a client
+    /// that gets no handshake tries the next server sooner.
+    pub fn new(config: &Config, hosts: Vec<String>) -> Option<EarlyDoor> {
+        let StoreAt::Embedded(dir) = &config.store else { return None };
+        if config.secure.is_none() || !matches!(MemberRecord::read(dir), Ok(None)) {
+            return None;
+        }
+        let files = config.pki.shared_files().ok()??;
+        EarlyDoor::of(&Authority::from_pem(&files.authority_certificate, &files.authority_key).ok()?, hosts)
+    }
+
+    fn of(authority: &Authority, hosts: Vec<String>) -> Option<EarlyDoor> {
+        let (own, clients) = tls_certificates(authority, hosts).ok()?;
+        let door = Door::Secure { config: tls::server(own, clients.clone()).ok()?, clients };
+        let (doors, held) = Doors::new();
+        Some(EarlyDoor { door, authority: authority.certificate().to_owned(), doors, held })
+    }
+
+    /// Accepts connections until `work` is done, and returns its result.
+    pub async fn accept_during<T>(&self, listener: &TcpListener, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        // Accepting is cancel safe. It does not end by itself, because `self` has the receiver.
+        tokio::select! {
+            biased;
+            done = &mut work => done,
+            () = self.doors.accept(listener, self.door.clone()) => work.await,
+        }
+    }
+
+    /// Passes the connections on to `doors` if `pki` has the same CA, and otherwise closes them. Returns when the last
+    /// handshake has ended.
+    pub async fn hand_over(self, pki: &Pki, doors: &Doors) {
+        let EarlyDoor { authority, doors: early_doors, mut held, .. } = self;
+        drop(early_doors);
+        while authority == pki.authority.certificate()
+            && let Some(connection) = held.recv().await
+        {
+            doors.pass(connection).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use minipod_identity::tls::Trust;
+    use tokio::{io::AsyncReadExt, net::TcpStream};
+    use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
+
+    use super::*;
+    use crate::pki::create;
+
+    fn new_pki() -> Pki {
+        Pki::new(create(SystemTime::now()).expect("files"), vec!["localhost".to_owned()]).expect("a PKI")
+    }
+
+    #[tokio::test]
+    async fn early_connections_are_served_only_if_the_store_confirms_their_ca() {
+        let (own, other) = (new_pki(), new_pki());
+        for (confirmed, is_served) in [(&own, true), (&other, false)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let early = EarlyDoor::of(&own.authority, vec!["localhost".to_owned()]).expect("a door");
+            let handshake = async {
+                let config = tls::client(&Trust::Authorities(own.authority.certificate().to_owned()), None);
+                let stream = TcpStream::connect(listener.local_addr()?).await?;
+                let name = ServerName::try_from("localhost").expect("a name");
+                TlsConnector::from(config.expect("TLS")).connect(name, stream).await
+            };
+            let mut client = early.accept_during(&listener, handshake).await.expect("a handshake");
+
+            let (doors, mut connections) = Doors::new();
+            early.hand_over(confirmed, &doors).await;
+            assert_eq!(connections.try_recv().is_ok(), is_served);
+            assert!(!matches!(client.read(&mut [0]).await, Ok(1)), "the connection is closed by now");
+        }
+    }
+}
