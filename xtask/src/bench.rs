@@ -3,6 +3,7 @@
 
 use crate::{dist, images, judge, run, setup};
 use std::fs;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A benchmark of `cargo xtask bench`.
@@ -53,7 +54,8 @@ pub fn run(name: &str, rest: &[&str]) -> Result<(), String> {
     // The benchmarks measure the programs as users have them: stripped, and all daemons in one file.
     let programs = dist::install_programs(&run::target().join("bench/installed"))?;
     run::step(&format!("measure {name}"));
-    let mut command = Command::new(run::release_dir().join(bench.binary));
+    let program = run::release_dir().join(bench.binary);
+    let mut command = if name == "apiserver" { in_own_network(&program) } else { Command::new(program) };
     command.args(bench.arguments).args(rest).stderr(Stdio::inherit());
     command.env("MINIPOD_BIN_DIR", programs).env("MINIPOD_IMAGES", images::dir());
     if matches!(name, "kubernetes-api" | "workloads") {
@@ -71,6 +73,14 @@ pub fn run(name: &str, rest: &[&str]) -> Result<(), String> {
         .map_err(|e| format!("write {}: {e}", file.display()))?;
     eprintln!("written to {}", file.display());
     Ok(())
+}
+
+/// A command that runs a program in a new network namespace. Otherwise each packet on the loopback interface would pass
+/// the machine's firewall twice, and the result would depend on its rules.
+fn in_own_network(program: &Path) -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--map-root-user", "sh", "-c", r#"ip link set lo up && exec "$0" "$@""#]).arg(program);
+    command
 }
 
 /// Reads the lines `key value`. Any other line is an error, so that no result is lost silently.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use minictl::local::Store;
-use minipod_client::{ChangeKind, Query, Servers};
+use minipod_client::{Query, Servers};
 use minipod_identity::User;
 use minipod_identity::user::NODES;
 use minipod_proto::v1::Pod;
@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::agent::{Agent, Totals};
+use super::watcher::Watcher;
 use crate::e2e::board::{Board, percentile};
 use crate::e2e::load;
 use crate::e2e::measure::{Figures, PATIENCE, SCHEDULER};
@@ -122,13 +123,14 @@ impl Cluster {
         let client = self.plane.admin().client()?;
         let none = Query::all().with_fields("spec.nodeName=none");
         let revision = client.list::<Pod>(&none).await.map_err(|error| error.to_string())?.revision;
-        let mut watch = client.watch::<Pod>(&Query::all(), revision).await.map_err(|error| error.to_string())?;
+        let mut watcher = Watcher::open(self.plane.admin(), revision).await?;
         let (rate, pods) = (self.restarts.len(), self.board.pods());
-        let (events, start, cpu_s) = (rate * STREAM_S, Instant::now(), self.cpu_seconds());
-        let due = move |count: i32| start + Duration::from_secs_f64(f64::from(count) / rate as f64);
+        let events = rate * STREAM_S;
         // Each report is about another pod, so that the API server cannot merge two of them.
         let nodes = (0..events).filter_map(|event| self.board.node(event * pods / events));
         let senders: Vec<_> = nodes.map(|node| self.restarts[node].clone()).collect();
+        let (cpu_s, start) = (self.cpu_seconds(), Instant::now());
+        let due = move |count: i32| start + Duration::from_secs_f64(f64::from(count) / rate as f64);
         tokio::spawn(async move {
             for (count, sender) in (1..).zip(senders) {
                 if due(count) > Instant::now() {
@@ -141,16 +143,7 @@ impl Cluster {
         let mut delays_ms = Vec::with_capacity(events);
         while delays_ms.len() < events {
             let stuck = |_| format!("the watcher got {} of {events} changes", delays_ms.len());
-            let next = timeout(PATIENCE, async {
-                loop {
-                    let change = watch.next().await.map_err(|error| format!("the watcher: {error}"))?;
-                    if let ChangeKind::Modified(pod) = change.ok_or("the watch has ended")?.kind {
-                        return Ok::<Pod, String>(pod);
-                    }
-                }
-            });
-            let pod = next.await.map_err(stuck)??;
-            let count = pod.status().container_statuses.first().map_or(0, |container| container.restart_count);
+            let count = timeout(PATIENCE, watcher.next_restart_count()).await.map_err(stuck)??;
             delays_ms.push(due(count).elapsed().as_secs_f64() * 1000.0);
         }
         delays_ms.sort_by(f64::total_cmp);

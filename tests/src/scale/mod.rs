@@ -4,6 +4,7 @@
 //!   files for the settings of a connection (`dialer`), for its heartbeats, and for the waits between two sessions
 //!   (`rotation`).
 //! - `objects` makes the Node objects and the pods' statuses.
+//! - `watcher` watches all pods.
 //! - [`measure`] fills the cluster and measures it.
 
 mod agent;
@@ -17,3 +18,4 @@ mod objects;
 #[expect(dead_code, reason = "a simulated node knows only one API server")]
 #[path = "../../../nodeagent/src/api/rotation.rs"]
 mod rotation;
+mod watcher;
