@@ -3,10 +3,14 @@
 //! A large store needs seconds to open, and uses one core for that. Meanwhile all nodes connect, and their handshakes
 //! need seconds too. The server holds these connections back until the store has confirmed its CA.
 
-use std::io;
+use std::{io, time::Duration};
 
 use minipod_identity::{authority::Authority, tls};
-use tokio::{net::TcpListener, sync::mpsc};
+use tokio::{
+    net::TcpListener,
+    sync::mpsc,
+    time::{Instant, timeout_at},
+};
 
 use super::{Config, StoreAt};
 use crate::{
@@ -15,11 +19,15 @@ use crate::{
     pki::{Pki, tls_certificates},
 };
 
+/// The door accepts connections for so long. A server that never gets the cluster's CA must not collect them for ever.
+const OPEN_FOR: Duration = Duration::from_secs(30);
+
 /// Accepts connections with the CA in this server's files, and holds them back.
 pub struct EarlyDoor {
     door: Door,
     /// The certificate of that CA.
     authority: String,
+    closes_at: Instant,
     doors: Doors,
     held: mpsc::Receiver<io::Result<Connection>>,
 }
@@ -40,17 +48,23 @@ impl EarlyDoor {
         let (own, clients) = tls_certificates(authority, hosts).ok()?;
         let door = Door::Secure { config: tls::server(own, clients.clone()).ok()?, clients };
         let (doors, held) = Doors::new();
-        Some(EarlyDoor { door, authority: authority.certificate().to_owned(), doors, held })
+        Some(EarlyDoor {
+            door,
+            authority: authority.certificate().to_owned(),
+            closes_at: Instant::now() + OPEN_FOR,
+            doors,
+            held,
+        })
     }
 
     /// Accepts connections until `work` is done, and returns its result.
     pub async fn accept_during<T>(&self, listener: &TcpListener, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
-        // Accepting is cancel safe. It does not end by itself, because `self` has the receiver.
+        // Accepting is cancel safe.
         tokio::select! {
             biased;
             done = &mut work => done,
-            () = self.doors.accept(listener, self.door.clone()) => work.await,
+            _ = timeout_at(self.closes_at, self.doors.accept(listener, self.door.clone())) => work.await,
         }
     }
 
