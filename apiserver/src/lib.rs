@@ -33,7 +33,8 @@
 //!  registry  wire
 //!  cache
 //!  rules
-//!  entry  keys  space  rest
+//!  entry  space  rest
+//!  keys
 //!  error  notes
 //!  storage  ledger  events  pki  plain_door  pod_security
 //!  keyring  planted

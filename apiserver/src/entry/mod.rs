@@ -10,7 +10,7 @@ pub use lazy::LazyObject;
 use minipod_proto::{Kind, v1::Object};
 pub use outline::Outline;
 
-use crate::{error::ApiError, keyring::is_encrypted, storage::StoreError};
+use crate::{error::ApiError, keyring::is_encrypted, keys, storage::StoreError};
 
 /// Room for the resourceVersion that [`with_revision`] appends.
 pub(crate) const SUFFIX_BYTES: usize = 24;
@@ -128,11 +128,7 @@ impl Entry {
 
     /// The namespace; empty for an object without one.
     pub(crate) fn namespace(&self) -> &str {
-        match self.key.split_once('/') {
-            // This spares decoding. The key of a custom resource does not begin with its namespace.
-            Some((namespace, _)) if self.object.stored_kind() != Kind::Custom => namespace,
-            _ => &self.object.meta().namespace,
-        }
+        keys::namespace_of(self.object.stored_kind(), &self.key).unwrap_or_default()
     }
 }
 

@@ -35,13 +35,14 @@ pub struct EarlyDoor {
 impl EarlyDoor {
     /// `None` if the server's files have no usable CA. Also `None` if the cluster may have other API servers: a client
     /// that gets no handshake tries the next server sooner.
-    pub fn new(config: &Config, hosts: Vec<String>) -> Option<EarlyDoor> {
+    pub fn new(config: &Config) -> Option<EarlyDoor> {
         let StoreAt::Embedded(dir) = &config.store else { return None };
         if config.secure.is_none() || !matches!(MemberRecord::read(dir), Ok(None)) {
             return None;
         }
         let files = config.pki.shared_files().ok()??;
-        EarlyDoor::of(&Authority::from_pem(&files.authority_certificate, &files.authority_key).ok()?, hosts)
+        let authority = Authority::from_pem(&files.authority_certificate, &files.authority_key).ok()?;
+        EarlyDoor::of(&authority, config.hosts()())
     }
 
     fn of(authority: &Authority, hosts: Vec<String>) -> Option<EarlyDoor> {

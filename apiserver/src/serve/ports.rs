@@ -56,7 +56,7 @@ impl Ports {
                  clients use the secure port"
             );
         }
-        let early = EarlyDoor::new(config, config.hosts()());
+        let early = EarlyDoor::new(config);
         Ok(Ports { plain, secure, early, plain_address, secure_address })
     }
 

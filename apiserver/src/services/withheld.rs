@@ -11,7 +11,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use minipod_proto::references::{Reference, references};
+use minipod_proto::references::Reference;
 use tonic::Status;
 
 use crate::{
@@ -47,7 +47,7 @@ fn without_withheld_pods(message: EncodedMessage, locked: &Locked) -> Vec<Encode
         EncodedMessage::Upsert(pod) => vec![pod],
         other => return vec![other],
     };
-    let waits = |pod: &Arc<Entry>| pod.object.meta().deletion_timestamp.is_none() && lacks_secret(pod, locked);
+    let waits = |pod: &Arc<Entry>| !pod.outline.is_terminating && lacks_secret(pod, locked);
     let (waiting, others): (Vec<_>, Vec<_>) = pods.into_iter().partition(waits);
     for pod in waiting {
         tracing::warn!(pod = pod.key, "the node does not get this pod until this server can decrypt its Secrets");
@@ -56,7 +56,7 @@ fn without_withheld_pods(message: EncodedMessage, locked: &Locked) -> Vec<Encode
 }
 
 fn lacks_secret(pod: &Entry, locked: &Locked) -> bool {
-    pod.object.as_pod().into_iter().flat_map(references).any(|reference| match reference {
+    pod.outline.references.iter().any(|reference| match reference {
         Reference::Secret(name) => locked.contains(&format!("{}/{name}", pod.namespace())),
         _ => false,
     })
