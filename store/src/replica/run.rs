@@ -446,6 +446,9 @@ impl Replicator for Replica {
 const AWAITED_NICE: i32 = 10;
 /// The same for any other snapshot: a thirtieth of a busy core. With less, the log could grow for minutes.
 const ROUTINE_NICE: i32 = 15;
+/// A snapshot for which nobody waits pauses so long for each KiB, so it writes at most 100 MiB a second. Even a thread
+/// with a low priority delays the others, because they wait for the end of its time slice.
+const ROUTINE_PAUSE_PER_KIB: Duration = Duration::from_micros(10);
 
 /// The state of the replica's thread.
 struct Runner<M: Machine> {
@@ -560,7 +563,8 @@ impl<M: Machine> Runner<M> {
             // thread alone. If it refuses, the snapshot is written all the same.
             let _ = rustix::process::nice(if job.is_awaited { AWAITED_NICE } else { ROUTINE_NICE });
             let begun = Instant::now();
-            let done = job.run();
+            let pause = |bytes| std::thread::sleep(ROUTINE_PAUSE_PER_KIB.mul_f64(bytes as f64 / 1024.0));
+            let done = if job.is_awaited { job.run() } else { job.with_pauses(pause).run() };
             match &done {
                 Ok(done) => {
                     timed.snapshot.observe(begun.elapsed());

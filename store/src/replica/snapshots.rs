@@ -36,6 +36,12 @@ pub struct SnapshotDone {
 }
 
 impl SnapshotJob {
+    /// Makes the job call `pause` before it writes a chunk, with the chunk's size in bytes.
+    #[must_use]
+    pub fn with_pauses(self, pause: fn(usize)) -> SnapshotJob {
+        SnapshotJob { chunks: Box::new(self.chunks.inspect(move |chunk| pause(chunk.len()))), ..self }
+    }
+
     /// Writes the snapshot durably.
     ///
     /// # Errors
