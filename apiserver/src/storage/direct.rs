@@ -18,7 +18,7 @@ pub fn txn(part: &Part) -> Txn<'_> {
     Txn {
         compare: part.guards.iter().map(compare).collect(),
         success: part.writes.iter().map(change).collect(),
-        failure: part.guards.iter().map(read).collect(),
+        failure: part.guards.iter().map(|guard| read(&guard.key)).collect(),
     }
 }
 
@@ -27,8 +27,13 @@ fn compare(guard: &Guard) -> Compare<'_> {
     Compare { target: MOD, key: &guard.key, against, ..Compare::default() }
 }
 
-fn read(guard: &Guard) -> Op<'_> {
-    Op::Range(Range { key: &guard.key, ..Range::default() })
+fn read(key: &[u8]) -> Op<'_> {
+    Op::Range(Range { key, ..Range::default() })
+}
+
+/// A transaction that reads one key.
+pub fn get(key: &[u8]) -> Txn<'_> {
+    Txn { success: vec![read(key)], ..Txn::default() }
 }
 
 fn change(write: &Write) -> Op<'_> {
@@ -48,11 +53,15 @@ pub fn outcome(answer: Answer, revision: i64) -> Outcome {
     if answer.succeeded {
         return Outcome::Done { revision };
     }
-    let present = answer.done.into_iter().map(|done| match done {
+    Outcome::Lost { present: items(answer).collect() }
+}
+
+/// The item that each read of a transaction has found.
+pub fn items(answer: Answer) -> impl Iterator<Item = Option<Item>> {
+    answer.done.into_iter().map(|done| match done {
         Done::Found(found) => found.into_iter().next().map(item),
         Done::Changed | Done::Txn(_) => None,
-    });
-    Outcome::Lost { present: present.collect() }
+    })
 }
 
 /// Translates the answer to a transaction that [`each`] made.

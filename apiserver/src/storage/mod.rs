@@ -1,6 +1,6 @@
 //! Reads, writes and watches the keys of the store. All other modules do this through [`Storage`]. It uses an etcd
-//! client, both for an etcd and for the embedded store. Only transactions of the embedded store bypass the client
-//! ([`direct`]).
+//! client, both for an etcd and for the embedded store. Only transactions and reads of one key bypass the client,
+//! if the store is embedded ([`direct`]).
 //!
 //! A transaction has guards and writes. A guard ([`Guard`]) demands that a key has not changed since a revision. If all
 //! guards hold, the store carries out all writes, and otherwise none.
@@ -19,12 +19,13 @@ use std::{
     time::Duration,
 };
 
-use etcd_client::{Client, CompactionOptions, GetOptions, Txn, TxnOp, TxnOpResponse, TxnResponse};
+use etcd_client::{Client, CompactionOptions, Error, GetOptions, Txn, TxnOp, TxnOpResponse, TxnResponse};
 use minipod_store::direct::Transactor;
 
 use crate::keyring::SharedKeyring;
 pub use encryption::{ENCRYPTION, Encryption, SECRETS, is_locked};
-use endpoints::{Endpoints, Request};
+use endpoints::{Endpoints, Request, late};
+use error::read_error;
 pub use error::{ADVICE, ETCD_ADVICE, StoreError};
 pub use etcd_access::EtcdAccess;
 pub use feed::{Batch, Feed, RawEvent, following};
@@ -68,13 +69,15 @@ pub struct Page {
     pub revision: i64,
     /// Whether the range has more items after this page.
     pub more: bool,
+    /// The number of items in the whole range.
+    pub count: i64,
 }
 
 /// A connection to the store. Clones are cheap and share the connections.
 #[derive(Clone)]
 pub struct Storage {
     endpoints: Endpoints,
-    /// The embedded store, if there is one. Transactions go straight to it.
+    /// The embedded store, if there is one. Transactions and reads of one key go straight to it.
     own: Option<Transactor>,
     max_ops: usize,
     /// The id of the cluster that the store held at the first call of [`Storage::cluster`].
@@ -128,14 +131,25 @@ impl Storage {
     /// # Errors
     /// When the store cannot be read.
     pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<(Option<Item>, i64), StoreError> {
-        let key: Vec<u8> = key.into();
-        let get = self.endpoints.keys("get", Request::Read, |mut kv| {
+        let (item, revision) = self.read_key("get", key.into()).await?;
+        Ok((item.map(|item| self.decrypted(item)), revision))
+    }
+
+    async fn read_key(&self, operation: &'static str, key: Vec<u8>) -> Result<(Option<Item>, i64), StoreError> {
+        if let Some(own) = &self.own {
+            let read = tokio::time::timeout(PATIENCE, own.txn(&direct::get(&key))).await;
+            let read = read.map_err(|_| late(operation, Request::Read))?;
+            let (revision, answer) = read.map_err(|status| read_error(operation, &Error::GRpcStatus(status)))?;
+            return Ok((direct::items(answer).next().flatten(), revision));
+        }
+        let get = self.endpoints.keys(operation, Request::Read, |mut kv| {
             let key = key.clone();
             async move { kv.get(key, None).await }
         });
-        let mut answer = get.await?;
+        // Boxed, so that the etcd client's large future does not enlarge each read of the embedded store.
+        let mut answer = Box::pin(get).await?;
         let revision = answer.header().map_or(0, |header| header.revision());
-        Ok((answer.take_kvs().into_iter().next().map(|kv| self.decrypted(item(kv))), revision))
+        Ok((answer.take_kvs().into_iter().next().map(item), revision))
     }
 
     /// Reads several keys, and returns their items in the same order. The reads are linearizable. One request reads up
@@ -158,11 +172,8 @@ impl Storage {
     /// # Errors
     /// When the store cannot be read.
     pub async fn revision(&self) -> Result<i64, StoreError> {
-        let get = self.endpoints.keys("read the revision", Request::Read, |mut kv| async move {
-            kv.get(PREFIX, Some(GetOptions::new().with_count_only())).await
-        });
-        let answer = get.await?;
-        Ok(answer.header().map_or(0, |header| header.revision()))
+        // This key does not exist.
+        Ok(self.read_key("read the revision", PREFIX.into()).await?.1)
     }
 
     /// The revision of the last write of each key with this prefix.
@@ -195,9 +206,9 @@ impl Storage {
         });
         let mut answer = get.await?;
         let read_at = answer.header().map_or(0, |header| header.revision());
-        let more = answer.more();
+        let (more, count) = (answer.more(), answer.count());
         let items = answer.take_kvs().into_iter().map(|kv| self.decrypted(item(kv))).collect();
-        Ok(Page { items, revision: read_at, more })
+        Ok(Page { items, revision: read_at, more, count })
     }
 
     /// Reads all items under a prefix, page by page, at one revision (0: the present one). Returns that revision too.
@@ -222,10 +233,13 @@ impl Storage {
     ) -> Result<i64, StoreError> {
         // Items of one page: thousands of pods need few requests, and each answer stays within the store's limits.
         const PAGE: i64 = 2_000;
+        // For each page the store counts all remaining keys. So a long range gets larger pages, and not more of them.
+        const MAX_PAGES: i64 = 16;
         let end = prefix_end(prefix);
-        let (mut at, mut from) = (revision, prefix.as_bytes().to_vec());
+        let (mut at, mut from, mut limit) = (revision, prefix.as_bytes().to_vec(), PAGE);
         loop {
-            let page = self.page(from, end.clone(), PAGE, at).await?;
+            let page = self.page(from, end.clone(), limit, at).await?;
+            limit = limit.max(page.count / MAX_PAGES);
             if at == 0 {
                 at = page.revision;
             }
