@@ -14,7 +14,7 @@ use std::{
 };
 
 use minipod_daemon::coalesce::Coalesced;
-use minipod_identity::tls::ClientCertificates;
+use minipod_identity::tls::{self, ClientCertificates, OwnCertificate, TlsError};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
@@ -120,6 +120,14 @@ impl Doors {
 }
 
 impl Door {
+    /// A port with TLS.
+    ///
+    /// # Errors
+    /// When the versions of TLS cannot be used.
+    pub fn secure(own: Arc<OwnCertificate>, clients: Arc<ClientCertificates>) -> Result<Door, TlsError> {
+        Ok(Door::Secure { config: tls::server(own, clients.clone())?, clients })
+    }
+
     async fn open(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
         let plain = |stream, login| {

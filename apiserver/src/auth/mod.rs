@@ -51,6 +51,7 @@ pub struct Access {
     cache: Arc<Cache>,
     pki: PkiSlot,
     provider: Option<oidc::Provider>,
+    long_calls: recheck::LongCalls,
     /// The roles and bindings of the cluster.
     pub roles: roles::Roles,
 }
@@ -59,7 +60,8 @@ impl Access {
     /// Until [`roles::Roles::refresh`] has read the roles of the cluster, the new `Access` admits only administrators.
     #[must_use]
     pub fn new(cache: Arc<Cache>, pki: PkiSlot, provider: Option<oidc::Provider>) -> Arc<Access> {
-        Arc::new(Access { roles: roles::Roles::new(Arc::clone(&cache)), cache, pki, provider })
+        let (roles, long_calls) = (roles::Roles::new(Arc::clone(&cache)), recheck::LongCalls::default());
+        Arc::new(Access { cache, pki, provider, long_calls, roles })
     }
 
     /// The reason why this server cannot serve requests now; `None` if it is ready.

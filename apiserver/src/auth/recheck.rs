@@ -4,7 +4,7 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, LazyLock},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll},
     time::Duration,
 };
@@ -12,22 +12,13 @@ use std::{
 use bytes::Bytes;
 use http_body::Frame;
 use minipod_identity::{Certificate, User, token::Bound};
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::{sync::oneshot, time::MissedTickBehavior};
 use tonic::{Status, body::Body, codegen::http::HeaderMap};
 
 use super::{Access, table::Right};
 
-/// The longest pause between two checks of a call.
+/// The time between two checks of a call.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The time of each check is rounded down to a multiple of this, so that the server wakes up once for many calls.
-const GRID_NS: u128 = 100_000_000;
-
-/// The time of a call's next check.
-fn next_check() -> Instant {
-    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let (origin, due) = (*ORIGIN, Instant::now() + INTERVAL);
-    due - Duration::from_nanos((due.duration_since(origin).as_nanos() % GRID_NS) as u64)
-}
 
 /// The facts because of which the guard has admitted a call, and which can change during the call.
 #[derive(Default)]
@@ -49,19 +40,68 @@ impl Grounds {
     }
 }
 
-/// Checks the `Grounds` of one call again and again.
+/// The long calls of a server. One task checks all of them, so that thousands of idle calls need not wake up.
+#[derive(Default)]
+pub(super) struct LongCalls(Mutex<Option<Vec<LongCall>>>);
+
+struct LongCall {
+    grounds: Arc<Grounds>,
+    refusal: oneshot::Sender<Status>,
+}
+
+impl LongCalls {
+    /// The calls. `None` while no task checks them.
+    fn lock(&self) -> MutexGuard<'_, Option<Vec<LongCall>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Checks the long calls again and again, until there is none.
+async fn check_calls(access: Arc<Access>) {
+    let mut ticks = tokio::time::interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let calls = access.long_calls.lock().replace(Vec::new()).unwrap_or_default();
+        let mut admitted = Vec::with_capacity(calls.len());
+        for call in calls.into_iter().filter(|call| !call.refusal.is_closed()) {
+            match call.grounds.check(&access) {
+                Ok(()) => admitted.push(call),
+                Err(refusal) => drop(call.refusal.send(refusal)),
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        let mut calls = access.long_calls.lock();
+        admitted.extend(calls.take().into_iter().flatten());
+        if admitted.is_empty() {
+            return;
+        }
+        *calls = Some(admitted);
+    }
+}
+
+/// Lets the server check the `Grounds` of one call again and again.
 #[derive(Clone)]
 pub struct Recheck(pub(super) Arc<Access>, pub(super) Arc<Grounds>);
 
 impl Recheck {
     /// Waits until the caller has lost the right to the call, and returns the refusal.
     pub async fn until_refused(self) -> Status {
-        loop {
-            sleep_until(next_check()).await;
-            if let Err(refusal) = self.1.check(&self.0) {
-                return refusal;
-            }
+        self.refusal().await.unwrap_or_else(going_down)
+    }
+
+    /// Begins the checks. They end when the receiver is dropped.
+    fn refusal(&self) -> oneshot::Receiver<Status> {
+        let Recheck(access, grounds) = self;
+        let (refusal, receiver) = oneshot::channel();
+        let mut calls = access.long_calls.lock();
+        let is_first = calls.is_none();
+        calls.get_or_insert_default().push(LongCall { grounds: Arc::clone(grounds), refusal });
+        drop(calls);
+        if is_first {
+            tokio::spawn(check_calls(Arc::clone(access)));
         }
+        receiver
     }
 
     /// Wraps the request's body, so that reading it fails once the caller has lost the right. Ending the answer would
@@ -79,19 +119,18 @@ impl Recheck {
     }
 
     fn follow(&self, body: Body, last_frame: fn(Status) -> Result<Frame<Bytes>, Status>) -> Body {
-        Body::new(CheckedBody {
-            body,
-            recheck: self.clone(),
-            next_check: Box::pin(sleep_until(next_check())),
-            last_frame,
-        })
+        Body::new(CheckedBody { body, refusal: self.refusal(), last_frame })
     }
+}
+
+/// The refusal for a call that nobody checks any more.
+fn going_down(_: oneshot::error::RecvError) -> Status {
+    Status::unavailable("this server is going down")
 }
 
 struct CheckedBody {
     body: Body,
-    recheck: Recheck,
-    next_check: Pin<Box<Sleep>>,
+    refusal: oneshot::Receiver<Status>,
     /// Turns a refusal into the end of the body.
     last_frame: fn(Status) -> Result<Frame<Bytes>, Status>,
 }
@@ -101,15 +140,11 @@ impl http_body::Body for CheckedBody {
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        // A call that is awake anyway is checked early. So a node's session is checked at its heartbeats.
-        let is_due_soon = |timer: &Sleep| timer.deadline() < Instant::now() + INTERVAL / 2;
-        while is_due_soon(&self.next_check) || self.next_check.as_mut().poll(context).is_ready() {
-            self.next_check.as_mut().reset(Instant::now() + INTERVAL);
-            let Recheck(access, grounds) = &self.recheck;
-            if let Err(refusal) = grounds.check(access) {
-                self.body = Body::empty();
-                return Poll::Ready(Some((self.last_frame)(refusal)));
-            }
+        if !self.refusal.is_terminated()
+            && let Poll::Ready(refusal) = Pin::new(&mut self.refusal).poll(context)
+        {
+            self.body = Body::empty();
+            return Poll::Ready(Some((self.last_frame)(refusal.unwrap_or_else(going_down))));
         }
         Pin::new(&mut self.body).poll_frame(context)
     }

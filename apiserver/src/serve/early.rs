@@ -5,7 +5,7 @@
 
 use std::{io, time::Duration};
 
-use minipod_identity::{authority::Authority, tls};
+use minipod_identity::authority::Authority;
 use tokio::{
     net::TcpListener,
     sync::mpsc,
@@ -47,7 +47,7 @@ impl EarlyDoor {
 
     fn of(authority: &Authority, hosts: Vec<String>) -> Option<EarlyDoor> {
         let (own, clients) = tls_certificates(authority, hosts).ok()?;
-        let door = Door::Secure { config: tls::server(own, clients.clone()).ok()?, clients };
+        let door = Door::secure(own, clients).ok()?;
         let (doors, held) = Doors::new();
         Some(EarlyDoor {
             door,
@@ -86,7 +86,7 @@ impl EarlyDoor {
 mod tests {
     use std::time::SystemTime;
 
-    use minipod_identity::tls::Trust;
+    use minipod_identity::tls::{self, Trust};
     use tokio::{io::AsyncReadExt, net::TcpStream};
     use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 

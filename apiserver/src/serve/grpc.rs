@@ -50,8 +50,9 @@ use crate::{
 };
 
 /// Interval of the pings to each client. If a client does not answer within [`PING_PATIENCE`], its connection is
-/// closed, which ends its sessions and watches.
-const PING_EVERY: Duration = Duration::from_secs(10);
+/// closed, which ends its sessions and watches. The timer wakes up even a connection that needs no ping. With this
+/// interval, that happens once in three heartbeats of a node.
+const PING_EVERY: Duration = Duration::from_secs(16);
 /// Time limit for the answer to a ping.
 const PING_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum size of a scheduler's answer to why a pod is pending, in bytes. It may have an entry for every node.

@@ -5,7 +5,6 @@ use std::{io, net::SocketAddr};
 
 use futures_util::future::OptionFuture;
 use minipod_daemon::shutdown::Shutdown;
-use minipod_identity::tls;
 use tokio::{
     net::{TcpListener, TcpSocket},
     sync::mpsc,
@@ -83,8 +82,8 @@ impl Ports {
     async fn open_secure(self, pki: PkiSlot, doors: Doors) {
         let Some(listener) = &self.secure else { return };
         let pki = self.prepare_during(pki.wait()).await;
-        let door = match tls::server(pki.own.clone(), pki.clients.clone()) {
-            Ok(config) => Door::Secure { config, clients: pki.clients.clone() },
+        let door = match Door::secure(pki.own.clone(), pki.clients.clone()) {
+            Ok(door) => door,
             Err(error) => return tracing::error!(%error, "the secure port stays closed"),
         };
         let handed_over = OptionFuture::from(self.early.map(|early| early.hand_over(&pki, &doors)));
