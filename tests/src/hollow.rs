@@ -40,16 +40,16 @@ struct PartialServerMessage {
 
 /// The part of a `PodList` that a hollow node reads.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct PartialPodList {
+struct PartialPodList {
     #[prost(message, repeated, tag = "4")]
-    pub(crate) items: Vec<PartialPod>,
+    items: Vec<PartialPod>,
 }
 
 /// The part of a `Pod` that a hollow node reads.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct PartialPod {
+struct PartialPod {
     #[prost(message, optional, tag = "3")]
-    pub(crate) metadata: Option<ObjectMeta>,
+    metadata: Option<ObjectMeta>,
 }
 
 /// The properties that a hollow node registers with.

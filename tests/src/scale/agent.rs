@@ -11,9 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use minipod_client::Servers;
 use minipod_proto::v1::agent_message::Message;
-use minipod_proto::v1::{
-    AgentHello, AgentMessage, Heartbeat, ObjectMeta, PodStatusAck, PodStatusReport, RegisterRequest,
-};
+use minipod_proto::v1::{AgentHello, AgentMessage, Heartbeat, ObjectMeta, PodStatusAck, RegisterRequest};
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -24,7 +22,6 @@ use super::objects;
 use super::rotation::Rotation;
 use crate::e2e::board::Board;
 use crate::e2e::load::node_name;
-use crate::hollow::{PartialPod, PartialPodList};
 use crate::target::Target;
 use crate::wire;
 
@@ -35,13 +32,37 @@ const LONG_SESSION: Duration = Duration::from_secs(10);
 #[derive(Clone, PartialEq, prost::Message)]
 struct PartialServerMessage {
     #[prost(message, optional, tag = "1")]
-    snapshot: Option<PartialPodList>,
+    snapshot: Option<PodNames>,
     #[prost(message, optional, tag = "2")]
-    upsert: Option<PartialPod>,
+    upsert: Option<NamedPod>,
     #[prost(message, optional, tag = "4")]
     ack: Option<PodStatusAck>,
     #[prost(message, optional, tag = "7")]
     routes: Option<PartialRoutes>,
+}
+
+/// The part of a `PodList` that the node reads.
+#[derive(Clone, PartialEq, prost::Message)]
+struct PodNames {
+    #[prost(message, repeated, tag = "4")]
+    items: Vec<NamedPod>,
+}
+
+/// The part of a `Pod` that the node reads.
+#[derive(Clone, PartialEq, prost::Message)]
+struct NamedPod {
+    #[prost(message, optional, tag = "3")]
+    metadata: Option<Names>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Names {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "3")]
+    namespace: String,
+    #[prost(string, tag = "4")]
+    uid: String,
 }
 
 /// The part of `Routes` that the node reads.
@@ -56,6 +77,28 @@ struct PartialRoutes {
 struct PartialRegisterResponse {
     #[prost(int64, tag = "3")]
     heartbeat_interval_ms: i64,
+}
+
+/// An `AgentMessage` with a report about a pod.
+#[derive(prost::Message)]
+struct WithReport {
+    #[prost(message, optional, tag = "3")]
+    report: Option<EncodedReport>,
+}
+
+/// A `PodStatusReport` whose status is already encoded.
+#[derive(Clone, PartialEq, prost::Message)]
+struct EncodedReport {
+    #[prost(string, tag = "1")]
+    namespace: String,
+    #[prost(string, tag = "2")]
+    name: String,
+    #[prost(string, tag = "3")]
+    uid: String,
+    #[prost(bytes = "vec", tag = "4")]
+    status: Vec<u8>,
+    #[prost(uint64, tag = "5")]
+    sequence: u64,
 }
 
 /// The counts of all nodes together.
@@ -98,8 +141,12 @@ type Sender = mpsc::UnboundedSender<Bytes>;
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn send(sender: &Sender, message: Message) {
+    send_encoded(sender, &AgentMessage { message: Some(message) });
+}
+
+fn send_encoded(sender: &Sender, message: &impl prost::Message) {
     // If the connection is gone, the incoming stream ends too, and that ends the session.
-    let _ = sender.send(AgentMessage { message: Some(message) }.encode_to_vec().into());
+    let _ = sender.send(message.encode_to_vec().into());
 }
 
 impl Agent {
@@ -179,7 +226,7 @@ impl Agent {
 
     fn receive(&mut self, message: PartialServerMessage, sender: &Sender) {
         if let Some(snapshot) = message.snapshot {
-            let listed: Vec<ObjectMeta> = snapshot.items.into_iter().filter_map(|pod| pod.metadata).collect();
+            let listed: Vec<Names> = snapshot.items.into_iter().filter_map(|pod| pod.metadata).collect();
             let missing = self.pods.iter().filter(|own| listed.iter().all(|pod| pod.uid != own.uid));
             self.totals.faults.fetch_add(missing.count(), Relaxed);
             listed.into_iter().for_each(|pod| self.take_pod(pod, sender));
@@ -192,10 +239,10 @@ impl Agent {
         }
     }
 
-    fn take_pod(&mut self, pod: ObjectMeta, sender: &Sender) {
+    fn take_pod(&mut self, pod: Names, sender: &Sender) {
         if self.pods.iter().all(|own| own.uid != pod.uid) {
-            self.board.seen(&pod, self.index);
-            let ObjectMeta { namespace, name, uid, .. } = pod;
+            let Names { namespace, name, uid } = pod;
+            self.board.seen(&ObjectMeta { name: name.clone(), ..ObjectMeta::default() }, self.index);
             self.pods.push(OwnPod { namespace, name, uid, restarts: None, unacknowledged: None });
             self.report(self.pods.len() - 1, sender);
         }
@@ -228,14 +275,13 @@ impl Agent {
         self.sequence += 1;
         let pod = &mut self.pods[slot];
         pod.unacknowledged = Some(self.sequence);
-        let report = PodStatusReport {
+        let report = Some(EncodedReport {
             namespace: pod.namespace.clone(),
             name: pod.name.clone(),
             uid: pod.uid.clone(),
-            status: Some(objects::pod_status(&pod.uid, (self.index, slot), pod.restarts)),
+            status: objects::pod_status(&pod.uid, (self.index, slot), pod.restarts),
             sequence: self.sequence,
-            finished: false,
-        };
-        send(sender, Message::PodStatus(report));
+        });
+        send_encoded(sender, &WithReport { report });
     }
 }

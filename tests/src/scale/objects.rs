@@ -1,6 +1,7 @@
 //! The Node objects and the pods' statuses of simulated nodes. They have the fields that a real agent fills in.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::time::SystemTime;
 
 use minipod_proto::v1::{
@@ -8,6 +9,7 @@ use minipod_proto::v1::{
     HostIp, LinuxContainerUser, Node, NodeAddress, NodeStatus, NodeSystemInfo, ObjectMeta, PodIp, PodStatus,
     ResourceRequirements, Time,
 };
+use prost::Message;
 
 use crate::e2e::load::{ALLOCATABLE, node_name};
 
@@ -73,44 +75,66 @@ pub fn node(index: usize) -> Node {
     Node { metadata, status: Some(status), ..Node::default() }
 }
 
-/// The status of the pod with the number `slot` on a node. `restarts` is `None` until its container runs.
-pub fn pod_status(uid: &str, (node, slot): (usize, usize), restarts: Option<i32>) -> PodStatus {
-    let mut container = ContainerStatus {
-        name: "pause".to_owned(),
-        image: IMAGE.to_owned(),
-        ready: restarts.is_some(),
-        started: Some(restarts.is_some()),
-        allocated_resources: map(&RESOURCES),
-        resources: Some(ResourceRequirements { limits: map(&RESOURCES), requests: map(&RESOURCES) }),
-        ..ContainerStatus::default()
-    };
-    let mut status = PodStatus {
-        observed_generation: 1,
-        phase: if restarts.is_some() { "Running" } else { "Pending" }.to_owned(),
-        host_ip: address(node),
-        host_ips: vec![HostIp { ip: address(node) }],
-        start_time: Some(now()),
-        ..PodStatus::default()
-    };
+/// The encoded status of the pod with the number `slot` on a node. `restarts` is `None` until its container runs.
+///
+/// The parts that all pods share are encoded only once, because the nodes share the cores with the API server. Protobuf
+/// merges messages that follow each other.
+pub fn pod_status(uid: &str, (node, slot): (usize, usize), restarts: Option<i32>) -> Vec<u8> {
+    static SHARED: LazyLock<[[Vec<u8>; 2]; 2]> = LazyLock::new(|| {
+        let start = now();
+        [false, true].map(|runs| [shared_status(runs, start).encode_to_vec(), shared_container(runs).encode_to_vec()])
+    });
+    let [shared_status, shared_container] = &SHARED[usize::from(restarts.is_some())];
+    let host_ips = vec![HostIp { ip: address(node) }];
+    let mut status = PodStatus { host_ip: address(node), host_ips, ..PodStatus::default() };
+    let mut container = ContainerStatus::default();
     if let Some(restarts) = restarts {
         let running = Some(ContainerStateRunning { started_at: Some(now()) });
         container.state = Some(ContainerState { running, ..ContainerState::default() });
         container.restart_count = restarts;
-        container.image_id = format!("{IMAGE}@sha256:{:064x}", 1);
         container.container_id = format!("minipod://{uid}/pause/{restarts}");
+        status.pod_ip = format!("10.{}.{}.{}", node / 256, node % 256, slot + 2);
+        status.pod_ips = vec![PodIp { ip: status.pod_ip.clone() }];
+    }
+    let container = [shared_container.as_slice(), &container.encode_to_vec()].concat();
+    [shared_status.as_slice(), &status.encode_to_vec(), &WithContainer { container }.encode_to_vec()].concat()
+}
+
+/// The part of a `PodStatus` that has the status of one container.
+#[derive(Message)]
+struct WithContainer {
+    #[prost(bytes = "vec", tag = "13")]
+    container: Vec<u8>,
+}
+
+/// As with a real agent, the start time of a pod is the same in all its reports.
+fn shared_status(runs: bool, start: Time) -> PodStatus {
+    let phase = if runs { "Running" } else { "Pending" }.to_owned();
+    let mut status = PodStatus { observed_generation: 1, phase, start_time: Some(start), ..PodStatus::default() };
+    for kind in ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady"] {
+        status.set_condition(kind, if runs || kind == "Initialized" { "True" } else { "False" }, "", "", start);
+    }
+    status
+}
+
+fn shared_container(runs: bool) -> ContainerStatus {
+    let mut container = ContainerStatus {
+        name: "pause".to_owned(),
+        image: IMAGE.to_owned(),
+        ready: runs,
+        started: Some(runs),
+        allocated_resources: map(&RESOURCES),
+        resources: Some(ResourceRequirements { limits: map(&RESOURCES), requests: map(&RESOURCES) }),
+        ..ContainerStatus::default()
+    };
+    if runs {
+        container.image_id = format!("{IMAGE}@sha256:{:064x}", 1);
         container.stop_signal = "SIGTERM".to_owned();
         let linux = Some(LinuxContainerUser { uid: Some(0), gid: Some(0), supplemental_groups: vec![0] });
         container.user = Some(ContainerUser { linux });
-        status.pod_ip = format!("10.{}.{}.{}", node / 256, node % 256, slot + 2);
-        status.pod_ips = vec![PodIp { ip: status.pod_ip.clone() }];
     } else {
         let waiting = Some(ContainerStateWaiting { reason: "ContainerCreating".to_owned(), message: String::new() });
         container.state = Some(ContainerState { waiting, ..ContainerState::default() });
     }
-    for kind in ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady"] {
-        let is_true = restarts.is_some() || kind == "Initialized";
-        status.set_condition(kind, if is_true { "True" } else { "False" }, "", "", now());
-    }
-    status.container_statuses = vec![container];
-    status
+    container
 }
