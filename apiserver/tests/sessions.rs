@@ -203,6 +203,35 @@ async fn used_pods(cluster: &Cluster, node: &str) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_watch_of_a_scheduler_skips_reports_until_the_pod_ends() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    register(server, node("n1", "4", "4Gi", "10")).await;
+    let web = bound_pod(server, "web", "n1").await;
+    let mut agent = Agent::connect(server, "n1").await;
+    assert_eq!(agent.snapshot().await, ["web"]);
+    let mut watches = Vec::new();
+    for (skip_routine_changes, expected) in [(false, "Pending Running Failed"), (true, "Pending Failed")] {
+        let request = minipod_proto::v1::WatchRequest { skip_routine_changes, ..watch("Pod", 0) };
+        watches.push((server.objects().await.watch(request).await.expect("a watch").into_inner(), expected));
+    }
+    for (phase, sequence) in [("Running", 1), ("Failed", 2)] {
+        assert_eq!(agent.report(&web, phase, sequence, false).await, "");
+    }
+    for (mut events, expected) in watches {
+        let mut phases: Vec<String> = Vec::new();
+        while phases.last().is_none_or(|last| last != "Failed") {
+            let event =
+                tokio::time::timeout(Duration::from_secs(20), events.message()).await.expect("an event in time");
+            let object = event.expect("the watch goes on").expect("an event").object;
+            phases.extend(object.as_ref().and_then(|object| object.as_pod()).map(|pod| pod.status().phase.clone()));
+        }
+        assert_eq!(phases.join(" "), expected);
+    }
+    assert_eq!(used_pods(&cluster, "n1").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_pod_lives_and_goes_through_a_session() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use minipod_daemon::backoff::Backoff;
 use minipod_proto::Resource;
-use minipod_proto::v1::Object;
+use minipod_proto::v1::{Object, WatchRequest};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
@@ -86,6 +86,7 @@ pub struct Deltas<K> {
 pub struct Reflector<K> {
     client: Client,
     query: Query,
+    skips_routine_changes: bool,
     kind: PhantomData<fn() -> K>,
 }
 
@@ -110,7 +111,14 @@ impl<K: Resource + Send + Sync + 'static> Reflector<K> {
     /// A list-watch of the objects of a query.
     #[must_use]
     pub fn new(client: &Client, query: Query) -> Reflector<K> {
-        Reflector { client: client.clone(), query, kind: PhantomData }
+        Reflector { client: client.clone(), query, skips_routine_changes: false, kind: PhantomData }
+    }
+
+    /// Lets the server leave out the changes of pods that mean nothing to a scheduler, see
+    /// [`WatchRequest::skip_routine_changes`]. The statuses of the pods may then be out of date.
+    #[must_use]
+    pub fn without_routine_changes(self) -> Reflector<K> {
+        Reflector { skips_routine_changes: true, ..self }
     }
 
     /// Starts the list-watch without a subscriber.
@@ -149,6 +157,7 @@ impl<K: Resource + Send + Sync + 'static> Reflector<K> {
         let driver = Driver {
             client: self.client,
             query: self.query,
+            skips_routine_changes: self.skips_routine_changes,
             table: Arc::clone(&table),
             subscriber,
             status: sender,
@@ -378,6 +387,7 @@ fn compare<K: Resource>(old: Option<Arc<K>>, new: Arc<K>) -> Vec<Delta<K>> {
 struct Driver<K> {
     client: Client,
     query: Query,
+    skips_routine_changes: bool,
     table: Arc<RwLock<Table<K>>>,
     subscriber: Option<mpsc::Sender<Delta<K>>>,
     status: watch::Sender<Status>,
@@ -414,7 +424,7 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
                     Err(error) => self.failed(&error),
                 }
             }
-            State::Opening { revision } => match self.client.watch(&self.query, *revision).await {
+            State::Opening { revision } => match self.client.watch_from(self.watch_request(*revision)).await {
                 Ok(stream) => {
                     self.stream = Some(stream);
                     Input::Opened
@@ -436,6 +446,11 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
                 Input::Waited
             }
         }
+    }
+
+    fn watch_request(&self, revision: i64) -> WatchRequest {
+        let skip_routine_changes = self.skips_routine_changes;
+        WatchRequest { revision, skip_routine_changes, ..crate::watch::request(K::KIND, &self.query) }
     }
 
     fn typed(&self, objects: Vec<Object>) -> Result<Vec<K>, ClientError> {

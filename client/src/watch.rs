@@ -79,6 +79,17 @@ impl<T> Watch<T> {
     }
 }
 
+/// The request that watches the objects of a query from revision 0.
+pub(crate) fn request(kind: Kind, query: &Query) -> WatchRequest {
+    WatchRequest {
+        kind: kind.name().to_owned(),
+        namespace: query.namespace.clone(),
+        label_selector: query.labels.clone(),
+        field_selector: query.fields.clone(),
+        ..WatchRequest::default()
+    }
+}
+
 impl Client {
     /// Watches objects. The watch begins with the changes after `revision`. With 0, it first returns all existing
     /// objects as `Added`, and a `Bookmark`.
@@ -87,7 +98,12 @@ impl Client {
     /// `Expired` when the store has compacted the revision, `Invalid` for a bad selector, and the errors that every
     /// call has.
     pub async fn watch<K: Resource>(&self, query: &Query, revision: i64) -> Result<Watch<K>, ClientError> {
-        self.open_watch(K::KIND, query, revision, |object, operation| typed(object, || operation.clone())).await
+        self.watch_from(WatchRequest { revision, ..request(K::KIND, query) }).await
+    }
+
+    /// As [`Client::watch`], with a request for the kind `K`.
+    pub(crate) async fn watch_from<K: Resource>(&self, request: WatchRequest) -> Result<Watch<K>, ClientError> {
+        self.open_watch(K::KIND, request, |object, operation| typed(object, || operation.clone())).await
     }
 
     /// As [`Client::watch`], for a kind that is known at run time.
@@ -95,24 +111,16 @@ impl Client {
     /// # Errors
     /// As [`Client::watch`].
     pub async fn watch_objects(&self, kind: Kind, query: &Query, revision: i64) -> Result<Watch<Object>, ClientError> {
-        self.open_watch(kind, query, revision, |object, _| Ok(object)).await
+        self.open_watch(kind, WatchRequest { revision, ..request(kind, query) }, |object, _| Ok(object)).await
     }
 
     async fn open_watch<T>(
         &self,
         kind: Kind,
-        query: &Query,
-        revision: i64,
+        request: WatchRequest,
         convert: fn(Object, &Operation) -> Result<T, ClientError>,
     ) -> Result<Watch<T>, ClientError> {
         let operation = Operation::new("watch", kind.plural());
-        let request = WatchRequest {
-            kind: kind.name().to_owned(),
-            namespace: query.namespace.clone(),
-            label_selector: query.labels.clone(),
-            field_selector: query.fields.clone(),
-            revision,
-        };
         let call = |channel| {
             let request = request.clone();
             async move { objects_client(channel).watch(request).await }

@@ -68,17 +68,8 @@ fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceErr
     let status = pod.status();
     requests_by(pod.spec(), &|container: &Container| {
         let mut largest = container_requests(container)?;
-        // Without `allocatedResources`, nothing has changed since the pod was bound, so the spec counts. This rule must
-        // not change: the stored ledgers were computed with this rule.
-        let Some(found) = container_status(status, &container.name).filter(|one| !one.allocated_resources.is_empty())
-        else {
-            return Ok(largest);
-        };
+        let Some(found) = differing_status(status, container) else { return Ok(largest) };
         let actual = found.resources.as_ref().map(|all| &all.requests);
-        let stated = container.resources.as_ref().map(|all| &all.requests);
-        if stated == Some(&found.allocated_resources) && actual.is_none_or(|actual| Some(actual) == stated) {
-            return Ok(largest);
-        }
         if !with_spec {
             (largest.cpu_milli, largest.memory_bytes) = (0, 0);
         }
@@ -87,6 +78,23 @@ fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceErr
         }
         Ok(largest)
     })
+}
+
+/// Whether no resize is under way, so that the spec alone says what the pod uses.
+#[must_use]
+pub fn is_settled(pod: &Pod) -> bool {
+    pending(pod).is_none() && pod.spec().all_containers().all(|one| differing_status(pod.status(), one).is_none())
+}
+
+/// The status of a container, if the granted requests or those in force differ from the desired ones.
+fn differing_status<'a>(status: &'a PodStatus, container: &Container) -> Option<&'a ContainerStatus> {
+    // Without `allocatedResources`, nothing has changed since the pod was bound, so the spec counts. This rule must not
+    // change: the stored ledgers were computed with this rule.
+    let found = container_status(status, &container.name).filter(|one| !one.allocated_resources.is_empty())?;
+    let actual = found.resources.as_ref().map(|all| &all.requests);
+    let stated = container.resources.as_ref().map(|all| &all.requests);
+    let is_as_stated = stated == Some(&found.allocated_resources) && actual.is_none_or(|actual| Some(actual) == stated);
+    (!is_as_stated).then_some(found)
 }
 
 /// `allocatedResources` of a container that requested nothing before its pending resize. An empty map cannot say this,

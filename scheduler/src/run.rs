@@ -172,7 +172,7 @@ pub async fn run(
     loop_health: Arc<LoopHealth>,
     shutdown: Shutdown,
 ) {
-    let mut pods = Reflector::<Pod>::new(&client, Query::all()).start_deltas_only();
+    let mut pods = Reflector::<Pod>::new(&client, Query::all()).without_routine_changes().start_deltas_only();
     let mut nodes = Reflector::<Node>::new(&client, Query::all()).start_deltas_only();
     let (known_budgets, mut budgets) = Reflector::<PodDisruptionBudget>::new(&client, Query::all()).start_with_deltas();
     let (_namespaces, mut namespaces) = Reflector::<Namespace>::new(&client, Query::all()).start_with_deltas();

@@ -10,9 +10,7 @@ use std::{
 use minipod_proto::{
     Kind,
     disruption::Counted,
-    node_loss::is_marked_silent,
-    scheduling::NO_EXECUTE,
-    v1::{Node, Object, Pod, object, watch_event::Type},
+    v1::{Object, Pod, object, watch_event::Type},
 };
 use prost::Message;
 use tokio::sync::mpsc;
@@ -598,6 +596,7 @@ impl State {
                 let (same_object, same_generation) = (old.uid == new.uid, old.generation == new.generation);
                 // `get_mut` always succeeds, because the new entry is not shared yet.
                 if let Some(after) = Arc::get_mut(&mut entry) {
+                    after.is_routine = after.follows_routinely(before);
                     after.committed_us = if same_object { before.committed_us } else { seen_us };
                     if same_object && same_generation {
                         after.spec_revision = before.spec_revision;
@@ -669,7 +668,7 @@ impl State {
     /// Updates the indexes by owner and by node, and the set of troubled nodes.
     fn index(&mut self, kind: Kind, key: &str, before: Option<&Entry>, after: Option<&Entry>) {
         self.dependents.change(kind, before, after);
-        if kind == Kind::Node && after.and_then(|entry| entry.object.as_node()).is_some_and(is_troubled) {
+        if after.is_some_and(|entry| entry.outline.is_troubled_node) {
             self.troubled_nodes.insert(key.to_owned());
         } else if kind == Kind::Node {
             self.troubled_nodes.remove(key);
@@ -729,10 +728,6 @@ impl State {
             Record::Object(..) => {}
         }
     }
-}
-
-fn is_troubled(node: &Node) -> bool {
-    is_marked_silent(node) || node.spec().taints.iter().any(|taint| taint.effect == NO_EXECUTE)
 }
 
 fn pod_of(entry: Option<&Entry>) -> Option<&Pod> {

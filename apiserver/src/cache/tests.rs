@@ -500,3 +500,38 @@ async fn only_the_latest_objects_stay_decoded_and_the_others_are_served_all_the_
     cache.apply(vec![gone(14, "a")], 14);
     assert_eq!(next(&mut watch).await, "-a@14>14");
 }
+
+#[tokio::test]
+async fn a_watch_can_skip_the_changes_that_mean_nothing_to_a_scheduler() {
+    use prost::Message;
+    let cache = cache(Limits::default());
+    let mut watch = cache.subscribe(Kind::Pod, pods("", "", ""), 10).expect("a watch");
+    let mut pod = Pod::decode(running_pod_bytes().as_slice()).expect("a pod");
+    let (mut skipping, mut revision) = (Skipping::default(), 10);
+    let mut events_after = async |change: fn(&mut Pod)| {
+        change(&mut pod);
+        revision += 1;
+        cache.apply(vec![RawEvent { value: Some(pod.encode_to_vec()), ..gone(revision, "a") }], revision);
+        let mut deliveries = watch.next().await.expect("an event");
+        skipping.thin_out(&mut deliveries);
+        shown(&deliveries)
+    };
+    let restart = |pod: &mut Pod| pod.status_mut().container_statuses[0].restart_count += 1;
+
+    assert_eq!(events_after(restart).await, "+a@11>11");
+    for _ in 0..255 {
+        assert_eq!(events_after(restart).await, "");
+    }
+    assert_eq!(events_after(restart).await, "=>267");
+    let important: [fn(&mut Pod); 6] = [
+        |pod| pod.metadata.get_or_insert_default().labels.clear(),
+        |pod| pod.spec_mut().hostname = "other".into(),
+        |pod| pod.status_mut().start_time = Some(Default::default()),
+        |pod| pod.status_mut().container_statuses[0].allocated_resources = [("cpu".into(), "2".into())].into(),
+        |pod| pod.status_mut().container_statuses[0].allocated_resources.clear(),
+        |pod| pod.status_mut().phase = "Failed".into(),
+    ];
+    for (change, revision) in important.into_iter().zip(268..) {
+        assert_eq!(events_after(change).await, format!("~a@{revision}>{revision}"));
+    }
+}

@@ -131,8 +131,10 @@ impl LazyObject {
     }
 
     fn decode(&self) -> Object {
-        // This cannot fail, because the same bytes were decoded before.
-        let mut object = Object::decode_inner(self.kind, &self.encoded).unwrap_or_else(|_| Object::empty(self.kind));
+        // The same bytes were decoded before, or at least those for the outline.
+        let decoded = Object::decode_inner(self.kind, &self.encoded);
+        let decoded = decoded.inspect_err(|error| tracing::error!(%error, "a stored object is damaged"));
+        let mut object = decoded.unwrap_or_else(|_| Object::empty(self.kind));
         if self.is_brief {
             shorten(&mut object);
         }

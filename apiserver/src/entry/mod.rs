@@ -2,13 +2,14 @@
 
 mod lazy;
 mod outline;
+pub mod pod_bytes;
 
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 pub use lazy::LazyObject;
 use minipod_proto::{Kind, v1::Object};
-pub use outline::Outline;
+pub use outline::{Outline, Standing};
 
 use crate::{error::ApiError, keyring::is_encrypted, keys, storage::StoreError};
 
@@ -35,6 +36,8 @@ pub struct Entry {
     /// The time at which the store reported the object's creation to the cache, in microseconds since 1970. 0 if the
     /// cache did not follow the store at that time.
     pub committed_us: u64,
+    /// Whether the change that led to this state is known to be [routine](Entry::follows_routinely).
+    pub is_routine: bool,
 }
 
 impl AsRef<Object> for Entry {
@@ -55,7 +58,12 @@ impl Entry {
 
     /// As [`Entry::decode`] and then [`Entry::brief`], but the entry keeps only the bytes until somebody uses `object`.
     pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
-        let outline = Outline::of(&decode_object(kind, key, value)?);
+        let outline = if kind == Kind::Pod {
+            let pod = pod_bytes::decode(value, pod_bytes::for_outline).map_err(|source| corrupt(kind, key, source))?;
+            Outline { standing: None, ..Outline::of(&pod.into()) }
+        } else {
+            Outline::of(&decode_object(kind, key, value)?)
+        };
         Ok(Entry::with_outline(kind, key, outline, with_revision(value, revision), revision))
     }
 
@@ -65,9 +73,13 @@ impl Entry {
     }
 
     fn with_outline(kind: Kind, key: &str, outline: Outline, inner: Bytes, revision: i64) -> Entry {
-        let (object, outline) =
-            (LazyObject::from_bytes(kind, inner.clone(), outline.has_brief_form), Arc::new(outline));
-        Entry { object, outline, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0 }
+        let object = LazyObject::from_bytes(kind, inner.clone(), outline.has_brief_form);
+        Entry::from_parts(key, object, outline, inner, revision)
+    }
+
+    fn from_parts(key: &str, object: LazyObject, outline: Outline, inner: Bytes, revision: i64) -> Entry {
+        let (key, outline) = (key.to_owned(), Arc::new(outline));
+        Entry { object, outline, key, inner, revision, spec_revision: revision, committed_us: 0, is_routine: false }
     }
 
     /// Makes an entry without decoding: `object` must be what `value` decodes to.
@@ -85,8 +97,17 @@ impl Entry {
             meta.resource_version = revision.to_string();
         }
         object.shrink_to_fit();
-        let (outline, object) = (Arc::new(Outline::of(&object)), LazyObject::new(kind, inner.clone(), object));
-        Entry { object, outline, key: key.to_owned(), inner, revision, spec_revision: revision, committed_us: 0 }
+        let outline = Outline::of(&object);
+        Entry::from_parts(key, LazyObject::new(kind, inner.clone(), object), outline, inner, revision)
+    }
+
+    /// Whether the change from `before` to this state is *routine*: it concerns only the status of a pod, and not its
+    /// [`Standing`]. Such a change means nothing to a scheduler.
+    pub(crate) fn follows_routinely(&self, before: &Entry) -> bool {
+        let parts = || pod_bytes::split(&before.inner).zip(pod_bytes::split(&self.inner));
+        self.outline.standing.is_some()
+            && self.outline.standing == before.outline.standing
+            && parts().is_some_and(|(old, new)| old.0 == new.0)
     }
 
     /// Leaves the statuses and the resources of a pod's containers out of `object`, once a node has reported them.
@@ -136,11 +157,11 @@ fn decode_object(kind: Kind, key: &str, value: &[u8]) -> Result<Object, ApiError
     if kind == Kind::Secret && is_encrypted(value) {
         return Err(StoreError::locked(key).into());
     }
-    Object::decode_inner(kind, value).map_err(|source| ApiError::Corrupt {
-        kind: kind.name(),
-        key: key.to_owned(),
-        source,
-    })
+    Object::decode_inner(kind, value).map_err(|source| corrupt(kind, key, source))
+}
+
+fn corrupt(kind: Kind, key: &str, source: prost::DecodeError) -> ApiError {
+    ApiError::Corrupt { kind: kind.name(), key: key.to_owned(), source }
 }
 
 /// Appends `metadata.resourceVersion` to an encoded object. Protobuf merges a message field that appears twice, and the

@@ -4,13 +4,15 @@
 //! the decoded objects for that, which would take ten times the memory of their bytes.
 
 use minipod_proto::{
+    node_loss::is_marked_silent,
     references::{Reference, references},
     resize,
-    v1::Object,
+    scheduling::NO_EXECUTE,
+    v1::{Node, Object, Pod, Time},
 };
 
 /// Facts about one state of an object.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outline {
     /// `metadata.uid`.
     pub uid: Box<str>,
@@ -28,6 +30,26 @@ pub struct Outline {
     pub references: Box<[Reference]>,
     /// The pod's priority, if a resize of the pod waits for free resources.
     pub waiting_resize_priority: Option<i32>,
+    /// Whether the object is a node that has a `NoExecute` taint or is marked as silent.
+    pub is_troubled_node: bool,
+    /// `None` if the object is no settled pod, or if its containers were not decoded for this outline.
+    pub standing: Option<Standing>,
+}
+
+/// The part of a *settled* pod's status that schedulers read. Such a pod is bound, has not ended, and has no resize
+/// under way. So its spec alone says what it uses on its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Standing {
+    start_time: Option<Time>,
+}
+
+impl Standing {
+    /// `None` if the pod is not settled.
+    pub fn of(pod: &Pod) -> Option<Standing> {
+        let status = pod.status();
+        let is_placed = pod.node_name().is_some() && status.nominated_node_name.is_empty() && !pod.is_terminal();
+        (is_placed && resize::is_settled(pod)).then_some(Standing { start_time: status.start_time })
+    }
 }
 
 impl Outline {
@@ -44,6 +66,12 @@ impl Outline {
             has_brief_form: object.as_pod().is_some_and(super::lazy::can_be_shortened),
             references: bound.into_iter().flat_map(references).collect(),
             waiting_resize_priority: resizing.map(|pod| pod.spec().priority.unwrap_or(0)),
+            is_troubled_node: object.as_node().is_some_and(is_troubled),
+            standing: bound.and_then(Standing::of),
         }
     }
+}
+
+fn is_troubled(node: &Node) -> bool {
+    is_marked_silent(node) || node.spec().taints.iter().any(|taint| taint.effect == NO_EXECUTE)
 }

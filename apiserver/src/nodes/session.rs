@@ -54,7 +54,7 @@ use crate::{
     error::ApiError,
     events::Recorder,
     keys,
-    registry::{Registry, Verdict, delete, merge_report},
+    registry::{Registry, UsualReport, Verdict, delete, merge_report},
     storage::{Guard, StoreError, Write},
     wire::EncodedMessage,
 };
@@ -396,12 +396,13 @@ impl Session<'_> {
     /// Writes the newest report of each pod. Runs until it is dropped.
     async fn store(&self) -> Option<Status> {
         if !self.is_stored_as_connected().await {
-            self.retry_write(|| self.store_node(None)).await;
+            // Writes of the node are rare. They are boxed, so that no session keeps memory for them.
+            Box::pin(self.retry_write(|| self.store_node(None))).await;
         }
         loop {
             let (node, pods) = self.reports.take().await;
             if let Some(status) = node {
-                self.retry_write(|| self.store_node(Some(&status))).await;
+                Box::pin(self.retry_write(|| self.store_node(Some(&status)))).await;
             }
             futures_util::stream::iter(pods)
                 .for_each_concurrent(MAX_CONCURRENT_WRITES, |report| self.store_pod(report))
@@ -429,7 +430,7 @@ impl Session<'_> {
             let now = (ledger.map_or(0, |(_, revision)| revision), version);
             if now != last_attempt {
                 for key in resizes {
-                    match registry.grant_resize(&key).await {
+                    match Box::pin(registry.grant_resize(&key)).await {
                         Ok(true) => self.resizes.forget(&key),
                         Ok(false) => {}
                         Err(error) => tracing::debug!(node = self.node, key, %error, "a resize waits on"),
@@ -517,10 +518,31 @@ impl Session<'_> {
     }
 
     async fn write_report(&self, key: &str, report: &Report) -> Result<(), ApiError> {
+        if let Some(usual) = self.as_usual(key, report)
+            && let Some(revision) = self.shared.registry.write_usual_report(usual, self.guard).await?
+        {
+            self.until_sent(revision).await;
+            return Ok(());
+        }
+        // The future is boxed, because otherwise its size would add to every report.
+        Box::pin(self.write_any_report(key, report)).await
+    }
+
+    /// `None` if the report needs [`Session::write_any_report`], which also finds the reason to refuse it.
+    fn as_usual(&self, key: &str, report: &Report) -> Option<UsualReport> {
+        let pod = self.shared.registry.cache.get_brief(Kind::Pod, key)?;
+        if report.finished || *pod.outline.uid != report.uid || pod.node() != self.node {
+            return None;
+        }
+        let status = decode_status(report.status.as_ref()?).ok().filter(|status| !is_stopped_by_shutdown(status))?;
+        UsualReport::new(&pod, status)
+    }
+
+    async fn write_any_report(&self, key: &str, report: &Report) -> Result<(), ApiError> {
         let registry = &self.shared.registry;
         let mut is_stopped = false;
         if let Some(status) = &report.status {
-            let written = registry.modify_without_result(Kind::Pod, key, Some(self.guard), |object| {
+            let written = registry.modify_while(Kind::Pod, key, Some(self.guard), |object| {
                 let pod = self.reported_pod(object, report)?;
                 let status = decode_status(status)?;
                 is_stopped = is_stopped_by_shutdown(&status);
@@ -531,19 +553,18 @@ impl Session<'_> {
                     Verdict::put(with_status(pod, status))
                 })
             });
-            self.until_sent(written.await?).await;
+            self.until_sent(written.await?.revision).await;
         }
         if !report.finished {
             let session = (self.node, self.guard, self.renewals.boot_id.as_str());
-            // The future is boxed, because otherwise its size would add to every report.
             if is_stopped {
-                Box::pin(shutdown::move_pod((registry, &self.shared.recorder), session, key, &report.uid)).await?;
+                shutdown::move_pod((registry, &self.shared.recorder), session, key, &report.uid).await?;
             }
             return Ok(());
         }
         // The agent reports the end of a pod only once, so this decision must not rest on a cache that lacks the pod's
         // deletion mark. `modify_while` ensures that: before it accepts `Keep`, it checks the pod in the store.
-        let removed = registry.modify_without_result(Kind::Pod, key, Some(self.guard), |object| {
+        let removed = registry.modify_while(Kind::Pod, key, Some(self.guard), |object| {
             let pod = self.reported_pod(object, report)?;
             Ok(if pod.is_terminating() { delete::give_up(object, None, registry.now()) } else { Verdict::Keep })
         });

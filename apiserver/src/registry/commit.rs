@@ -12,8 +12,8 @@ use prost::Message;
 
 use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses};
 use crate::{
-    cache::{DecodedValue, NodeIdentity, WriteNote},
-    entry::{Entry, Outline},
+    cache::{DecodedValue, NodeIdentity},
+    entry::Entry,
     error::ApiError,
     keys,
     ledger::{self, Charge, Ledger, Refusal, writers::Writer},
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Largest encoded object, in bytes. Together with a ledger it stays below etcd's default limit for a request, 1.5 MiB.
-const OBJECT_LIMIT_BYTES: usize = 1_400_000;
+pub(super) const OBJECT_LIMIT_BYTES: usize = 1_400_000;
 
 /// A change of a node's ledger.
 #[derive(Debug)]
@@ -104,43 +104,8 @@ impl Registry {
         kind: Kind,
         key: &str,
         guard: Option<&Guard>,
-        decide: F,
-    ) -> Result<Written, ApiError>
-    where
-        F: FnMut(&Object) -> Result<Verdict, ApiError>,
-    {
-        let (_, written) = self.attempt_changes(kind, key, guard, decide, true).await?;
-        written.ok_or_else(|| ApiError::Unavailable(format!("{kind} {key} was written, but cannot be shown")))
-    }
-
-    /// As [`Registry::modify_while`], for a caller that does not need the object afterwards. The decoded objects are
-    /// freed before the write, see [`Registry::note_outline`]. Returns the revision of the object's last write.
-    ///
-    /// # Errors
-    /// As [`Registry::modify`].
-    pub(crate) async fn modify_without_result<F>(
-        &self,
-        kind: Kind,
-        key: &str,
-        guard: Option<&Guard>,
-        decide: F,
-    ) -> Result<i64, ApiError>
-    where
-        F: FnMut(&Object) -> Result<Verdict, ApiError>,
-    {
-        self.attempt_changes(kind, key, guard, decide, false).await.map(|(revision, _)| revision)
-    }
-
-    /// Decides and writes until a write succeeds. Returns the revision of the object's last write, and the result if
-    /// `wants_result` is set.
-    async fn attempt_changes<F>(
-        &self,
-        kind: Kind,
-        key: &str,
-        guard: Option<&Guard>,
         mut decide: F,
-        wants_result: bool,
-    ) -> Result<(i64, Option<Written>), ApiError>
+    ) -> Result<Written, ApiError>
     where
         F: FnMut(&Object) -> Result<Verdict, ApiError>,
     {
@@ -164,8 +129,7 @@ impl Registry {
             };
             let mut new = match verdict {
                 Verdict::Keep => {
-                    let kept = || Written { object: entry.object.clone(), revision: entry.revision, gone: false };
-                    return Ok((entry.revision, wants_result.then(kept)));
+                    return Ok(Written { object: entry.object.clone(), revision: entry.revision, gone: false });
                 }
                 Verdict::Put(object) => Some(object),
                 Verdict::Remove => None,
@@ -175,23 +139,12 @@ impl Registry {
             }
             // Without this, `encode` would copy the object.
             new.iter_mut().filter_map(|new| new.meta_mut()).for_each(|meta| meta.resource_version.clear());
-            let transaction =
-                self.transaction(kind, key, Some(entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await?;
-            let gone = new.is_none();
-            let (result, note) = if wants_result {
-                (Some(new.unwrap_or_else(|| Box::new(entry.object.clone()))), None)
-            } else {
-                (None, new.and_then(|new| self.note_outline(&new, &transaction)))
-            };
-            drop(present);
-            match transaction.run(self).await? {
+            match self.write(kind, key, Some(entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await? {
                 Outcome::Done { revision } => {
-                    note.into_iter().for_each(WriteNote::written);
-                    let written = result.map(|mut object| {
-                        stamp(&mut object, revision);
-                        Written { object: *object, revision, gone }
-                    });
-                    return Ok((revision, written));
+                    let gone = new.is_none();
+                    let mut object = new.map_or_else(|| entry.object.clone(), |new| *new);
+                    stamp(&mut object, revision);
+                    return Ok(Written { object, revision, gone });
                 }
                 Outcome::Lost { present } => {
                     self.conflicts.increment();
@@ -217,13 +170,6 @@ impl Registry {
         }
         let detail = format!("others changed it {ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
-    }
-
-    /// Gives the cache the outline of an object, which it needs when the store reports the write. Passing on the whole
-    /// object would be slower, because it would have left the processor's cache by then.
-    fn note_outline(&self, new: &Object, write: &Transaction) -> Option<WriteNote> {
-        let Some(Write::Put(key, value)) = write.part.writes.first() else { return None };
-        Some(self.cache.note(key.clone(), value, DecodedValue::Outline(Outline::of(new))))
     }
 
     /// Writes a new object.

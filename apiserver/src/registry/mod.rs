@@ -5,7 +5,8 @@
 //! ([`Verdict`]). [`commit`] writes the result. The same transaction updates the affected *ledger*, the record of a
 //! node's allocatable and used resources. If the object has changed meanwhile, the function decides again. The first
 //! attempt uses the state in the cache, which may lag. So if that attempt returns an error or [`Verdict::Keep`], the
-//! function decides again with the state in the store.
+//! function decides again with the state in the store. The usual status report of a node takes a shorter way
+//! (`report`).
 
 mod accounts;
 pub mod addresses;
@@ -19,12 +20,14 @@ pub mod namespace;
 pub mod owners;
 mod pod_security;
 mod quotas;
+mod report;
 mod resize;
 mod update;
 mod write_batcher;
 
 pub(crate) use commit::{decode_ledger, encode};
 pub(crate) use lost::successor;
+pub(crate) use report::UsualReport;
 pub(crate) use update::{check_stated, target};
 
 use std::sync::Arc;

@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 use super::writes::{Creator, Writes};
 use crate::{
     auth::Caller,
-    cache::{Cache, Filter, Subscription},
+    cache::{Cache, Filter, Skipping, Subscription},
     entry::Entry,
     error::ApiError,
     extensions::{Attempt, Operation},
@@ -203,7 +203,8 @@ impl ObjectsApi {
         let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
         let subscription = self.subscribe(kind, filter, request.revision).await?;
         let (sender, receiver) = mpsc::channel(READY_EVENTS);
-        tokio::spawn(forward(kind, Arc::clone(&self.registry.cache), subscription, sender));
+        let skipping = request.skip_routine_changes.then(Skipping::default);
+        tokio::spawn(forward(kind, Arc::clone(&self.registry.cache), (subscription, skipping), sender));
         Ok(ReceiverStream::new(receiver))
     }
 
@@ -263,7 +264,7 @@ fn created(stored: Result<Stored, ApiError>) -> CreateResult {
 async fn forward(
     kind: Kind,
     cache: Arc<Cache>,
-    mut subscription: Subscription,
+    (mut subscription, mut skipping): (Subscription, Option<Skipping>),
     out: mpsc::Sender<Result<EncodedEvent, Status>>,
 ) {
     let mut left = std::pin::pin!(cache.until_left());
@@ -274,7 +275,7 @@ async fn forward(
             () = out.closed() => return,
             error = &mut left => Err(error),
         };
-        let deliveries = match next {
+        let mut deliveries = match next {
             Ok(deliveries) => deliveries,
             Err(error) => {
                 // This fails if the client is gone, which is no problem.
@@ -282,6 +283,9 @@ async fn forward(
                 return;
             }
         };
+        if let Some(skipping) = &mut skipping {
+            skipping.thin_out(&mut deliveries);
+        }
         for delivery in deliveries {
             if out.send(Ok(EncodedEvent { kind, delivery })).await.is_err() {
                 return;

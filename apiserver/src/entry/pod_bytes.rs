@@ -1,0 +1,228 @@
+//! Reads and replaces parts of an encoded pod. Decoding a whole pod takes a hundred allocations, and the busiest
+//! callers need only a few of its fields. The numbers are those of the fields in `core.proto`.
+
+use minipod_proto::v1::{Pod, PodStatus};
+use prost::{
+    DecodeError, Message,
+    encoding::{DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, message, skip_field},
+};
+
+// Fields of a Pod.
+const METADATA: u32 = 3;
+const SPEC: u32 = 4;
+const STATUS: u32 = 5;
+// Fields of its metadata.
+const LABELS: u32 = 10;
+const ANNOTATIONS: u32 = 11;
+const MANAGED_FIELDS: u32 = 31;
+// Fields of its spec.
+const INIT_CONTAINERS: u32 = 2;
+const CONTAINERS: u32 = 3;
+const NODE_NAME: u32 = 13;
+// Fields of a container.
+const NAME: u32 = 1;
+const ENV_FROM: u32 = 7;
+const ENV: u32 = 8;
+const RESOURCES: u32 = 9;
+// Fields of a pod's status.
+const PHASE: u32 = 2;
+const CONDITIONS: u32 = 3;
+const MESSAGE: u32 = 4;
+const REASON: u32 = 5;
+const CONTAINER_STATUSES: u32 = 13;
+const QOS_CLASS: u32 = 14;
+
+/// How much of a field is decoded.
+#[derive(Clone, Copy)]
+pub enum Take {
+    /// The field with all that it contains.
+    All,
+    /// The field is a message, and the [`Selection`] decides about each of its fields.
+    Parts,
+    /// The field is left out.
+    Nothing,
+}
+
+/// Decides about a field by its path: the numbers of the fields around it, and then its own.
+pub type Selection = fn(&[u32]) -> Take;
+
+/// The fields for an [`Outline`](super::Outline), except for its [`Standing`](super::Standing).
+pub fn for_outline(path: &[u32]) -> Take {
+    match path {
+        [METADATA | SPEC | STATUS] | [SPEC, INIT_CONTAINERS | CONTAINERS] | [STATUS, CONTAINER_STATUSES] => Take::Parts,
+        [SPEC, _, ENV | ENV_FROM] | [STATUS, PHASE | CONDITIONS] => Take::All,
+        [METADATA, LABELS | ANNOTATIONS | MANAGED_FIELDS] | [SPEC, _, _] | [STATUS, ..] => Take::Nothing,
+        _ => Take::All,
+    }
+}
+
+/// The fields that the merge of a node's report reads, if no resize is under way.
+pub fn for_report(path: &[u32]) -> Take {
+    match path {
+        [SPEC | STATUS] | [SPEC, INIT_CONTAINERS | CONTAINERS] => Take::Parts,
+        [SPEC, NODE_NAME] | [SPEC, _, NAME | RESOURCES] => Take::All,
+        [STATUS, PHASE | CONDITIONS | MESSAGE | REASON | QOS_CLASS] => Take::All,
+        _ => Take::Nothing,
+    }
+}
+
+/// Decodes only the selected fields of a pod.
+///
+/// # Errors
+/// When the bytes are invalid. Within a field that is left out, that remains unnoticed.
+pub fn decode(bytes: &[u8], selection: Selection) -> Result<Pod, DecodeError> {
+    let mut selected = Vec::with_capacity(bytes.len());
+    copy_selected(bytes, selection, &mut Vec::with_capacity(4), &mut selected)?;
+    Pod::decode(selected.as_slice())
+}
+
+fn copy_selected(
+    mut bytes: &[u8],
+    selection: Selection,
+    path: &mut Vec<u32>,
+    out: &mut Vec<u8>,
+) -> Result<(), DecodeError> {
+    while !bytes.is_empty() {
+        let field = Field::take(&mut bytes)?;
+        path.push(field.number);
+        match (selection(path), field.content) {
+            (Take::Nothing, _) => {}
+            (Take::Parts, Some(content)) => {
+                let mut selected = Vec::with_capacity(content.len());
+                copy_selected(content, selection, path, &mut selected)?;
+                encode_key(field.number, WireType::LengthDelimited, out);
+                encode_varint(selected.len() as u64, out);
+                out.extend_from_slice(&selected);
+            }
+            (Take::All | Take::Parts, _) => out.extend_from_slice(field.whole),
+        }
+        path.pop();
+    }
+    Ok(())
+}
+
+/// One field of an encoded message.
+struct Field<'a> {
+    number: u32,
+    /// The bytes of the field, with its number and length.
+    whole: &'a [u8],
+    /// The bytes after the length; `None` for a field without a length, such as a number.
+    content: Option<&'a [u8]>,
+}
+
+impl<'a> Field<'a> {
+    /// Takes the first field from `bytes`.
+    fn take(bytes: &mut &'a [u8]) -> Result<Field<'a>, DecodeError> {
+        let start = *bytes;
+        let (number, wire_type) = decode_key(bytes)?;
+        let mut value = *bytes;
+        skip_field(wire_type, number, bytes, DecodeContext::default())?;
+        let has_length = wire_type == WireType::LengthDelimited && decode_varint(&mut value).is_ok();
+        let content = has_length.then(|| &value[..value.len() - bytes.len()]);
+        Ok(Field { number, whole: &start[..start.len() - bytes.len()], content })
+    }
+}
+
+/// Splits a pod into the bytes before its status, and the status. The status is the last field of a stored pod, so only
+/// an appended resourceVersion is left out. `None` if the pod has no status.
+pub fn split(pod: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut rest = pod;
+    loop {
+        let before = &pod[..pod.len() - rest.len()];
+        let field = Field::take(&mut rest).ok()?;
+        if field.number == STATUS {
+            return Some((before, field.content?));
+        }
+    }
+}
+
+/// The pod with another status, without an appended resourceVersion. `None` if the pod has no status, or the same one.
+pub fn with_status(pod: &[u8], status: &PodStatus) -> Option<Vec<u8>> {
+    let (before, old) = split(pod)?;
+    let mut new = Vec::with_capacity(pod.len() + old.len());
+    new.extend_from_slice(before);
+    message::encode(STATUS, status, &mut new);
+    (split(&new)?.1 != old).then_some(new)
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::Time;
+    use serde_json::json;
+
+    use super::*;
+    use crate::{
+        entry::{Outline, with_revision},
+        test_rng::TestRng,
+    };
+
+    /// A pod that has every fact of an outline.
+    fn pod() -> Pod {
+        let container = |name: &str| {
+            json!({
+                "name": name,
+                "envFrom": [{"secretRef": {"name": name}}],
+                "env": [{"name": "A", "valueFrom": {"configMapKeyRef": {"name": name, "key": "a"}}}],
+                "resources": {"requests": {"cpu": "1"}},
+            })
+        };
+        let pod = json!({
+            "metadata": {"uid": "u", "labels": {"app": "web"}, "ownerReferences": [{"uid": "owner"}]},
+            "spec": {
+                "nodeName": "n",
+                "priority": 7,
+                "initContainers": [container("init")],
+                "containers": [container("app")],
+                "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}],
+            },
+            "status": {
+                "phase": "Running",
+                "conditions": [{"type": "PodResizePending", "status": "True", "reason": "Deferred"}],
+                "containerStatuses": [{"name": "app", "restartCount": 3}],
+            },
+        });
+        let mut pod: Pod = serde_json::from_value(pod).expect("a pod");
+        let meta = pod.metadata.get_or_insert_default();
+        (meta.generation, meta.deletion_timestamp) = (2, Some(Time::default()));
+        pod
+    }
+
+    fn outline(pod: Pod) -> Outline {
+        Outline { standing: None, ..Outline::of(&pod.into()) }
+    }
+
+    #[test]
+    fn the_selected_fields_give_the_outline_of_the_whole_pod_whatever_its_bytes() {
+        let whole = outline(pod());
+        assert_eq!((whole.references.len(), whole.waiting_resize_priority, whole.has_brief_form), (5, Some(7), true));
+        let (mut rng, mut valid) = (TestRng(1), 0);
+        for round in 0..5_000 {
+            let mut bytes = pod().encode_to_vec();
+            for _ in 0..rng.roll(3) {
+                let at = rng.roll(bytes.len() as u64) as usize;
+                bytes[at] = rng.roll(256) as u8;
+            }
+            if rng.one_in(10) {
+                bytes.truncate(rng.roll(bytes.len() as u64) as usize);
+            }
+            let selected = decode(&bytes, for_outline);
+            assert!(split(&bytes).is_none_or(|(before, _)| bytes.starts_with(before)), "round {round}");
+            if let Ok(whole) = Pod::decode(bytes.as_slice()) {
+                assert_eq!(selected.map(outline), Ok(outline(whole)), "round {round}");
+                valid += 1;
+            }
+        }
+        assert!((1_000..4_900).contains(&valid), "{valid} valid pods");
+    }
+
+    #[test]
+    fn another_status_replaces_the_old_one_and_the_appended_revision() {
+        let mut pod = pod();
+        let cached = with_revision(&pod.encode_to_vec(), 9);
+        assert_eq!(with_status(&cached, pod.status()), None);
+        pod.status_mut().conditions.clear();
+        assert_eq!(with_status(&cached, pod.status()), Some(pod.encode_to_vec()));
+        let status = pod.status.take().expect("a status");
+        assert_eq!(with_status(&with_revision(&pod.encode_to_vec(), 9), &status), None);
+    }
+}
