@@ -3,18 +3,30 @@
 use std::collections::{BTreeMap, HashMap};
 
 use minipod_proto::Kind;
-use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Pod, StoredLedger};
+use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Object, Pod, StoredLedger};
 
 /// Everything that is known about the cluster.
 #[derive(Debug, Default)]
 pub struct Facts {
     pub store: Stored,
+    /// The objects of further kinds. They come from ordinary lists, so they can be newer than `store`.
+    pub objects: BTreeMap<Kind, Result<Vec<Object>, Unanswered>>,
     /// The pods and nodes that each known API server lists, by the server's address.
     pub lists: BTreeMap<String, Result<Listed, Unanswered>>,
     /// The revision at which minictl asked the store's members to hash their data, and their answer.
     pub members: Option<(i64, Result<MembersInspection, Unanswered>)>,
     /// Each node's report on its kernel and disk, by node name.
     pub kernels: BTreeMap<String, Result<NodeInspection, Unanswered>>,
+}
+
+impl Facts {
+    /// The listed objects of a kind. There are none if the list has failed, which the report shows as a gap.
+    pub fn objects_of(&self, kind: Kind) -> &[Object] {
+        match self.objects.get(&kind) {
+            Some(Ok(objects)) => objects,
+            Some(Err(_)) | None => &[],
+        }
+    }
 }
 
 /// The content of the store at one revision. Each object has its resourceVersion.

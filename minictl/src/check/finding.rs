@@ -1,5 +1,11 @@
 //! The invariants, and the results of the rules that check them: findings and gaps.
 
+use minipod_proto::Kind;
+
+/// The kinds that the rules read beside pods and nodes, each with the invariants that need it.
+pub const LISTED_KINDS: &[(Kind, &[Invariant])] =
+    &[(Kind::Service, &[Invariant::Network]), (Kind::PersistentVolumeClaim, &[Invariant::Volumes])];
+
 /// A statement that holds in every healthy cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
@@ -11,11 +17,14 @@ pub enum Invariant {
     Alive,
     Bounded,
     Resources,
+    Network,
+    Volumes,
+    Settings,
 }
 
 impl Invariant {
     /// All invariants, in the order of the report.
-    pub const ALL: [Invariant; 8] = [
+    pub const ALL: [Invariant; 11] = [
         Self::Single,
         Self::Durable,
         Self::Converged,
@@ -24,6 +33,9 @@ impl Invariant {
         Self::Alive,
         Self::Bounded,
         Self::Resources,
+        Self::Network,
+        Self::Volumes,
+        Self::Settings,
     ];
 
     /// The invariant's letter and its statement.
@@ -37,6 +49,9 @@ impl Invariant {
             Self::Alive => ('A', "each running container has its process"),
             Self::Bounded => ('B', "memory, descriptors and disks are within their bounds"),
             Self::Resources => ('R', "ledgers equal their pods, and nothing is given twice or overcommitted"),
+            Self::Network => ('N', "nodes and Services have addresses that work"),
+            Self::Volumes => ('V', "no volume claim has lost its data"),
+            Self::Settings => ('E', "all API servers work with equal settings"),
         }
     }
 }
@@ -47,6 +62,8 @@ impl Invariant {
 pub enum Source {
     /// The lists that the API servers serve from their caches.
     Lists,
+    /// The objects of the kinds in [`LISTED_KINDS`]. Every look reads them.
+    Objects,
     /// The members of the store.
     Members,
     /// The kernel and disk of this node.
@@ -117,4 +134,6 @@ pub struct Gap {
 pub struct Judgement {
     pub findings: Vec<Finding>,
     pub gaps: Vec<Gap>,
+    /// Sentences about risks that break no invariant. The report has those of the last look.
+    pub warnings: Vec<String>,
 }

@@ -10,7 +10,7 @@ use minipod_proto::v1::{Node, NodeInspection, Object, Pod, StoredObject};
 use minipod_proto::{Kind, Resource, features};
 
 use super::facts::{Facts, Listed, Stored, Unanswered};
-use super::finding::Source;
+use super::finding::{LISTED_KINDS, Source};
 
 /// The number of nodes that minictl asks at the same time. Each request costs the API server a new TLS connection. The
 /// server also limits the requests that wait for nodes to 1,024, for all users together.
@@ -21,12 +21,18 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
     // Frees the previous copy first, so that a large store is not in memory twice.
     facts.store = Stored::default();
     facts.store = stored(client).await?;
-    let Facts { store, lists, members, kernels } = facts;
+    let Facts { store, objects, lists, members, kernels } = facts;
     let is_wanted = |source: Source| only.is_none_or(|only| only.contains(&source));
     kernels.retain(|name, _| store.nodes.contains_key(name));
     let read_lists = async {
         if is_wanted(Source::Lists) {
             *lists = all_lists(client).await;
+        }
+    };
+    let read_objects = async {
+        for &(kind, _) in LISTED_KINDS {
+            let list = client.list_objects(kind, &Query::all()).await;
+            objects.insert(kind, list.map(|list| list.items).map_err(unanswered));
         }
     };
     let read_members = async {
@@ -37,7 +43,7 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
     let nodes = store.nodes.values().filter(|node| is_wanted(Source::Node(node.name().to_owned())));
     let requests: Vec<_> = nodes.map(|node| named_kernel(client, node)).collect();
     let read_kernels = futures_util::stream::iter(requests).buffer_unordered(NODES_AT_ONCE).collect::<Vec<_>>();
-    let ((), (), answers) = tokio::join!(read_lists, read_members, read_kernels);
+    let ((), (), (), answers) = tokio::join!(read_objects, read_lists, read_members, read_kernels);
     kernels.extend(answers);
     Ok(())
 }

@@ -41,7 +41,7 @@ pub async fn run(client: &Client) -> Result<Report, ClientError> {
     loop {
         let judgement = judge::judge(&facts);
         let Some(next) = suspects.note(&judgement, begun.elapsed()) else {
-            return Ok(Report::new(&facts, suspects.into_proven(), &judgement.gaps));
+            return Ok(Report::new(&facts, suspects.into_proven(), &judgement));
         };
         tokio::time::sleep(next.pause).await;
         gather::look(client, &mut facts, Some(&next.sources)).await?;

@@ -5,7 +5,7 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use super::facts::Facts;
-use super::finding::{Gap, Invariant};
+use super::finding::{Gap, Invariant, Judgement};
 use crate::view::text;
 
 /// The text shows this many violations and gaps of each invariant. JSON has all of them.
@@ -16,6 +16,7 @@ const SHOWN: usize = 10;
 pub struct Report {
     violations: Vec<(Invariant, String)>,
     gaps: Vec<(Invariant, String)>,
+    warnings: Vec<String>,
     revision: i64,
     nodes: usize,
     inspected_nodes: usize,
@@ -23,13 +24,14 @@ pub struct Report {
 }
 
 impl Report {
-    pub(super) fn new(facts: &Facts, violations: Vec<(Invariant, String)>, gaps: &[Gap]) -> Report {
+    pub(super) fn new(facts: &Facts, violations: Vec<(Invariant, String)>, judgement: &Judgement) -> Report {
         let of_gap = |gap: &Gap| gap.invariants.iter().map(|one| (*one, gap.text.clone())).collect::<Vec<_>>();
-        let mut gaps: Vec<_> = gaps.iter().flat_map(of_gap).collect();
+        let mut gaps: Vec<_> = judgement.gaps.iter().flat_map(of_gap).collect();
         gaps.sort();
         Report {
             violations,
             gaps,
+            warnings: judgement.warnings.clone(),
             revision: facts.store.revision,
             nodes: facts.store.nodes.len(),
             inspected_nodes: facts.kernels.values().filter(|answer| answer.is_ok()).count(),
@@ -47,6 +49,12 @@ impl Report {
     #[must_use]
     pub fn unchecked(&self) -> Vec<String> {
         lettered(&self.gaps)
+    }
+
+    /// Risks that break no invariant.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// The report as JSON.
@@ -68,6 +76,7 @@ impl Report {
             "inspectedNodes": self.inspected_nodes,
             "pods": self.pods,
             "invariants": Invariant::ALL.map(of_invariant),
+            "warnings": self.warnings,
         })
     }
 
@@ -104,6 +113,12 @@ impl fmt::Display for Report {
                 }
             }
         }
+        for warning in self.warnings.iter().take(SHOWN) {
+            writeln!(f, "warning: {}", text::line(warning))?;
+        }
+        if self.warnings.len() > SHOWN {
+            writeln!(f, "warning: and {} more; -o json shows all", self.warnings.len() - SHOWN)?;
+        }
         let Report { revision, nodes, inspected_nodes, pods, .. } = self;
         writeln!(f, "revision {revision}, pods: {pods}, nodes: {nodes}, kernels read: {inspected_nodes}")?;
         writeln!(
@@ -123,15 +138,19 @@ mod tests {
         let invariants = &[Invariant::Orphans, Invariant::Alive];
         let gap = Gap { invariants, source: Source::Lists, text: "node a: old".into(), is_transient: false };
         let violations = (0..12).map(|n| (Invariant::Orphans, format!("\x1b[2J{n}"))).collect();
-        let report = Report::new(&Facts::default(), violations, &[gap]);
+        let judgement = Judgement { gaps: vec![gap], warnings: vec!["a\x1b risk".into()], ..Judgement::default() };
+        let report = Report::new(&Facts::default(), violations, &judgement);
         let shown = report.to_string();
         let results: Vec<&str> =
             shown.lines().filter(|line| line[1..].starts_with("  ") && !line.starts_with(' ')).collect();
         let results: Vec<&str> = results.iter().map(|line| line[..12].trim_end()).collect();
         assert_eq!(
-            results,
+            results[..8],
             ["S  holds", "D  holds", "C  holds", "O  broken", "I  holds", "A  unchecked", "B  holds", "R  holds"]
         );
+        assert_eq!(results[8..], ["N  holds", "V  holds", "E  holds"]);
+        assert!(shown.contains("\nwarning: a") && report.broken().len() == 12, "{shown}");
+        assert_eq!(report.json()["warnings"], json!(report.warnings()));
         assert!(shown.contains("and 2 more") && !shown.contains('\x1b'), "{shown}");
         assert_eq!(report.unchecked(), ["O: node a: old", "A: node a: old"]);
         assert_eq!(report.broken()[0], "O: \x1b[2J0");

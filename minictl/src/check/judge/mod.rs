@@ -16,7 +16,7 @@ use minipod_proto::v1::pod_remains::{Cgroup, Process};
 use minipod_proto::v1::{ContainerStatus, Pod, PodRemains};
 
 use super::facts::Facts;
-use super::finding::{Gap, Invariant, Judgement, Source};
+use super::finding::{Gap, Invariant, Judgement, LISTED_KINDS, Source};
 
 /// The invariants that can be checked completely only if every node reports on its kernel.
 const NEED_KERNELS: &[Invariant] = &[
@@ -45,6 +45,12 @@ pub fn judge(facts: &Facts) -> Judgement {
         if let Err(why) = answer {
             let (source, text) = (Source::Node(node.clone()), format!("node {node}: {}", why.reason));
             out.gaps.push(Gap { invariants: NEED_KERNELS, source, text, is_transient: why.is_transient });
+        }
+    }
+    for &(kind, invariants) in LISTED_KINDS {
+        if let Some(Err(why)) = facts.objects.get(&kind) {
+            let text = why.reason.clone();
+            out.gaps.push(Gap { invariants, source: Source::Objects, text, is_transient: why.is_transient });
         }
     }
     out
