@@ -8,6 +8,7 @@ pub mod local;
 pub mod machine;
 pub mod network;
 pub mod pressure;
+pub mod problems;
 pub mod services;
 pub mod status;
 

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::lock;
+use super::problems::Problems;
 use crate::net::{ApiForward, Changes, Cidr, NetConfig, NetError, Network, NodeRoute, Reachability};
 use crate::report::chain;
 
@@ -70,6 +71,8 @@ impl FromStr for Ranges {
 /// The pod network of this node.
 #[derive(Debug)]
 pub struct NodeNetwork {
+    /// What keeps the node from being ready. The other parts of the node record their problems here too.
+    pub problems: Problems,
     /// The network's settings. The ranges in it are not used.
     config: NetConfig,
     /// The file in which the ranges are saved. So after a restart of the agent, pods can start without an API server.
@@ -102,6 +105,7 @@ impl NodeNetwork {
     #[must_use]
     pub fn new(config: NetConfig, file: PathBuf) -> Self {
         Self {
+            problems: Problems::default(),
             node_ip: Mutex::new(config.node_ip),
             api: Mutex::new(config.api),
             config,

@@ -1,0 +1,180 @@
+//! Collects what keeps this node from doing its work. A node with such a problem is not ready, and its condition
+//! `Ready` says what it lacks.
+//!
+//! A part that has never worked since the agent's start counts at its first failure, so that the node gets no pods. A
+//! part that has worked counts only when it has failed for some time, so that one passing failure changes nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use tokio::sync::Notify;
+
+use super::lock;
+use crate::clock::boot_ms;
+
+/// How long a part that has worked must fail without a success before the node is not ready.
+const PATIENCE_MS: u64 = 10_000;
+/// The longest cause in the node's status, in characters. An error of nft can quote a rule of any size.
+const MAX_CAUSE_CHARS: usize = 300;
+
+/// A part of the node that pods need. The order is that of the node's message: causes come before their effects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    /// The system calls that containers need.
+    Kernel,
+    /// The cgroups of pods.
+    Cgroups,
+    /// Forwarding, and the packet rules of the pod network.
+    Firewall,
+    /// The packet rules of Services.
+    Services,
+    /// The packet rules of NetworkPolicies.
+    Policies,
+    /// The DNS server, and the file from which it reads the names.
+    Dns,
+}
+
+impl Part {
+    /// The reason of the condition `Ready`, and the start of its message.
+    fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Kernel => ("KernelUnusable", "containers cannot start"),
+            Self::Cgroups => ("CgroupsUnusable", "pods cannot get cgroups"),
+            Self::Firewall => ("PacketRulesFailed", "the pod network lacks its packet rules"),
+            Self::Services => ("ServiceRulesFailed", "Services do not work"),
+            Self::Policies => ("PolicyRulesFailed", "NetworkPolicies are not enforced"),
+            Self::Dns => ("DNSFailed", "the names of Services do not work"),
+        }
+    }
+}
+
+/// Why the node is not ready.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lack {
+    /// The reason of the first problem, as one word.
+    pub reason: &'static str,
+    /// All problems with their causes.
+    pub message: String,
+}
+
+/// The state of a part that has been tried.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum State {
+    Works,
+    /// The part fails since this time of the boot clock, which is not long enough yet.
+    Stumbles {
+        since_ms: u64,
+    },
+    Broken {
+        cause: String,
+    },
+}
+
+impl State {
+    fn after(before: Option<&Self>, outcome: Result<(), String>, now_ms: u64) -> Self {
+        let Err(cause) = outcome else { return Self::Works };
+        match before {
+            Some(Self::Works) => Self::Stumbles { since_ms: now_ms },
+            Some(&Self::Stumbles { since_ms }) if now_ms < since_ms + PATIENCE_MS => Self::Stumbles { since_ms },
+            _ => {
+                let plain = cause.chars().map(|it| if it.is_control() { ' ' } else { it });
+                Self::Broken { cause: plain.take(MAX_CAUSE_CHARS).collect() }
+            }
+        }
+    }
+
+    fn is_broken(&self) -> bool {
+        matches!(self, Self::Broken { .. })
+    }
+}
+
+/// The problems of this node.
+#[derive(Debug, Default)]
+pub struct Problems {
+    parts: Mutex<BTreeMap<Part, State>>,
+    changed: Notify,
+}
+
+impl Problems {
+    /// Records the outcome of an attempt, and logs when a problem begins or ends. The caller must try a part that fails
+    /// again every few seconds, and record each outcome.
+    pub fn note(&self, part: Part, outcome: Result<(), String>) {
+        let mut parts = lock(&self.parts);
+        let error = outcome.as_ref().err().cloned();
+        let now = State::after(parts.get(&part), outcome, boot_ms());
+        let before = parts.insert(part, now.clone()).unwrap_or(State::Works);
+        if before == now {
+            return;
+        }
+        match error {
+            Some(error) if now.is_broken() => tracing::error!(error, "the node is not ready: {}", part.words().1),
+            Some(error) => tracing::warn!(error, ?part, "a part of the node has failed; the agent tries again"),
+            None => tracing::info!(?part, "a part of the node works again"),
+        }
+        if before.is_broken() || now.is_broken() {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Why the node is not ready; `None` if it has no problem.
+    #[must_use]
+    pub fn lack(&self) -> Option<Lack> {
+        let mut reason = None;
+        let mut messages = Vec::new();
+        for (part, state) in &*lock(&self.parts) {
+            if let State::Broken { cause } = state {
+                let (word, effect) = part.words();
+                reason = reason.or(Some(word));
+                messages.push(format!("{effect}: {cause}"));
+            }
+        }
+        Some(Lack { reason: reason?, message: messages.join("; ") })
+    }
+
+    /// Waits until [`Problems::lack`] has changed. Cancel safe.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_passing_failure_does_not_count() {
+        // The second of an attempt and whether it works; then whether the part is broken after the last attempt.
+        let cases: [(&[(u64, bool)], bool); 7] = [
+            (&[(0, false)], true),
+            (&[(0, false), (1, true)], false),
+            (&[(0, true), (60, false)], false),
+            (&[(0, true), (60, false), (65, false), (69, false)], false),
+            (&[(0, true), (60, false), (65, false), (70, false)], true),
+            (&[(0, true), (60, false), (65, true), (70, false)], false),
+            (&[(0, true), (60, false), (70, false), (71, false)], true),
+        ];
+        for (attempts, is_broken) in cases {
+            let mut state = None;
+            for &(second, works) in attempts {
+                let outcome = if works { Ok(()) } else { Err("no".to_owned()) };
+                state = Some(State::after(state.as_ref(), outcome, second * 1000));
+            }
+            assert_eq!(state.is_some_and(|state| state.is_broken()), is_broken, "{attempts:?}");
+        }
+    }
+
+    #[test]
+    fn the_message_has_all_problems_on_one_line() {
+        let problems = Problems::default();
+        assert_eq!(problems.lack(), None);
+        problems.note(Part::Dns, Err("x".repeat(5000)));
+        problems.note(Part::Services, Err("nft:\n\u{1b}no".to_owned()));
+        let lack = problems.lack().expect("two problems");
+        assert_eq!(lack.reason, "ServiceRulesFailed");
+        let cut = "x".repeat(MAX_CAUSE_CHARS);
+        assert_eq!(lack.message, format!("Services do not work: nft:  no; the names of Services do not work: {cut}"));
+        problems.note(Part::Dns, Ok(()));
+        problems.note(Part::Services, Ok(()));
+        assert_eq!(problems.lack(), None);
+    }
+}
