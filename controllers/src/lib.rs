@@ -33,6 +33,7 @@ pub mod network;
 mod owner;
 mod plan;
 mod pods;
+pub mod policies;
 pub mod quota;
 mod replica_set;
 mod revisions;

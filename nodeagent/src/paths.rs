@@ -98,10 +98,16 @@ impl Paths {
         self.data.join("pod-cidr")
     }
 
-    /// The file with the saved Services and NetworkPolicies, see [`crate::node::services`].
+    /// The file with the saved Services, see [`crate::node::services`].
     #[must_use]
     pub fn network_rules(&self) -> PathBuf {
         self.data.join("network-rules")
+    }
+
+    /// The file with the saved NetworkPolicies, see [`crate::node::policies`].
+    #[must_use]
+    pub fn network_policies(&self) -> PathBuf {
+        self.data.join("network-policies")
     }
 
     /// The lock file of the DNS server, see [`crate::node::dns`].
@@ -145,7 +151,7 @@ impl Paths {
     pub fn in_data_dir(&self) -> Vec<PathBuf> {
         let mut all = vec![self.pods_data(), self.claims(), self.images(), self.logs(), self.users()];
         all.extend([self.pod_cidr(), self.cluster(), self.api_servers(), self.starts(), self.network_rules()]);
-        all.extend([self.mount_points(false), self.mount_points(true)]);
+        all.extend([self.mount_points(false), self.mount_points(true), self.network_policies()]);
         // The files of the pod network and of the node's login.
         all.extend(["ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)));
         all

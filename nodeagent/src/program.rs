@@ -97,6 +97,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     serve_metrics(&agent, &config, shutdown.clone()).await.map_err(|error| report::chain(&error))?;
     agent.enforce_allocatable(&config);
     agent.network.open_saved().await;
+    agent.policies.apply().await;
     agent.services.apply().await;
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
@@ -127,6 +128,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.network.keep_probing() => {}
         // Never returns.
         () = agent.services.keep() => {}
+        // Never returns.
+        () = agent.policies.keep() => {}
         () = until_end => {}
     }
     let pods = agent.drain(DRAIN_TIMEOUT).await;

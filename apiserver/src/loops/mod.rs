@@ -8,7 +8,8 @@
 //! | [`contact`] | marks silent nodes and their pods as not ready, and calls [`lost`] |
 //! | [`lost`] | moves or ends the pods of lost, tainted and deleted nodes |
 //! | [`routes`] | keeps the table of routes between the nodes |
-//! | [`network`] | keeps the table of Services and NetworkPolicies for the nodes |
+//! | [`network`] | keeps the table of Services for the nodes |
+//! | [`policies`] | keeps the table of NetworkPolicies for the nodes |
 //! | [`events`] | writes Event objects, and deletes old ones |
 //! | [`space`] | checks how full the store is |
 //! | [`snapshots`] | saves snapshots of the store by a schedule |
@@ -36,6 +37,7 @@ pub mod memory;
 pub mod namespaces;
 pub mod network;
 pub mod pki;
+pub mod policies;
 pub mod roles;
 pub mod routes;
 pub mod snapshots;

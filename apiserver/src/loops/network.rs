@@ -1,4 +1,4 @@
-//! Keeps the table of Services and NetworkPolicies that the sessions send to the nodes.
+//! Keeps the table of Services that the sessions send to the nodes.
 
 use std::{
     collections::BTreeSet,
@@ -13,7 +13,6 @@ use tokio::sync::watch;
 
 use crate::{
     cache::{Cache, States},
-    entry::Entry,
     nodes::network::{Rows, RuleTable},
     registry::Registry,
 };
@@ -25,11 +24,7 @@ const SETTLE: Duration = Duration::from_millis(5);
 pub async fn run(registry: Arc<Registry>, tables: watch::Sender<Option<Arc<RuleTable>>>) {
     let cache = &*registry.cache;
     super::routes::caught_up(cache, &registry.storage).await;
-    let follower = cache.follow(|kind, has_policies| match kind {
-        Kind::Service | Kind::EndpointSlice | Kind::NetworkPolicy => true,
-        Kind::Pod | Kind::Namespace => has_policies,
-        _ => false,
-    });
+    let follower = cache.follow(|kind, _| matches!(kind, Kind::Service | Kind::EndpointSlice));
     let (mut rows, mut number) = (Rows::new(), 0);
     loop {
         let (changes, start) = (follower.next().await, Instant::now());
@@ -38,12 +33,9 @@ pub async fn run(registry: Arc<Registry>, tables: watch::Sender<Option<Arc<RuleT
         if changes.is_none() {
             stale.extend(rows.keys().cloned().chain(all(Kind::Service)));
         }
-        if changes.is_none_or(|changes| changes.iter().any(may_change_policies)) {
-            stale.extend(all(Kind::NetworkPolicy));
-        }
         let mut has_changed = number == 0;
         for key in stale {
-            let row = row(cache, key.0, &key.1).map(|row| row.encode_to_vec().into());
+            let row = row(cache, &key.1).map(|row| row.encode_to_vec().into());
             has_changed |= row.as_ref() != rows.get(&key);
             match row {
                 Some(row) => rows.insert(key, row),
@@ -64,24 +56,11 @@ pub async fn run(registry: Arc<Registry>, tables: watch::Sender<Option<Arc<RuleT
 fn concerned((before, after): &States) -> impl Iterator<Item = (Kind, Arc<str>)> {
     before.iter().chain(after).filter_map(|entry| match entry.object.kind_of()? {
         Kind::EndpointSlice => Some((Kind::Service, network::service_of(&entry.object)?.into())),
-        kind @ (Kind::Service | Kind::NetworkPolicy) => Some((kind, entry.key.as_str().into())),
+        Kind::Service => Some((Kind::Service, entry.key.as_str().into())),
         _ => None,
     })
 }
 
-fn may_change_policies((before, after): &States) -> bool {
-    fn selected_by(entry: &Option<Arc<Entry>>) -> Option<impl PartialEq> {
-        let object = &entry.as_ref()?.object;
-        let address = object.as_pod().filter(|pod| !pod.is_terminal()).map(|pod| &pod.status().pod_ip);
-        let is_selectable = address.is_some_and(|ip| !ip.is_empty()) || object.kind_of() == Some(Kind::Namespace);
-        is_selectable.then_some((&object.meta().labels, address))
-    }
-    selected_by(before) != selected_by(after)
-}
-
-fn row(cache: &Cache, kind: Kind, key: &str) -> Option<NetworkRules> {
-    Some(match kind {
-        Kind::Service => NetworkRules { services: vec![network::route(key, cache)?], ..NetworkRules::default() },
-        _ => NetworkRules { policies: vec![network::policy(key, cache)?], ..NetworkRules::default() },
-    })
+fn row(cache: &Cache, key: &str) -> Option<NetworkRules> {
+    Some(NetworkRules { services: vec![network::route(key, cache)?], ..NetworkRules::default() })
 }

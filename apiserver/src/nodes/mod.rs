@@ -27,6 +27,7 @@ mod lease;
 pub mod network;
 pub mod other_cluster;
 pub mod outage;
+pub mod policies;
 pub mod pressure;
 mod ranges;
 pub mod register;

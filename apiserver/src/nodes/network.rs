@@ -1,4 +1,4 @@
-//! The table of Services and NetworkPolicies, and the messages that send it to the agents. An agent gets the whole
+//! The table of Services, and the messages that send it to the agents. An agent gets the whole
 //! table when its session begins, and then the changes.
 
 use std::{
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::wire::EncodedMessage;
 
-/// One row for each Service and each policy: an encoded [`NetworkRules`] message that contains only that object.
+/// One row for each Service: an encoded [`NetworkRules`] message that contains only that object.
 /// Protobuf merges concatenated messages, so rows can be joined without decoding them.
 pub type Rows = BTreeMap<(Kind, Arc<str>), Bytes>;
 
@@ -43,9 +43,8 @@ impl RuleTable {
             let gone = before.keys().filter(|key| key.0 == wanted && !self.rows.contains_key(key));
             gone.map(|(_, key)| key.to_string()).collect()
         };
-        let (removed_services, removed_policies) = (removed(Kind::Service), removed(Kind::NetworkPolicy));
-        let head =
-            NetworkRules { removed_services, removed_policies, is_complete: old.is_none(), ..Default::default() };
+        let removed_services = removed(Kind::Service);
+        let head = NetworkRules { removed_services, is_complete: old.is_none(), ..Default::default() };
         let mut message = head.encode_to_vec();
         self.rows.iter().filter(|(key, row)| before.get(key) != Some(row)).for_each(|(_, row)| message.extend(row));
         message.into()

@@ -42,6 +42,7 @@ use super::{
     lease::Renewals,
     network::{AgentRules, RuleTables},
     outage::{self, CONNECTED},
+    policies::{AgentPolicies, PolicyTables},
     pressure::follow_pressure,
     register::connected_status,
     reports::{Inbound, InboundStream, Report, Reports, decode_status},
@@ -84,8 +85,10 @@ pub struct Shared {
     pub recorder: Recorder,
     /// Routes to all nodes.
     pub routes: watch::Receiver<Arc<RouteTable>>,
-    /// The Services and NetworkPolicies.
+    /// The Services.
     pub rules: RuleTables,
+    /// The NetworkPolicies.
+    pub policies: PolicyTables,
     /// A session ends when its agent is silent for this long.
     pub grace: Duration,
     /// The address at which pods reach the API.
@@ -305,8 +308,13 @@ impl Session<'_> {
         (routes, mut rules): (AgentRoutes, Option<AgentRules>),
     ) -> Option<Status> {
         // The first pods must find the names of Services.
-        if let Some(rules) = &mut rules {
-            self.send_all([rules.next().await]).await?;
+        let mut policies = rules.as_ref().map(|_| AgentPolicies::new(self.shared.policies.clone()));
+        if let (Some(rules), Some(policies)) = (&mut rules, &mut policies) {
+            // The first message makes the agent forget all that it lacks, so it has both tables.
+            let first = (rules.next().await, policies.next().await);
+            if let (EncodedMessage::NetworkRules(services), EncodedMessage::NetworkRules(policies)) = first {
+                self.send_all([EncodedMessage::NetworkRules([services, policies].concat().into())]).await?;
+            }
         }
         let mut sources = Sources::new(Arc::clone(&self.shared.registry.cache));
         match self.messages_of(pods.next().await, &mut sources, true) {
@@ -318,6 +326,12 @@ impl Session<'_> {
         let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
         loops.push(Box::pin(self.send_changes(slot, pods, sources)));
         loops.push(Box::pin(self.send_tables(routes, rules)));
+        if let Some(mut policies) = policies {
+            loops.push(Box::pin(async move {
+                while self.send_all([policies.next().await]).await.is_some() {}
+                None
+            }));
+        }
         loops.next().await.flatten()
     }
 

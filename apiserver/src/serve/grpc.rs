@@ -150,7 +150,7 @@ pub fn services(
 }
 
 /// The service for the nodes' agents.
-fn nodes(parts: &Parts, config: &Config, (routes, rules): NodeTables) -> NodesApi {
+fn nodes(parts: &Parts, config: &Config, (routes, rules, policies): NodeTables) -> NodesApi {
     let heartbeat = (config.node_grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
     let (registry, sessions, recorder) = (&parts.registry, &parts.sessions, &parts.recorder);
@@ -166,6 +166,7 @@ fn nodes(parts: &Parts, config: &Config, (routes, rules): NodeTables) -> NodesAp
         recorder: recorder.clone(),
         routes,
         rules,
+        policies,
         grace: config.node_grace,
         service_address: config.service_range.api_address(),
     };

@@ -58,7 +58,7 @@ use crate::{
         routes, snapshots, space,
     },
     members::Members,
-    nodes::{Identity, RouteTable, Sessions, network::RuleTables},
+    nodes::{Identity, RouteTable, Sessions, network::RuleTables, policies::PolicyTables},
     pki::PkiSlot,
     registry::Registry,
     services::{usage::UsageApi, writes::Writes},
@@ -83,7 +83,7 @@ pub struct Running {
 }
 
 /// The tables that the nodes receive: first the routes between nodes, then the Services and NetworkPolicies.
-type NodeTables = (watch::Receiver<Arc<RouteTable>>, RuleTables);
+type NodeTables = (watch::Receiver<Arc<RouteTable>>, RuleTables, PolicyTables);
 
 /// The parts that the loops and the services share.
 struct Parts {
@@ -246,6 +246,8 @@ impl Parts {
         loops::spawn(routes::run(cache(), storage(), table), shutdown);
         let (tables, rules) = watch::channel(None);
         loops::spawn(network::run(registry(), tables), shutdown);
+        let (tables, policies) = watch::channel(None);
+        loops::spawn(loops::policies::run(registry(), tables), shutdown);
         loops::spawn(events::run(registry(), queue), shutdown);
         loops::spawn(health::run(reporter, cache()), shutdown);
         loops::spawn(memory::run(cache()), shutdown);
@@ -255,6 +257,6 @@ impl Parts {
         if let Some(keep) = config.keep_history {
             loops::spawn(compaction::run(storage(), keep), shutdown);
         }
-        (routes, rules)
+        (routes, rules, policies)
     }
 }

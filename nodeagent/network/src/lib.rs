@@ -4,7 +4,8 @@
 //! # Entry points
 //!
 //! - [`Network`] sets up the node's side and connects pods to it.
-//! - [`ServiceRules`] makes the packet rules for Services and NetworkPolicies.
+//! - [`ServiceRules`] makes the packet rules for Services.
+//! - [`PolicyRules`] makes those for NetworkPolicies.
 //! - [`Changes`] reports that somebody has changed the node's links, addresses or routes.
 //! - [`files`] makes a pod's `hosts`, `hostname` and `resolv.conf`.
 //! - [`remove_from_machine`] removes the network of a stopped agent.
@@ -35,6 +36,7 @@ mod links;
 mod netlink;
 mod netns;
 mod network;
+mod policies;
 mod ports;
 mod reachability;
 mod requests;
@@ -48,6 +50,7 @@ pub use firewall::{ApiForward, DNS_PORT, NAMESERVER};
 pub use inspect::Attachment;
 pub use netns::Netns;
 pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, remove_from_machine};
+pub use policies::PolicyRules;
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;
 pub use routes::{NodeRoute, Tunnel};

@@ -34,12 +34,13 @@ use crate::housekeeping::{Housekeeper, HousekeepingSettings};
 use crate::image::pull::Puller;
 use crate::image::{ImageError, ImageStore, StoreOptions};
 use crate::metrics::Metrics;
-use crate::net::{Cidr, NetConfig, ServiceRules};
+use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
 use crate::node::allocatable;
 use crate::node::dns::DnsProcess;
 use crate::node::local::{LocalNode, NodeSettings, StatusInputs};
 use crate::node::machine::Machine;
 use crate::node::network::NodeNetwork;
+use crate::node::policies::NodePolicies;
 use crate::node::services::NodeServices;
 use crate::paths::Paths;
 use crate::pod::execute::make_mount_points;
@@ -99,6 +100,8 @@ pub struct Agent {
     pub network: Arc<NodeNetwork>,
     /// The packet rules and the names of Services.
     pub services: Arc<NodeServices>,
+    /// The packet rules of NetworkPolicies.
+    pub policies: Arc<NodePolicies>,
     /// The agent's metrics.
     pub metrics: Arc<Metrics>,
     /// The node's pods.
@@ -149,6 +152,7 @@ impl Agent {
         let (rules, dns) =
             (ServiceRules::new(&config.bridge, &name), DnsProcess::new(paths.clone(), config.resolv_conf.clone()));
         let services = Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns));
+        let policies = Arc::new(NodePolicies::load(network.clone(), paths.clone(), PolicyRules::new(&config.bridge)));
         let cluster = Arc::new(Membership::load(paths.cluster()));
         let outbox = Arc::<Outbox>::default();
         let inputs = StatusInputs {
@@ -222,6 +226,7 @@ impl Agent {
             node,
             network,
             services,
+            policies,
             metrics,
             pods,
             host,

@@ -85,7 +85,8 @@ impl SessionHandler for Agent {
             Some(Message::LeaseGrant(grant)) => self.host.leases.take(&grant),
             Some(Message::PodStatusAck(ack)) => self.take_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
-            Some(Message::NetworkRules(rules)) => {
+            Some(Message::NetworkRules(mut rules)) => {
+                self.policies.take_resolved(&mut rules);
                 let is_first = rules.is_complete;
                 self.services.take(rules);
                 // Apply the session's first rules at once. That starts the DNS server, which the pods of the snapshot

@@ -7,6 +7,7 @@ pub mod dns;
 pub mod local;
 pub mod machine;
 pub mod network;
+pub mod policies;
 pub mod pressure;
 pub mod problems;
 pub mod services;

@@ -1,4 +1,4 @@
-//! Keeps the cluster's Services and NetworkPolicies, and makes the node follow them: its packet rules, and its DNS
+//! Keeps the cluster's Services, and makes the node follow them: its packet rules, and its DNS
 //! server. A copy on the disk serves that server, and the next start of the agent.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use minipod_proto::v1::{NetworkRules, PodPolicy, ServiceRoute};
+use minipod_proto::v1::{NetworkRules, ServiceRoute};
 use prost::Message as _;
 use tokio::sync::Notify;
 
@@ -24,11 +24,10 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// How often it checks that no other program has deleted the packet rules.
 const REPAIR_EVERY: Duration = Duration::from_secs(30);
 
-/// The Services and the policies, by key.
+/// The Services, by key.
 #[derive(Debug, Default, Clone)]
 struct Known {
     services: BTreeMap<String, Arc<ServiceRoute>>,
-    policies: BTreeMap<String, Arc<PodPolicy>>,
 }
 
 /// The parts that follow [`Known`].
@@ -81,9 +80,7 @@ impl NodeServices {
         known.take_if(|_| message.is_complete);
         let known = Arc::make_mut(known.get_or_insert_default());
         message.removed_services.iter().for_each(|key| drop(known.services.remove(key)));
-        message.removed_policies.iter().for_each(|key| drop(known.policies.remove(key)));
         known.services.extend(message.services.into_iter().map(|service| (service.key.clone(), Arc::new(service))));
-        known.policies.extend(message.policies.into_iter().map(|policy| (policy.key.clone(), Arc::new(policy))));
         self.changed.notify_one();
     }
 
@@ -121,7 +118,7 @@ impl NodeServices {
             let problem =
                 services.follow(&network, &mut followers).err().map(|error| chain(&error)).unwrap_or_default();
             if !problem.is_empty() && problem != followers.problem {
-                tracing::warn!(problem, "Services, their names or NetworkPolicies may not work on this node");
+                tracing::warn!(problem, "Services or their names may not work on this node");
             }
             followers.problem = problem;
         };
@@ -135,9 +132,9 @@ impl NodeServices {
             followers.repaired = Instant::now();
             followers.rules.check()?;
         }
-        let (services, policies) = (known.services.values().map(|it| &**it), known.policies.values().map(|it| &**it));
+        let services = known.services.values().map(|it| &**it);
         // Without packet rules, pods cannot reach the DNS server either.
-        followers.rules.apply(network, services, policies).map_err(io::Error::other)?;
+        followers.rules.apply(network, services).map_err(io::Error::other)?;
         let mut saved = Ok(());
         if !followers.saved.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, &known)) {
             saved = save(&known, &self.file).map(|()| followers.saved = Some(known));
@@ -155,7 +152,6 @@ fn save(known: &Known, file: &Path) -> io::Result<()> {
     // The fields of `NetworkRules`, without a copy of the messages. The mark comes last, so a cut file lacks it.
     let mut bytes = Vec::new();
     known.services.values().for_each(|service| prost::encoding::message::encode(1, &**service, &mut bytes));
-    known.policies.values().for_each(|policy| prost::encoding::message::encode(2, &**policy, &mut bytes));
     bytes.extend(NetworkRules { is_complete: true, ..NetworkRules::default() }.encode_to_vec());
     let draft = file.with_extension("draft");
     std::fs::write(&draft, bytes)?;

@@ -1,19 +1,17 @@
-//! Makes the packet rules for Services and NetworkPolicies, each in an nftables table of its own.
+//! Makes the packet rules for Services, in an nftables table of their own.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `frontends.rs` | decides which addresses lead to which endpoints on this node |
 //! | `table.rs` | writes the commands for nft that make or change the table of Services |
-//! | `policies.rs` | writes the table of NetworkPolicies |
 
 mod frontends;
-mod policies;
 mod table;
 
 use std::io;
 
 use frontends::Frontends;
-use minipod_proto::v1::{PodPolicy, ServiceRoute};
+use minipod_proto::v1::ServiceRoute;
 use table::Table;
 
 use crate::{Cidr, NetError, Network, Protocol, conntrack, firewall, network::delete_connections};
@@ -25,8 +23,6 @@ pub struct ServiceRules {
     node: String,
     /// `None`: the kernel's table is not known, and has to be replaced.
     services: Option<Table>,
-    /// The same for the text of the policies' table.
-    policies: Option<String>,
 }
 
 /// The names and ranges that the rules contain.
@@ -41,7 +37,7 @@ impl ServiceRules {
     /// Changes nothing in the kernel yet.
     #[must_use]
     pub fn new(bridge: &str, node: &str) -> Self {
-        Self { bridge: bridge.to_owned(), node: node.to_owned(), services: None, policies: None }
+        Self { bridge: bridge.to_owned(), node: node.to_owned(), services: None }
     }
 
     /// Makes the kernel's rules match these objects, in one transaction. It runs nft only if something has changed.
@@ -52,17 +48,12 @@ impl ServiceRules {
         &mut self,
         network: &Network,
         services: impl Iterator<Item = &'a ServiceRoute>,
-        policies: impl Iterator<Item = &'a PodPolicy>,
     ) -> Result<(), NetError> {
         let (pods, cluster) = network.ranges();
         let place = Place { bridge: self.bridge.clone(), pods, cluster: cluster.unwrap_or(pods) };
-        let (old, old_policies) = (self.services.take(), self.policies.take());
-        let policies = policies::table(&place, policies);
-        let (table, mut commands) =
+        let old = self.services.take();
+        let (table, commands) =
             Table::after(old.as_ref(), place.clone(), Frontends::of(services, &self.node, frontends::own_ports));
-        if old_policies.as_ref() != Some(&policies) {
-            commands.push_str(&policies);
-        }
         if !commands.is_empty() {
             firewall::nft(&commands).map_err(NetError::Rules)?;
         }
@@ -72,7 +63,7 @@ impl ServiceRules {
             tracing::warn!(%error, "new connections to Services may fail in the seconds after a node has died");
         }
         old.iter().for_each(|old| cut_connections(&old.frontends, &table.frontends));
-        (self.services, self.policies) = (Some(table), Some(policies));
+        self.services = Some(table);
         Ok(())
     }
 
@@ -87,9 +78,6 @@ impl ServiceRules {
             && is_gone(firewall::SERVICES)?
         {
             table.frontends = Frontends::default();
-        }
-        if self.policies.as_ref().is_some_and(|text| text.contains("chain")) && is_gone(firewall::POLICIES)? {
-            self.policies = None;
         }
         Ok(())
     }

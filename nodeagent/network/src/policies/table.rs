@@ -7,12 +7,11 @@ use std::net::Ipv4Addr;
 
 use minipod_proto::v1::{PodPolicy, pod_policy::Permit};
 
-use super::Place;
 use crate::{Cidr, Protocol, firewall};
 
 /// The commands for nft that replace the table. Without policies for this node's pods they only delete it.
-pub(super) fn table<'a>(place: &Place, policies: impl Iterator<Item = &'a PodPolicy>) -> String {
-    let is_here = |ip: &&String| ip.parse().is_ok_and(|ip| place.pods.contains(ip));
+pub(super) fn table<'a>(bridge: &str, range: Cidr, policies: impl Iterator<Item = &'a PodPolicy>) -> String {
+    let is_here = |ip: &&String| ip.parse().is_ok_and(|ip| range.contains(ip));
     let with_pods = |policy: &'a PodPolicy| (policy, policy.pods.iter().filter(is_here).cloned().collect::<Vec<_>>());
     let policies: Vec<_> = policies.map(with_pods).filter(|(_, pods)| !pods.is_empty()).collect();
     let (mut jumps, mut chains) = (String::new(), String::new());
@@ -34,7 +33,7 @@ pub(super) fn table<'a>(place: &Place, policies: impl Iterator<Item = &'a PodPol
             let _ = writeln!(chains, "    chain {chain} {{\n{rules}        drop\n    }}");
         }
     }
-    let name = firewall::table_name(&place.bridge) + firewall::POLICIES;
+    let name = firewall::table_name(bridge) + firewall::POLICIES;
     let mut commands = firewall::delete_table(&name);
     if !jumps.is_empty() {
         let _ = write!(
