@@ -7,9 +7,8 @@
 //! the lease. The proposal names the lease's *epoch*, a number that changes with every renewal. A renewal that is
 //! applied first gives the lease a new epoch, and the proposal then does nothing.
 //!
-//! A *checkpoint* is a log entry with the remaining time of a lease. A new leader counts down from that time. A
-//! checkpoint names no epoch, so it undoes a renewal that is applied just before it. The leader then renews the lease
-//! again, see [`Leases::undone_renewals`].
+//! A *checkpoint* is a log entry with the remaining time of a lease. A new leader counts down from that time. The
+//! entry names the last epoch that the leader knew, so it does not shorten a lease that was renewed in the meantime.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -20,6 +19,9 @@ pub const MAX_TTL_S: i64 = 9_000_000_000;
 /// The shortest time to live, in seconds: etcd's default of one and a half election timeouts, rounded up. Shorter times
 /// are raised to it.
 pub const MIN_TTL_S: i64 = 2;
+
+/// An id that no lease has.
+const NO_LEASE: i64 = 0;
 
 /// One lease.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,8 +43,6 @@ pub struct Leases {
     /// The highest epoch that any lease has had. Epochs are never reused, so the clocks recognise a lease that was
     /// granted again under an old id.
     last_epoch: u64,
-    /// The epoch that each lease got at its grant or its last renewal. Snapshots do not have it.
-    renewal_epochs: HashMap<i64, u64>,
 }
 
 impl Leases {
@@ -85,12 +85,10 @@ impl Leases {
     pub fn insert(&mut self, id: i64, lease: Lease) {
         self.last_epoch += 1;
         self.leases.insert(id, Lease { epoch: self.last_epoch, ..lease });
-        self.renewal_epochs.insert(id, self.last_epoch);
     }
 
     /// Removes a lease.
     pub fn remove(&mut self, id: i64) -> Option<Lease> {
-        self.renewal_epochs.remove(&id);
         self.leases.remove(&id)
     }
 
@@ -101,27 +99,27 @@ impl Leases {
         self.last_epoch += 1;
         lease.epoch = self.last_epoch;
         lease.remaining = 0;
-        self.renewal_epochs.insert(id, self.last_epoch);
         Some(lease.ttl)
     }
 
-    /// Records the remaining seconds of a lease, so that the lease does not get its full time again after a restart or
-    /// a change of the leader.
-    pub fn checkpoint(&mut self, id: i64, remaining: i64) {
-        if let Some(lease) = self.leases.get_mut(&id) {
-            self.last_epoch += 1;
-            lease.epoch = self.last_epoch;
-            lease.remaining = remaining.clamp(1, lease.ttl);
+    /// Applies the pairs of [`Due::checkpoint_numbers`]. It records the remaining seconds of each lease, so that the lease
+    /// does not get its full time again after a restart or a change of the leader.
+    pub fn checkpoint(&mut self, pairs: impl IntoIterator<Item = [i64; 2]>) {
+        // Entries of versions before 0.1.2 name no epoch.
+        let mut known_epoch = u64::MAX;
+        for [id, number] in pairs {
+            if id == NO_LEASE {
+                known_epoch = number as u64;
+            } else if let Some(lease) = self.leases.get_mut(&id) {
+                if lease.epoch <= known_epoch {
+                    lease.remaining = number.clamp(1, lease.ttl);
+                }
+                // A renewed lease gets a new epoch too, as on a member of an older version. Members with different
+                // epochs would disagree about an expiry.
+                self.last_epoch += 1;
+                lease.epoch = self.last_epoch;
+            }
         }
-    }
-
-    /// The leases that were renewed after the leader decided on `due`, and that its checkpoints have shortened again.
-    pub fn undone_renewals(&self, due: &Due) -> Vec<i64> {
-        let is_undone = |id: &i64| {
-            self.get(*id).is_some_and(|lease| lease.remaining > 0)
-                && self.renewal_epochs.get(id).is_some_and(|epoch| *epoch > due.last_epoch)
-        };
-        due.checkpoints.iter().map(|(id, _)| *id).filter(is_undone).collect()
     }
 
     pub(crate) fn attach(&mut self, id: i64, key: &[u8]) {
@@ -160,6 +158,19 @@ pub struct Due {
     pub checkpoints: Vec<(i64, i64)>,
     /// The [last epoch](Leases::last_epoch) at the time of the decision; 0 without checkpoints.
     last_epoch: u64,
+}
+
+impl Due {
+    /// The numbers of the log entry for the checkpoints; none if no checkpoint is due. The first pair has the last epoch
+    /// at the time of the decision, under an id that no lease has. So a member of an older version skips that pair.
+    #[must_use]
+    pub fn checkpoint_numbers(&self) -> Vec<[i64; 2]> {
+        if self.checkpoints.is_empty() {
+            return Vec::new();
+        }
+        let checkpoints = self.checkpoints.iter().map(|(id, left)| [*id, *left]);
+        std::iter::once([NO_LEASE, self.last_epoch as i64]).chain(checkpoints).collect()
+    }
 }
 
 /// The time between two checkpoints of a lease. A lease with a shorter time to live gets no checkpoints. Without
@@ -278,22 +289,45 @@ mod tests {
         assert_eq!(clock.due(&leases, 1, start + Duration::from_secs(300)).checkpoints, []);
         let due = clock.due(&leases, 1, start + Duration::from_secs(400));
         assert_eq!(due.checkpoints, [(7, 601)]);
-        leases.checkpoint(7, 601);
+        leases.checkpoint(due.checkpoint_numbers());
         let mut restarted = Clock::default();
         restarted.observe(&leases, start);
         assert_eq!(restarted.remaining_s(7, leases.get(7).unwrap(), start), Some(601));
     }
 
-    #[test]
-    fn a_renewal_between_the_decision_and_its_checkpoint_is_found() {
+    /// Leases 7, 8 and 9 of 1,000 s, and their checkpoints after 400 s. After that decision, 8 is renewed and 9 is granted
+    /// again.
+    fn overtaken_checkpoints() -> (Leases, Vec<[i64; 2]>) {
         let (mut leases, mut clock, start) = (Leases::default(), Clock::default(), Instant::now());
-        [7, 8, 9].into_iter().for_each(|id| leases.insert(id, lease(1_000)));
+        for id in [7, 8, 9] {
+            leases.insert(id, lease(1_000));
+        }
         clock.due(&leases, 1, start);
-        let due = clock.due(&leases, 1, start + Duration::from_secs(400));
+        let numbers = clock.due(&leases, 1, start + Duration::from_secs(400)).checkpoint_numbers();
         leases.renew(8);
-        assert_eq!(leases.undone_renewals(&due), [0; 0], "the checkpoints are not applied yet");
-        due.checkpoints.iter().for_each(|(id, left)| leases.checkpoint(*id, *left));
-        leases.renew(9);
-        assert_eq!(leases.undone_renewals(&due), [8]);
+        leases.remove(9);
+        leases.insert(9, lease(1_000));
+        (leases, numbers)
+    }
+
+    #[test]
+    fn a_checkpoint_shortens_no_renewed_lease_even_if_the_leader_dies_then() {
+        let (mut leases, numbers) = overtaken_checkpoints();
+        leases.checkpoint(numbers);
+        let (mut next_leader, start) = (Clock::default(), Instant::now());
+        next_leader.due(&leases, 2, start);
+        let left: Vec<_> = leases.iter().map(|(id, lease)| next_leader.remaining_s(id, lease, start)).collect();
+        assert_eq!(left, [Some(601), Some(1_000), Some(1_000)]);
+    }
+
+    #[test]
+    fn a_checkpoint_without_an_epoch_keeps_its_effect_and_gives_the_same_epochs() {
+        let (mut new, numbers) = overtaken_checkpoints();
+        let mut old = new.clone();
+        old.checkpoint(numbers[1..].iter().copied());
+        new.checkpoint(numbers);
+        assert_eq!(old.iter().map(|(_, lease)| lease.remaining).collect::<Vec<_>>(), [601; 3]);
+        let epochs = |leases: &Leases| leases.iter().map(|(_, lease)| lease.epoch).collect::<Vec<_>>();
+        assert_eq!((epochs(&new), new.last_epoch()), (epochs(&old), old.last_epoch()));
     }
 }

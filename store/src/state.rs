@@ -36,7 +36,7 @@ pub enum Kind {
     /// Ids of expired leases, each with its epoch. A renewal changes the epoch, so the command spares a lease that was
     /// renewed in the meantime.
     LeaseExpire = 8,
-    /// Ids of leases, each with its remaining seconds.
+    /// Ids of leases, each with its remaining seconds. [`crate::lease::Due::checkpoint_numbers`] describes the first pair.
     LeaseCheckpoint = 9,
     /// Three numbers: 1 to raise the alarm or 0 to clear it, the member's id, and the kind of alarm.
     Alarm = 10,
@@ -275,7 +275,7 @@ fn apply_kind(store: &mut Store, kind: u8, body: &[u8], out: &mut Vec<u8>) -> Re
             Ok(())
         }
         9 => {
-            numbers(body)?.for_each(|[id, remaining]| store.leases.checkpoint(id, remaining));
+            store.leases.checkpoint(numbers(body)?);
             Ok(())
         }
         10 => {

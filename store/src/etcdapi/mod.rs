@@ -148,11 +148,8 @@ impl<R: Replicator> EtcdApi<R> {
             let status = self.replicator.status();
             let due = self.due_leases(&status);
             let expired = due.expired.iter().flat_map(|(id, epoch)| [*id, *epoch as i64]).collect();
-            let checkpoints = due.checkpoints.iter().flat_map(|(id, left)| [*id, *left]).collect();
-            let undone = || self.shared.read().leases().undone_renewals(&due);
             let is_running = self.propose_for_leases(Kind::LeaseExpire, expired).await
-                && self.propose_for_leases(Kind::LeaseCheckpoint, checkpoints).await
-                && self.propose_for_leases(Kind::LeaseRenew, undone()).await;
+                && self.propose_for_leases(Kind::LeaseCheckpoint, due.checkpoint_numbers().concat()).await;
             if !is_running {
                 return;
             }
