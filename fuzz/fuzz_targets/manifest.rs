@@ -11,7 +11,8 @@ fuzz_target!(|text: &str| {
         defaults::apply(&mut object);
         let _ = validate::create(&object);
         let Some(kind) = object.kind_of() else { continue };
-        let again = minipod_proto::v1::Object::decode_inner(kind, &object.encode_inner()).expect("its own form is read");
+        let again =
+            minipod_proto::v1::Object::decode_inner(kind, &object.encode_inner()).expect("its own form is read");
         assert_eq!(again, object);
     }
 });

@@ -19,6 +19,18 @@ const TARGETS: [(&str, Option<&str>); 6] = [
 /// The version of cargo-fuzz that the targets were written for.
 const CARGO_FUZZ: &str = "0.13.2";
 
+/// Checks the formatting of all targets, and compiles them with clippy. This needs neither cargo-fuzz nor a compiler for
+/// C++, because it leaves out the fuzzer's engine.
+///
+/// # Errors
+/// When a target does not compile or has a warning, or when `fuzz/Cargo.lock` is out of date.
+pub fn lint() -> Result<(), String> {
+    let manifest = "--manifest-path=fuzz/Cargo.toml";
+    run::cargo(&["fmt", manifest, "--check"])?;
+    let target = format!("--target-dir={}", run::target().display());
+    run::cargo(&["clippy", manifest, &target, "--locked", "--no-default-features", "--", "-D", "warnings"])
+}
+
 /// Runs a target for ten minutes, or as long as `--minutes N` says. The fuzzer writes each failing input to
 /// `fuzz/artifacts/NAME`.
 pub fn run(name: &str, flags: &[&str]) -> Result<(), String> {

@@ -1,12 +1,11 @@
-//! Runs test programs side by side, and repeats the failed tests one by one if there are only a few.
+//! Runs test programs side by side.
 //!
 //! Most tests wait for processes and timers, so one program alone leaves the cores idle. A *lane* is a list of programs
 //! that run one after the other. All lanes run at the same time. The first lane is the longest, so a lane that has
 //! finished takes programs from the end of the first lane.
 //!
-//! On a slow and shared machine, a test with many real processes can fail by chance. So each failed test runs a second
-//! time, alone. If it fails again, the whole run fails. If it passes, the run succeeds, but the output names the test
-//! as unsteady (flaky), which is a defect too.
+//! A failed test fails the run, because one failure can be a real race. Only the tests of a job that allows it run a
+//! second time, alone. The summary names each such test as unsteady (flaky), which is a defect too.
 
 use std::collections::VecDeque;
 use std::process::{Command, Stdio};
@@ -19,8 +18,19 @@ const MAX_REPEATED: usize = 5;
 pub struct Job<'a> {
     /// The program's name in the output.
     pub title: String,
+    /// Whether a failed test may run a second time. Never so for a program that checks an invariant.
+    pub may_repeat: bool,
     /// Makes the command that runs all tests of the program.
     pub command: Box<dyn Fn() -> Command + Sync + 'a>,
+}
+
+/// The result of a run in which all tests have passed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// The number of tests.
+    pub passed: usize,
+    /// The tests that passed only when they were repeated, each with its program.
+    pub repeated: Vec<String>,
 }
 
 /// The result of one run of a program.
@@ -33,11 +43,12 @@ struct Outcome {
     is_broken: bool,
 }
 
-/// Runs all jobs, and returns the number of passed tests. `print` gets the whole output of a program when it has ended.
+/// Runs all jobs. `print` gets the whole output of a program when it has ended.
 ///
 /// # Errors
-/// When more than [`MAX_REPEATED`] tests fail, when a test fails twice, or when a program ends without a result.
-pub fn run(lanes: &[Vec<Job<'_>>], print: fn(&str)) -> Result<usize, String> {
+/// When a test fails that may not be repeated, when more than [`MAX_REPEATED`] tests fail, when a test fails twice, or
+/// when a program ends without a result.
+pub fn run(lanes: &[Vec<Job<'_>>], print: fn(&str)) -> Result<Summary, String> {
     let queues: Vec<Mutex<VecDeque<&Job<'_>>>> = lanes.iter().map(|lane| Mutex::new(lane.iter().collect())).collect();
     let queue = |lane: usize| queues[lane].lock().expect("a lane has panicked");
     let next = |lane: usize| {
@@ -51,18 +62,19 @@ pub fn run(lanes: &[Vec<Job<'_>>], print: fn(&str)) -> Result<usize, String> {
         threads.into_iter().flat_map(|thread| thread.join().expect("a lane has panicked")).unzip()
     });
     let failures: Vec<_> = jobs.into_iter().zip(&outcomes).filter(|(_, outcome)| !outcome.is_good()).collect();
-    let repeated: usize = outcomes.iter().map(|outcome| outcome.failed.len()).sum();
-    if repeated > MAX_REPEATED || outcomes.iter().any(|outcome| outcome.is_broken) {
+    let failed: usize = outcomes.iter().map(|outcome| outcome.failed.len()).sum();
+    if failed > MAX_REPEATED || failures.iter().any(|(job, outcome)| outcome.is_broken || !job.may_repeat) {
         return Err(failures.iter().map(|(job, outcome)| format!("\n  {}", job.failure(outcome))).collect());
     }
+    let mut repeated = Vec::new();
     for (job, first) in failures {
         let second = job.run(&first.failed, print);
         if !second.is_good() || second.passed != first.failed.len() {
             return Err(format!("failed twice: {}", job.failure(first)));
         }
-        print(&format!("==> UNSTEADY, to be mended: {}\n", job.failure(first)));
+        repeated.extend(first.failed.iter().map(|name| format!("{}: {name}", job.title)));
     }
-    Ok(outcomes.iter().map(|outcome| outcome.passed).sum::<usize>() + repeated)
+    Ok(Summary { passed: outcomes.iter().map(|outcome| outcome.passed).sum::<usize>() + failed, repeated })
 }
 
 impl Job<'_> {
@@ -133,14 +145,14 @@ mod tests {
             command.args(["-c", &script, "sh"]);
             command
         };
-        Job { title: "job".to_owned(), command: Box::new(command) }
+        Job { title: "job".to_owned(), may_repeat: true, command: Box::new(command) }
     }
 
     #[test]
     fn what_fails_once_is_run_again_and_what_fails_twice_fails() {
         let (good, one) = (&failing(&[]), &failing(&["c::d"]));
         // The output is discarded: on the console it would look like real failures.
-        let passed = |lanes: &[Vec<Job<'_>>]| run(lanes, |_| {}).ok();
+        let passed = |lanes: &[Vec<Job<'_>>]| run(lanes, |_| {}).ok().map(|summary| summary.passed);
         assert_eq!(passed(&[vec![job(good, "false")]]), Some(1));
         assert_eq!(passed(&[vec![job(good, "false")], vec![job(one, good)]]), Some(3));
         assert_eq!(passed(&[vec![job(one, one)]]), None);
@@ -148,5 +160,14 @@ mod tests {
             assert_eq!(passed(&[vec![job(one, good), job(broken, good)]]), None, "{broken}");
         }
         assert_eq!(passed(&[(0..=MAX_REPEATED).map(|_| job(one, good)).collect()]), None);
+    }
+
+    #[test]
+    fn a_repeat_needs_the_jobs_permission_and_is_named() {
+        let (good, one) = (&failing(&[]), &failing(&["c::d"]));
+        let repeated = vec!["job: c::d".to_owned()];
+        assert_eq!(run(&[vec![job(one, good)]], |_| {}), Ok(Summary { passed: 2, repeated }));
+        let strict = Job { may_repeat: false, ..job(one, good) };
+        assert_eq!(run(&[vec![strict]], |_| {}), Err("\n  job: c::d".to_owned()));
     }
 }

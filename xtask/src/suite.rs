@@ -1,9 +1,9 @@
 //! `cargo xtask test`: everything that CI runs. The fast stages come first, so that most mistakes show early. Each
 //! stage prints how long it took.
 
-use crate::lanes::{self, Job};
+use crate::lanes::{self, Job, Summary};
 use crate::programs::{self, Program};
-use crate::{chaos, compose, images, run, setup, vm};
+use crate::{chaos, compose, fuzz, images, run, setup, vm};
 use std::process::Command;
 use std::time::Instant;
 
@@ -26,6 +26,17 @@ const WITH_ONE_STORE: &[&str] = &[
     "workloads",
 ];
 
+/// The only programs whose failed tests run a second time, each as its package's directory and its name. They check no
+/// invariant, and they depend on the timing of a terminal, of a foreign program or of a measurement.
+const MAY_REPEAT: &[(&str, &str)] = &[
+    ("minictl", "terminal"),
+    ("store", "etcdctl"),
+    ("store", "etcdctl_binary"),
+    ("tests", "top"),
+    ("tests", "tracing"),
+    ("tests/operator", "operator"),
+];
+
 /// `cargo xtask test [FILTER]`. With a filter, it only builds the programs and images and runs the matching tests.
 ///
 /// # Errors
@@ -37,6 +48,7 @@ pub fn test(filter: &[&str]) -> Result<(), String> {
     if all {
         stage("formatting", || run::cargo(&["fmt", "--all", "--check"]))?;
         stage("lints", || run::cargo(&["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
+        stage("fuzz targets", fuzz::lint)?;
     }
     stage("binaries and test programs", programs::build_everything)?;
     stage("images", images::build_all)?;
@@ -82,16 +94,20 @@ fn all_tests() -> Result<(), String> {
             others.push(job(program, None));
         }
     }
-    let mut passed = lanes::run(&[clusters, node, others], |text| print!("{text}"))?;
-    stage("chaos", || lanes::run(&[chaos], |text| print!("{text}")).map(|count| passed += count))?;
+    let Summary { mut passed, repeated } = lanes::run(&[clusters, node, others], |text| print!("{text}"))?;
+    let chaos = stage("chaos", || lanes::run(&[chaos], |text| print!("{text}")).map(|chaos| passed += chaos.passed));
+    for test in repeated {
+        println!("UNSTEADY, passed only when repeated: {test}");
+    }
+    chaos?;
     println!("{passed} passed, 0 failed");
     Ok(())
 }
 
 /// Describes one run of a test program. Its clusters use `store`, or the default store for `None`.
 fn job<'a>(program: &'a Program, store: Option<&'a str>) -> Job<'a> {
-    let package = program.dir.strip_prefix(run::root()).unwrap_or(&program.dir).display();
-    let name = if program.name.is_empty() { "library" } else { &program.name };
+    let package = program.dir.strip_prefix(run::root()).unwrap_or(&program.dir).display().to_string();
+    let name = if program.name.is_empty() { "library" } else { program.name.as_str() };
     let title = format!("{package} {name}{}", store.map(|store| format!(" on {store}")).unwrap_or_default());
     let command = move || {
         let mut command = run::outside_of_xtask(&program.executable);
@@ -101,7 +117,7 @@ fn job<'a>(program: &'a Program, store: Option<&'a str>) -> Job<'a> {
         }
         command
     };
-    Job { title, command: Box::new(command) }
+    Job { title, may_repeat: MAY_REPEAT.contains(&(package.as_str(), name)), command: Box::new(command) }
 }
 
 /// Builds the documentation, because rustdoc finds broken links. Private items are included: public docs link to them.
@@ -117,4 +133,20 @@ fn stage(name: &str, work: impl FnOnce() -> Result<(), String>) -> Result<(), St
     let verdict = if done.is_ok() { "done" } else { "FAILED" };
     eprintln!("==> {name}: {verdict} after {:.1} s", start.elapsed().as_secs_f64());
     done.map_err(|e| format!("{name}: {e}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MAY_REPEAT, run};
+
+    #[test]
+    fn no_program_of_an_invariant_is_repeated() {
+        let page = include_str!("../../ARCHITECTURE.md");
+        let (_, table) = page.split_once("## Invariants").expect("the section");
+        for (package, name) in MAY_REPEAT {
+            let files = [format!("tests/{name}.rs"), format!("{name}.rs")];
+            assert!(files.iter().any(|file| run::root().join(package).join(file).is_file()), "{package} has no {name}");
+            assert!(!table.contains(&format!("{name}.rs`")), "{name} checks an invariant");
+        }
+    }
 }
