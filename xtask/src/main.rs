@@ -30,7 +30,7 @@ usage: cargo xtask COMMAND
                          --power: one whose power is cut)
   chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
   chaos --all             every fault with all its seeds; goes on where it was stopped
-  upgrade-test            build version 0.1.0 (or take MINIPOD_FIRST_RELEASE_BIN), and upgrade its clusters while pods run
+  upgrade-test            build versions 0.1.0 and 0.1.1, and upgrade their clusters while pods run
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
                          (--programs DIR: pack these programs instead, for tests)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
@@ -38,7 +38,7 @@ usage: cargo xtask COMMAND
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
   bench NAME              run a benchmark on release binaries; without a right NAME it says which there are
-  fuzz NAME [--minutes N] throw inputs at manifest, layer, image_config, shim_protocol or kubernetes (10 minutes)
+  fuzz NAME [--minutes N] throw inputs at a parser for 10 minutes; without a right NAME it says which there are
   compose up|test [--store embedded|etcd]   the cluster of deploy/compose.yaml, in containers
   compose chaos [--minutes N] [--seed S]    break and heal that cluster under load, and check it (10 minutes)
   compose down            takes it down, whichever store it has

@@ -1,47 +1,62 @@
-//! `upgrade-test`: upgrades running clusters of version 0.1.0 to the programs of this tree.
+//! `upgrade-test`: upgrades running clusters of the earlier releases to the programs of this tree.
 
 use crate::{images, run, setup};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The commit of version 0.1.0.
-const FIRST_RELEASE: &str = "892139e";
-/// The environment variable that names a directory with the programs of version 0.1.0. If it is unset, xtask builds
-/// them.
-const PROGRAMS: &str = "MINIPOD_FIRST_RELEASE_BIN";
+/// An earlier release.
+struct Release {
+    version: &'static str,
+    commit: &'static str,
+    /// The environment variable that names a directory with its programs. If it is unset, xtask builds them.
+    variable: &'static str,
+}
 
-/// Builds both versions, and runs `tests/tests/upgrade.rs`.
+const RELEASES: [Release; 2] = [
+    Release { version: "0.1.0", commit: "892139e", variable: "MINIPOD_FIRST_RELEASE_BIN" },
+    Release { version: "0.1.1", commit: "43d67794", variable: "MINIPOD_SECOND_RELEASE_BIN" },
+];
+
+/// Builds all versions, and runs `tests/tests/upgrade`.
 ///
 /// # Errors
 /// When a build or a test fails.
 pub fn test() -> Result<(), String> {
     setup::install(setup::BASE)?;
-    let old = match std::env::var_os(PROGRAMS).map(PathBuf::from) {
-        Some(dir) => dir.canonicalize().map_err(|e| format!("{PROGRAMS}={}: {e}", dir.display()))?,
-        None => build_first_release()?,
-    };
+    let mut test = run::cargo_command();
+    for release in &RELEASES {
+        let Release { variable, .. } = release;
+        let programs = match std::env::var_os(variable).map(PathBuf::from) {
+            Some(dir) => dir.canonicalize().map_err(|e| format!("{variable}={}: {e}", dir.display()))?,
+            None => build(release)?,
+        };
+        test.env(variable, programs);
+    }
     run::step("build the binaries");
     crate::programs::build_binaries()?;
     images::build_base()?;
     run::step("upgrade");
-    let test = ["test", "--workspace", "--test", "upgrade", "--", "--include-ignored"];
-    run::command(run::cargo_command().args(test).env(PROGRAMS, old))
+    run::command(test.args(["test", "--workspace", "--test", "upgrade", "--", "--include-ignored"]))
 }
 
-/// Builds the commit `FIRST_RELEASE` in `target/first-release`. Returns the directory of its programs.
-fn build_first_release() -> Result<PathBuf, String> {
-    run::step("build version 0.1.0");
-    let dir = run::target().join("first-release");
+/// Builds a release in `target/releases/VERSION`. Returns the directory of its programs.
+fn build(Release { version, commit, variable }: &Release) -> Result<PathBuf, String> {
+    run::step(&format!("build version {version}"));
+    let dir = run::target().join("releases").join(version);
     std::fs::create_dir_all(&dir).map_err(|e| format!("create {}: {e}", dir.display()))?;
     // `git archive` gives each file the commit's time, so in a second run cargo sees no change and compiles nothing.
     let archive = dir.join("source.tar");
-    run::command(Command::new("git").args(["archive", FIRST_RELEASE, "-o"]).arg(&archive).current_dir(run::root()))
-        .map_err(|e| format!("{e}: fetch the whole history, or name the programs in {PROGRAMS}"))?;
+    run::command(Command::new("git").args(["archive", commit, "-o"]).arg(&archive).current_dir(run::root()))
+        .map_err(|e| format!("{e}: fetch the whole history, or name the programs in {variable}"))?;
     run::command(Command::new("tar").arg("xf").arg(&archive).current_dir(&dir))?;
     let build = ["build", "--locked", "--workspace", "--bins", "--target-dir", "target"];
     // The old source lies inside the current tree, so cargo also reads the current `.cargo/config.toml`. Turn off the
-    // compiler wrapper that this file sets: it is not meant for the old code.
-    run::command(run::cargo_command().args(build).env("RUSTC_WORKSPACE_WRAPPER", "").current_dir(&dir))?;
+    // compiler wrapper that this file sets, unless the release has its own.
+    let mut cargo = run::cargo_command();
+    if !dir.join(".cargo/rustc").exists() {
+        cargo.env("RUSTC_WORKSPACE_WRAPPER", "");
+    }
+    run::command(cargo.args(build).current_dir(&dir))?;
     let mut built = run::entries(&dir.join("target"))?.into_iter().map(|platform| platform.join("debug"));
     built
         .find(|dir| dir.join("minictl").is_file())

@@ -3,34 +3,20 @@
 //! Version 0.1.0 stores Secrets as plain text. After an upgrade they stay so until the first *rotation* (`minictl
 //! secrets rotate-key`) encrypts them.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use minipod_tests::cluster::{bin_dir, image, text};
+use minipod_tests::cluster::{bin_dir, image};
 use serde_json::Value;
-use support::{Process, Server, planted, temporary, until};
 use tempfile::TempDir;
+
+use crate::daemons::{Daemons, NODES, SERVERS, minictl, old_programs, run};
+use crate::support::{Server, planted, temporary, until};
 
 const ROTATE: [&str; 2] = ["secrets", "rotate-key"];
 const NOWHERE: [&str; 0] = [];
-const NODES: [&str; 2] = ["node-a", "node-b"];
-const SERVERS: [&str; 3] = ["apiserver-0", "apiserver-1", "apiserver-2"];
-
-/// The standard output of a command that succeeds, or else its standard error.
-fn run(command: &mut Command) -> Result<String, String> {
-    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{command:?}: {error}"))?;
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
-}
-
-/// Runs the minictl in the directory `bin`, with the configuration `config.yaml` in `home`.
-fn minictl(bin: &Path, home: &TempDir, arguments: &[&str]) -> Result<String, String> {
-    let mut command = Command::new(bin.join("minictl"));
-    run(command.env_remove("MINIPOD_SERVER").env("MINIPOD_CONFIG", home.path().join("config.yaml")).args(arguments))
-}
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
@@ -81,42 +67,24 @@ fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
 struct OldCluster {
     old_bin: PathBuf,
     home: TempDir,
-    number: String,
-    /// The process id and the command line of each old daemon, by the name of its log.
-    daemons: BTreeMap<String, (String, Vec<String>)>,
-    upgraded: BTreeMap<String, Process>,
+    daemons: Daemons,
     /// The result of [`OldCluster::state_of`] right after each pod's start, by the pod's name.
     pods: BTreeMap<String, String>,
 }
 
 impl OldCluster {
     fn start(store: &str) -> OldCluster {
-        let old_bin =
-            PathBuf::from(std::env::var_os("MINIPOD_FIRST_RELEASE_BIN").expect("run: cargo xtask upgrade-test"));
+        let old_bin = old_programs("MINIPOD_FIRST_RELEASE_BIN");
         let home = temporary();
         let message = minictl(&old_bin, &home, &["up", "--apiservers=3", "--store", store]).expect("the old cluster");
         let servers = message.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER=")).expect("addresses");
-        // The servers of cluster N are at 172.29.N.1.
-        let number = servers.split('.').nth(2).expect("an IP address").to_owned();
-        let (daemons, upgraded, pods) = Default::default();
-        let mut cluster = OldCluster { old_bin, home, number, daemons, upgraded, pods };
-        let processes = fs::read_to_string(format!("/run/mp/{}/processes", cluster.number)).expect("its processes");
-        for (pid, _) in processes.lines().filter_map(|line| line.split_once(' ')) {
-            let log = fs::read_link(format!("/proc/{pid}/fd/2")).expect("a log");
-            let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).expect("a command line");
-            let name = log.file_stem().expect("a name").to_string_lossy().into_owned();
-            cluster.daemons.insert(name, (pid.to_owned(), line.split_terminator('\0').map(str::to_owned).collect()));
-        }
+        let cluster = OldCluster { old_bin, home, daemons: Daemons::find(servers), pods: BTreeMap::new() };
         cluster.old(&["config", "set-context", "old", "--server", servers]);
         cluster.old(&["config", "use-context", "old"]);
         cluster.old(&["image", "load", &image("busybox").to_string_lossy()]);
         let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: one}\ndata: {colour: blue}\n";
         planted::apply(&format!("{map}---\n{}", planted::secret("one")), |apply| cluster.old(apply));
         cluster
-    }
-
-    fn data(&self) -> PathBuf {
-        Path::new("/var/lib/minipod-local").join(&self.number)
     }
 
     /// Runs the old minictl until it succeeds.
@@ -132,12 +100,7 @@ impl OldCluster {
     /// Replaces a daemon with the current program and the same command line. If `token` is given, the daemon is an
     /// agent that exchanges this join token for a certificate, and from then on connects only with TLS.
     fn upgrade(&mut self, name: &str, token: Option<&str>) {
-        let (pid, mut line) = self.daemons[name].clone();
-        match self.upgraded.remove(name) {
-            Some(process) => process.terminate(),
-            None => terminate(&pid),
-        }
-        line[0] = bin_dir().join(Path::new(&line[0]).file_name().expect("a program")).to_string_lossy().into_owned();
+        let mut line = self.daemons.command_line(name);
         if let Some(token) = token {
             line.retain(|word| !word.starts_with("--server="));
             line.push(format!("--join={}", token.trim()));
@@ -145,13 +108,9 @@ impl OldCluster {
         if line.iter().any(|word| word.starts_with("--store=etcd")) {
             // Without this flag, the servers would share the machine's default data directory, which a test must not
             // touch. So they share a directory of the test instead.
-            line.push(format!("--data-dir={}", self.data().join("shared").display()));
+            line.push(format!("--data-dir={}", self.daemons.data().join("shared").display()));
         }
-        if let Some(index) = NODES.iter().position(|node| *node == name) {
-            line.splice(..0, ["nsenter".to_owned(), format!("--net=/run/netns/mp{}n{index}", self.number)]);
-        }
-        let process = Process::start(Path::new(&line[0]), &line[1..], self.data().join(format!("{name}.log")));
-        self.upgraded.insert(name.to_owned(), process);
+        self.daemons.replace(name, line.clone());
         if let Some(address) = line.iter().find_map(|word| word.strip_prefix("--listen=")) {
             self.old(&["--server", &format!("http://{address}"), "get", "secrets"]);
         }
@@ -190,7 +149,7 @@ impl OldCluster {
         self.upgrade(NODES[0], None);
         SERVERS[1..].iter().for_each(|server| self.upgrade(server, None));
         self.join(NODES[0]);
-        let data = self.data();
+        let data = self.daemons.data();
         assert!(stores.iter().all(|dir| !planted::search(&data.join(dir)).is_empty()));
         self.current_minictl(&ROTATE).expect("the rotation");
         self.check("the rotation");
@@ -198,29 +157,9 @@ impl OldCluster {
             assert_eq!(planted::search(&data.join(place)), NOWHERE);
         }
         self.join(NODES[1]);
-        let scheduler = self.daemons.keys().find(|name| name.starts_with("scheduler")).expect("a scheduler").clone();
+        let scheduler = self.daemons.scheduler();
         self.upgrade(&scheduler, None);
     }
-}
-
-impl Drop for OldCluster {
-    fn drop(&mut self) {
-        for (name, process) in std::mem::take(&mut self.upgraded) {
-            // Always print the logs: the test runner shows them only if the test fails.
-            eprintln!("--- {name}\n{}", process.log_text());
-        }
-        let down = self.current_minictl(&["down", &self.number]);
-        assert!(down.is_ok() || std::thread::panicking(), "{down:?}");
-    }
-}
-
-/// Ends a daemon that is no child of the test.
-fn terminate(pid: &str) {
-    run(Command::new("kill").args(["-TERM", pid])).expect("kill");
-    until("the end of the old daemon", || match fs::read_to_string(format!("/proc/{pid}/status")) {
-        Ok(status) if !(status.contains("(zombie)") && status.contains("Threads:\t1\n")) => Err(status),
-        _ => Ok(()),
-    });
 }
 
 #[test]

@@ -1,0 +1,13 @@
+//! Upgrades from the earlier releases. The tests that need their programs run with `cargo xtask upgrade-test`.
+//!
+//! | file | content |
+//! |---|---|
+//! | `daemons.rs` | replaces the daemons of a running cluster one by one |
+//! | `first_release.rs` | from version 0.1.0: stored data, pods, logins and the encryption of Secrets |
+//! | `second_release.rs` | from version 0.1.1: workloads, Services and policies under requests |
+
+mod daemons;
+mod first_release;
+mod second_release;
+#[path = "../support/mod.rs"]
+mod support;

@@ -1,0 +1,90 @@
+# Objects of version 0.1.1 beside those of the examples. EVIDENCE stands for a directory of the test.
+apiVersion: v1
+kind: Service
+metadata: {name: front}
+spec: {type: LoadBalancer, selector: {app: shop}, ports: [{port: 8088, targetPort: http}], externalIPs: [192.0.2.7]}
+---
+# One client on each node. Each line of its file is the answer of a request, or the word FAILED.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: client}
+spec:
+  selector: {matchLabels: {app: client}}
+  template:
+    metadata: {labels: {app: client}}
+    spec:
+      volumes: [{name: evidence, hostPath: {path: EVIDENCE}}, {name: secret, secret: {secretName: one}}]
+      containers:
+        - name: main
+          image: minipod.local/busybox
+          imagePullPolicy: Never
+          volumeMounts: [{name: evidence, mountPath: /evidence}, {name: secret, mountPath: /secret}]
+          env:
+            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: NODE_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+          command: [sh, -c]
+          args:
+            - |
+              trap exit TERM
+              until [ -e /evidence/go ]; do sleep 0.1; done
+              while true; do
+                for url in shop db-0.db:5000/goods 192.0.2.7:8088 $NODE_IP:8088; do
+                  timeout 20 wget -qO- http://$url || echo FAILED $url at $(date +%T)
+                done
+                [ -s /secret/password ] || echo FAILED to read the Secret
+                sleep 0.1
+              done >>/evidence/$NODE 2>&1
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: db}
+spec:
+  podSelector: {matchLabels: {app: db}}
+  ingress:
+    - from: [{podSelector: {matchExpressions: [{key: app, operator: In, values: [shop, client]}]}}]
+      ports: [{port: 5000}]
+---
+# The policy keeps this pod away from the database. Each line of its file is an answer, or the word denied.
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: stranger}
+spec:
+  selector: {matchLabels: {app: stranger}}
+  template:
+    metadata: {labels: {app: stranger}}
+    spec:
+      volumes: [{name: evidence, hostPath: {path: EVIDENCE}}]
+      containers:
+        - name: main
+          image: minipod.local/busybox
+          imagePullPolicy: Never
+          volumeMounts: [{name: evidence, mountPath: /evidence}]
+          command: [sh, -c]
+          args:
+            - |
+              trap exit TERM
+              until [ -e /evidence/go ]; do sleep 0.1; done
+              while true; do
+                timeout 1 wget -qO- http://db-0.db:5000/goods 2>/dev/null || echo denied
+                sleep 0.1
+              done >>/evidence/stranger
+---
+# A new claim with an empty class is refused. A stored one keeps its directory.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: archive}
+spec:
+  serviceName: archive
+  selector: {matchLabels: {app: archive}}
+  template:
+    metadata: {labels: {app: archive}}
+    spec:
+      containers:
+        - name: main
+          image: minipod.local/busybox
+          imagePullPolicy: Never
+          volumeMounts: [{name: data, mountPath: /data}]
+          command: [sh, -c, "trap exit TERM; sleep 3600 & wait"]
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec: {storageClassName: "", accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
