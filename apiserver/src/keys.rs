@@ -14,6 +14,9 @@ const DOCUMENTS: &str = "documents";
 /// Stands for the empty API group in a key.
 const CORE: &str = "core";
 
+/// Key of the cluster's settings, see [`crate::settings`].
+pub const SETTINGS: &str = "/minipod/settings";
+
 /// The meaning of a key. In each variant, the text is the rest of the key, such as a node's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parsed<'a> {

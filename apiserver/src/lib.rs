@@ -34,7 +34,7 @@
 //!  cache
 //!  rules
 //!  entry  space  rest
-//!  keys
+//!  keys  settings
 //!  error  notes
 //!  storage  ledger  events  pki  plain_door  pod_security
 //!  keyring  planted
@@ -70,6 +70,7 @@ pub mod rest;
 pub mod rules;
 pub mod serve;
 pub mod services;
+pub mod settings;
 pub mod space;
 pub mod storage;
 #[cfg(test)]

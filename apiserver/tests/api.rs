@@ -717,6 +717,62 @@ async fn an_upgrade_ends_no_pod_whose_owner_is_missing() {
     }
 }
 
+/// The ranges that a server gives to a node that registers: its part, the pods' range, and the API's address.
+async fn ranges_for(server: &Server, name: &str) -> String {
+    let answer = support::register(server, support::node(name, "1", "1Gi", "10")).await;
+    format!("{} {} {}", answer.pod_cidr, answer.cluster_cidr, answer.api_servers.expect("servers").service_address)
+}
+
+#[tokio::test]
+async fn all_servers_work_with_the_settings_in_the_store() {
+    use minipod_apiserver::{pod_security::Level, serve::Config, settings::Setting};
+    let name_ranges = |config: &mut Config| {
+        config.cluster_cidr = "10.99.0.0/20".parse().expect("a range");
+        config.service_range = "10.96.0.0/16".parse().expect("a range");
+    };
+    let Cluster { etcd, server: first } = Cluster::with(name_ranges).await;
+    assert_eq!(ranges_for(&first, "a").await, "10.99.0.0/24 10.99.0.0/20 10.96.0.1");
+    let without_flags = || Config { unnamed: Setting::ALL.into(), ..config(&etcd) };
+    let joined = Server::start(without_flags()).await;
+    assert_eq!(ranges_for(&joined, "b").await, "10.99.1.0/24 10.99.0.0/20 10.96.0.1");
+
+    // A range that has no place for the nodes is ignored. Another flag takes effect on the running servers too.
+    let unnamed = [Setting::ServiceCidr].into();
+    let third = Server::start(Config { pod_security: Level::Restricted, unnamed, ..config(&etcd) }).await;
+    assert_eq!(ranges_for(&third, "c").await, "10.99.2.0/24 10.99.0.0/20 10.96.0.1");
+    eventually("the first server refuses a pod that runs as root", || async {
+        let request = minipod_proto::v1::CreateRequest { dry_run: true, ..create(pod("root", "1m", "1Mi")) };
+        match first.objects().await.create(request).await {
+            Err(refusal) if refusal.message().contains("restricted:latest") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
+    eventually("an event names both ranges", || async {
+        let events = format!("{:?}", first.objects().await.list(list("Event")).await.expect("a list"));
+        let wanted = "ignores its --cluster-cidr=10.42.0.0/16 and works with the cluster's --cluster-cidr=10.99.0.0/20";
+        if events.contains(wanted) { Ok(()) } else { Err(events) }
+    })
+    .await;
+    for server in [first, joined, third] {
+        server.stop().await;
+    }
+
+    // Without the record, this is a store of version 0.1.1. Its nodes and Services show the ranges.
+    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
+    storage.put(vec![Write::Delete(minipod_apiserver::keys::SETTINGS.into())]).await.expect("deleted");
+    let upgraded = Server::start(without_flags()).await;
+    assert_eq!(ranges_for(&upgraded, "d").await, "10.99.3.0/24 10.99.0.0/16 10.96.0.1");
+    let mut with_flags = config(&etcd);
+    name_ranges(&mut with_flags);
+    let _with_flags = Server::start(with_flags).await;
+    eventually("the flag replaces the assumed size", || async {
+        let ranges = ranges_for(&upgraded, "d").await;
+        if ranges == "10.99.3.0/24 10.99.0.0/20 10.96.0.1" { Ok(()) } else { Err(ranges) }
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn two_servers_give_each_address_to_one_service() {
     use minipod_apiserver::registry::addresses::ServiceRange;

@@ -76,6 +76,8 @@ pub struct ReplicaSeen {
     pub key: String,
     /// The address of its secure port, `HOST:PORT`; empty if it has none.
     pub secure: String,
+    /// See [`ReplicaSummary::flags`].
+    pub flags: Vec<String>,
     /// When the summary reached this server, by this server's clock.
     pub at: Instant,
     /// The revision of the summary.
@@ -157,6 +159,8 @@ pub struct Cache {
     pending_writes: Arc<PendingWrites>,
     /// See [`Cache::encryption_changed`].
     encryption: Notify,
+    /// See [`Cache::settings_changed`].
+    settings: Notify,
     metrics: Metrics,
 }
 
@@ -183,6 +187,7 @@ impl Cache {
             is_left: watch::Sender::new(false),
             pending_writes: Arc::default(),
             encryption: Notify::new(),
+            settings: Notify::new(),
             metrics,
         })
     }
@@ -256,6 +261,11 @@ impl Cache {
     pub async fn passed(&self, revision: i64) {
         // This cannot fail: the cache owns the sender.
         let _ = self.revision.subscribe().wait_for(|known| *known > revision).await;
+    }
+
+    /// Waits until the cluster's settings may have changed. Only one task may wait.
+    pub async fn settings_changed(&self) {
+        self.settings.notified().await;
     }
 
     /// Waits until the store's encryption settings, or the set of Secrets that this server cannot decrypt, may have
@@ -484,6 +494,7 @@ impl Cache {
         }
         drop(state);
         self.encryption.notify_one();
+        self.settings.notify_one();
         self.metrics.relists.increment();
         self.metrics.revision.set(revision);
         self.revision.send_replace(revision);
@@ -493,6 +504,9 @@ impl Cache {
     fn apply(&self, events: Vec<RawEvent>, revision: i64) {
         if events.iter().any(|event| event.key == ENCRYPTION.as_bytes()) {
             self.encryption.notify_one();
+        }
+        if events.iter().any(|event| event.key == crate::keys::SETTINGS.as_bytes()) {
+            self.settings.notify_one();
         }
         // Decoding is the expensive part, so it happens before the lock is taken.
         let decoded = state::decode_events(events, &self.pending_writes);

@@ -148,6 +148,9 @@ pub struct ReplicaSummary {
     /// The address of its secure port, `HOST:PORT`; empty if it has none.
     #[prost(string, tag = "5")]
     pub secure: String,
+    /// Its flags that should be equal on all servers, `--NAME=VALUE` each. Version 0.1.1 writes none.
+    #[prost(string, repeated, tag = "6")]
+    pub flags: Vec<String>,
 }
 
 /// The record in the store that says which API server holds a node's session. That server writes it when the session
@@ -693,9 +696,17 @@ impl State {
             Record::Ledger(node, Some(ledger)) => drop(self.ledgers.insert(node, (ledger, revision))),
             Record::Ledger(node, None) => drop(self.ledgers.remove(&node)),
             Record::Replica(id, Some(summary)) => {
-                let ReplicaSummary { address, nodes, relay, key, secure } = summary;
-                let seen =
-                    ReplicaSeen { address, nodes: nodes.into(), relay, key, secure, at: Instant::now(), revision };
+                let ReplicaSummary { address, nodes, relay, key, secure, flags } = summary;
+                let seen = ReplicaSeen {
+                    address,
+                    nodes: nodes.into(),
+                    relay,
+                    key,
+                    secure,
+                    flags,
+                    at: Instant::now(),
+                    revision,
+                };
                 drop(self.replicas.insert(id, seen));
             }
             Record::Replica(id, None) => drop(self.replicas.remove(&id)),

@@ -18,6 +18,7 @@
 //! | [`roles`] | writes the default roles, and follows the changes of all roles |
 //! | [`accounts`] | gives each namespace the service account `default`, and a ConfigMap with the CA's certificate |
 //! | [`api_services`] | checks whether the servers of APIServices answer |
+//! | [`settings`] | stores the settings that all API servers share, and follows their changes |
 //! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
 //! | [`memory`] | gives unused memory back to the operating system |
 //!
@@ -40,6 +41,7 @@ pub mod pki;
 pub mod policies;
 pub mod roles;
 pub mod routes;
+pub mod settings;
 pub mod snapshots;
 pub mod space;
 

@@ -81,6 +81,8 @@ pub struct Identity {
     pub key: String,
     /// The address of the secure port, `HOST:PORT`; empty if there is none.
     pub secure: String,
+    /// See [`ReplicaSummary::flags`].
+    pub flags: Vec<String>,
 }
 
 impl Identity {
@@ -88,8 +90,8 @@ impl Identity {
     /// nodes whose sessions it holds.
     #[must_use]
     pub fn summary(&self, nodes: Vec<String>) -> ReplicaSummary {
-        let Identity { address, relay, key, secure, .. } = self.clone();
-        ReplicaSummary { address, nodes, relay, key, secure }
+        let Identity { address, relay, key, secure, flags, .. } = self.clone();
+        ReplicaSummary { address, nodes, relay, key, secure, flags }
     }
 }
 
@@ -98,7 +100,7 @@ impl Identity {
     #[must_use]
     pub fn new(address: String, relay: String) -> Identity {
         let random = || uuid::Uuid::new_v4().to_string();
-        Identity { id: random(), address, relay, key: random(), secure: String::new() }
+        Identity { id: random(), address, relay, key: random(), secure: String::new(), flags: Vec::new() }
     }
 }
 
@@ -136,6 +138,8 @@ pub enum Ending {
     Replaced,
     /// This server cannot reach the store. Another API server may reach it.
     NoStore,
+    /// The cluster's address ranges have changed, so the agent must register again.
+    NewRanges,
     /// The agent's certificate was revoked.
     Revoked,
 }

@@ -7,7 +7,8 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use super::cidr::{self, Choice, ClusterCidr};
+use super::cidr::{self, Choice};
+use crate::settings::ClusterCidr;
 
 /// The owner of each range and the revision of the range's key, by number.
 pub type Given = BTreeMap<u32, (String, i64)>;

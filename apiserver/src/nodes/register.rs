@@ -13,7 +13,7 @@ use minipod_proto::{
 
 use super::{
     SessionLocation, Sessions,
-    cidr::{Choice, ClusterCidr},
+    cidr::Choice,
     copies::{self, AgentContact},
     other_cluster::is_of_other_cluster,
     outage,
@@ -26,6 +26,7 @@ use crate::{
     events::Recorder,
     keys,
     registry::{Registry, Verdict},
+    settings::ClusterCidr,
     storage::{Guard, Outcome, Write},
 };
 
@@ -37,7 +38,6 @@ pub struct Registrar {
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
     recorder: Recorder,
-    cluster_cidr: ClusterCidr,
     heartbeat_interval_ms: i64,
     ranges: Ranges,
     /// Held while a registration reads all ranges, so that the others wait for its result and do not read them too.
@@ -45,18 +45,16 @@ pub struct Registrar {
 }
 
 impl Registrar {
-    /// A registrar that gives nodes ranges of `cluster_cidr`.
+    /// A registrar that gives nodes parts of the cluster's pod addresses.
     pub fn new(
         registry: Arc<Registry>,
         (sessions, recorder): (Arc<Sessions>, Recorder),
-        cluster_cidr: ClusterCidr,
         heartbeat_interval_ms: i64,
     ) -> Registrar {
         Registrar {
             registry,
             sessions,
             recorder,
-            cluster_cidr,
             heartbeat_interval_ms,
             ranges: Ranges::default(),
             reading_ranges: tokio::sync::Mutex::default(),
@@ -72,7 +70,8 @@ impl Registrar {
         let name = given.meta().name.clone();
         keys::object_key(Kind::Node, "", &name)?;
         let cluster = self.registry.storage.cluster().await?;
-        let (node, is_of_other_cluster) = self.create_or_refresh(&name, &request, cluster.as_deref()).await?;
+        let cidr = self.registry.settings.known().await?.pods;
+        let (node, is_of_other_cluster) = self.create_or_refresh(&name, &request, cluster.as_deref(), cidr).await?;
         let node = Node::try_from(node)
             .map_err(|_| ApiError::Unavailable("the store holds no node under the node's key".into()))?;
         let pod_cidr = node.spec().pod_cidr.clone();
@@ -81,7 +80,7 @@ impl Registrar {
             node: Some(node),
             pod_cidr,
             heartbeat_interval_ms: self.heartbeat_interval_ms,
-            cluster_cidr: self.cluster_cidr.to_string(),
+            cluster_cidr: cidr.to_string(),
             cluster_id: cluster.unwrap_or_default(),
             is_of_other_cluster,
         })
@@ -95,8 +94,9 @@ impl Registrar {
         name: &str,
         request: &RegisterRequest,
         cluster: Option<&str>,
+        cidr: ClusterCidr,
     ) -> Result<(Object, bool), ApiError> {
-        let previous_index = self.cluster_cidr.index(&request.pod_cidr);
+        let previous_index = cidr.index(&request.pod_cidr);
         for _ in 0..ATTEMPTS {
             let existing = self.registry.read(Kind::Node, name).await?;
             let known = existing.as_ref().and_then(|entry| entry.object.as_node());
@@ -112,7 +112,7 @@ impl Registrar {
             if let Some(node) = known.filter(|node| !node.spec().pod_cidr.is_empty()) {
                 return Ok((self.refresh(name, &given, &node.spec().pod_cidr).await?, is_other));
             }
-            let (range, claim) = self.range(name, previous_index).await?;
+            let (range, claim) = self.range(cidr, name, previous_index).await?;
             if existing.is_some() {
                 return Ok((self.refresh(name, &given, &range).await?, is_other));
             }
@@ -180,8 +180,13 @@ impl Registrar {
     /// Claims a range for the node, and returns the range with a guard on its key. The key is written only if the range
     /// has no owner, or if the owner no longer exists. The transaction itself checks that the owner is gone, because
     /// the cache may not show a new node yet.
-    async fn range(&self, name: &str, previous_index: Option<u32>) -> Result<(String, Guard), ApiError> {
-        if let Some(claimed) = self.remembered_range(name).await? {
+    async fn range(
+        &self,
+        cidr: ClusterCidr,
+        name: &str,
+        previous_index: Option<u32>,
+    ) -> Result<(String, Guard), ApiError> {
+        if let Some(claimed) = self.remembered_range(cidr, name).await? {
             return Ok(claimed);
         }
         for _ in 0..ATTEMPTS {
@@ -192,18 +197,17 @@ impl Registrar {
                 cache.get(Kind::Node, node).is_some()
                     || cache.ledgers(std::iter::once(node)).into_iter().flatten().next().is_some()
             };
-            let Some(chosen) = self.ranges.choose(self.cluster_cidr, (name, previous_index), read, exists_or_has_pods)
-            else {
+            let Some(chosen) = self.ranges.choose(cidr, (name, previous_index), read, exists_or_has_pods) else {
                 continue;
             };
             drop(reading);
             let index = match chosen.choice {
                 Choice::Has(index) => {
-                    return Ok((self.cluster_cidr.range(index), Guard::new(keys::pod_cidr(index), chosen.revision)));
+                    return Ok((cidr.range(index), Guard::new(keys::pod_cidr(index), chosen.revision)));
                 }
                 Choice::Free(index) | Choice::Reclaim(index, _) => index,
                 Choice::Full => {
-                    let (cidr, count) = (self.cluster_cidr, self.cluster_cidr.capacity());
+                    let count = cidr.capacity();
                     return Err(ApiError::TooLarge(format!(
                         "--cluster-cidr {cidr} has room for {count} nodes, and all are taken"
                     )));
@@ -216,7 +220,7 @@ impl Registrar {
             let write = Write::Put(keys::pod_cidr(index), name.as_bytes().to_vec());
             match self.registry.storage.txn(guards, vec![write]).await? {
                 Outcome::Done { revision } => {
-                    return Ok((self.cluster_cidr.range(index), Guard::new(keys::pod_cidr(index), revision)));
+                    return Ok((cidr.range(index), Guard::new(keys::pod_cidr(index), revision)));
                 }
                 // Another server has changed one of these keys. Before the next attempt, the cache must show that
                 // change.
@@ -234,8 +238,8 @@ impl Registrar {
     /// Claims the range that an earlier registration attempt of this node has chosen, unless another node has it now.
     /// An agent repeats its call when a busy server answers late, and that must not make the server read all ranges
     /// again.
-    async fn remembered_range(&self, name: &str) -> Result<Option<(String, Guard)>, ApiError> {
-        let Some(index) = self.ranges.remembered(name).filter(|index| *index < self.cluster_cidr.capacity()) else {
+    async fn remembered_range(&self, cidr: ClusterCidr, name: &str) -> Result<Option<(String, Guard)>, ApiError> {
+        let Some(index) = self.ranges.remembered(name).filter(|index| *index < cidr.capacity()) else {
             return Ok(None);
         };
         let key = keys::pod_cidr(index);
@@ -246,7 +250,7 @@ impl Registrar {
                 present.iter().flatten().find(|item| item.value[..] == *name.as_bytes()).map(|item| item.revision)
             }
         };
-        Ok(revision.map(|revision| (self.cluster_cidr.range(index), Guard::new(key, revision))))
+        Ok(revision.map(|revision| (cidr.range(index), Guard::new(key, revision))))
     }
 
     /// Reads all ranges with an owner.

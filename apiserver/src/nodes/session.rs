@@ -10,7 +10,6 @@
 
 use std::{
     collections::HashMap,
-    net::Ipv4Addr,
     pin::pin,
     sync::{
         Arc, Mutex, PoisonError,
@@ -91,8 +90,6 @@ pub struct Shared {
     pub policies: PolicyTables,
     /// A session ends when its agent is silent for this long.
     pub grace: Duration,
-    /// The address at which pods reach the API.
-    pub service_address: Ipv4Addr,
 }
 
 impl Shared {
@@ -100,7 +97,7 @@ impl Shared {
     pub fn api_servers(&self) -> ApiServers {
         ApiServers {
             addresses: self.sessions.servers.borrow().clone(),
-            service_address: self.service_address.to_string(),
+            service_address: self.registry.settings.get().services.api_address().to_string(),
         }
     }
 }
@@ -181,6 +178,7 @@ async fn run(
             // The agent will try to register again. The API server refuses that, and the agent then ends its pods.
             Ending::Revoked => Status::unauthenticated(format!("node {node} was deleted, and its certificate with it")),
             Ending::NoStore => Status::unavailable("this API server cannot reach its store: try another one"),
+            Ending::NewRanges => Status::unavailable("the cluster's address ranges have changed: register again"),
         })
     };
     // `FuturesUnordered` polls only the loop that was woken. There are thousands of sessions, and a new pod must not

@@ -13,13 +13,12 @@ use minipod_store::{
     peer::tls::{TlsError, TlsFiles},
 };
 
+use super::cluster_flags::ClusterFlags;
 use crate::{
     auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs},
     cache::Limits,
     loops::snapshots::Schedule,
-    nodes::{cidr::ClusterCidr, servers::ServiceArgs},
     pki,
-    pod_security::Level,
     serve::{Config, EtcdFlags, JoinFlags, MemberSettings, Replica, SecureListen, StoreAt, StoreListen},
     storage::{DEFAULT_MAX_OPS, EMBEDDED_MAX_OPS},
 };
@@ -126,26 +125,9 @@ pub struct Args {
     /// The address on which to serve /healthz and /metrics. Without this flag they are not served.
     #[arg(long, env = "MINIPOD_METRICS_LISTEN", value_parser = address)]
     metrics_listen: Option<SocketAddr>,
-    /// The address range of all pods. Every node gets a part of it, see --node-cidr-mask-size.
-    #[arg(long, env = "MINIPOD_CLUSTER_CIDR", default_value = "10.42.0.0/16")]
-    cluster_cidr: ClusterCidr,
-    /// Prefix length of each node's part of --cluster-cidr. A /24 has addresses for 253 pods. Do not change it during
-    /// the life of the cluster.
-    #[arg(long, env = "MINIPOD_NODE_CIDR_MASK_SIZE", default_value_t = crate::nodes::cidr::NODE_BITS)]
-    node_cidr_mask_size: u32,
-    #[command(flatten)]
-    service: ServiceArgs,
-    /// Whether this server runs the controllers of Deployments, Jobs, Services and so on. Give `none` to all API
-    /// servers if a kube-controller-manager does that work.
-    #[arg(long, env = "MINIPOD_CONTROLLERS", default_value = "all", value_parser = ["all", "none"])]
-    controllers: String,
     /// How long a node may be silent before it counts as not ready: for example 15s, 500ms or 2m.
     #[arg(long, env = "MINIPOD_NODE_GRACE", default_value = "15s", value_parser = duration)]
     node_grace: Duration,
-    /// The Pod Security Standard of namespaces without the label pod-security.kubernetes.io/enforce: privileged,
-    /// baseline or restricted.
-    #[arg(long, env = "MINIPOD_POD_SECURITY", default_value = "privileged")]
-    pod_security: Level,
     #[command(flatten)]
     audit: AuditArgs,
     #[command(flatten)]
@@ -164,6 +146,8 @@ pub struct Args {
     /// The directory for these snapshots, best on another disk [default: snapshots in --data-dir].
     #[arg(long, env = "MINIPOD_SNAPSHOT_DIR", value_name = "DIR")]
     snapshot_dir: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterFlags,
 }
 
 impl Args {
@@ -173,6 +157,7 @@ impl Args {
             return Err(FlagsError::Grace);
         }
         let store = self.store_at()?;
+        let settings = self.cluster.values().map_err(FlagsError::Other)?;
         Ok(Config {
             etcd: self.etcd.load(&store).map_err(FlagsError::Other)?,
             store,
@@ -187,14 +172,15 @@ impl Args {
             pki: self.pki(),
             advertise: self.advertise.clone(),
             metrics_listen: self.metrics_listen,
-            cluster_cidr: self.cluster_cidr.with_node_bits(self.node_cidr_mask_size).map_err(FlagsError::Other)?,
-            service_range: self.service.range(self.cluster_cidr).map_err(FlagsError::Other)?,
-            has_controllers: self.controllers == "all",
+            cluster_cidr: settings.pods,
+            service_range: settings.services,
+            has_controllers: settings.has_controllers,
+            unnamed: self.cluster.unnamed(),
             node_grace: self.node_grace,
             keep_history: Some(self.keep_history).filter(|keep| !keep.is_zero()),
             audit: self.audit.clone(),
             oidc: self.oidc.clone(),
-            pod_security: self.pod_security,
+            pod_security: settings.pod_security,
             member: MemberSettings { name: self.name.clone(), listen: self.peer_listen },
             snapshots: self.snapshots(),
             limits: Limits::default(),

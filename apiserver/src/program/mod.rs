@@ -1,5 +1,6 @@
 //! The program `minipod-apiserver`: reads the flags and runs the server.
 
+mod cluster_flags;
 mod flags;
 
 use std::{

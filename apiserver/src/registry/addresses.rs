@@ -14,6 +14,7 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use super::{ATTEMPTS, Registry, Stored, encode};
+pub use crate::settings::ServiceRange;
 use crate::{
     error::ApiError,
     keys,
@@ -26,34 +27,6 @@ pub const API_SERVICE: &str = "default/kubernetes";
 const NODE_PORTS: Range<u32> = 30_000..32_768;
 /// Number of candidate addresses that are checked with one read of the store.
 const TRIED_AT_ONCE: usize = 16;
-
-/// The cluster IPs: a network without its first and last address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ServiceRange {
-    /// The first address of the network.
-    pub base: u32,
-    /// The length of its prefix, 8 to 30.
-    pub bits: u32,
-}
-
-impl Default for ServiceRange {
-    fn default() -> Self {
-        ServiceRange { base: Ipv4Addr::new(10, 43, 0, 0).to_bits(), bits: 16 }
-    }
-}
-
-impl ServiceRange {
-    /// The address at which pods reach the API.
-    #[must_use]
-    pub fn api_address(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.base + 1)
-    }
-
-    /// The addresses for all other Services.
-    fn others(self) -> Range<u32> {
-        self.base + 2..self.base | u32::MAX >> self.bits
-    }
-}
 
 fn spec_of(service: &Object) -> Json {
     service.to_json()["spec"].take()
@@ -131,12 +104,13 @@ impl Registry {
         let (key, had, mut taken) = (service.key(), held(old), held(Some(service)));
         let mut json = service.to_json();
         let spec = &mut json["spec"];
-        let (ip, range) = (|number: u32| Ipv4Addr::from_bits(number).to_string(), self.service_range.others());
+        let services = self.settings.known().await?.services;
+        let (ip, range) = (|number: u32| Ipv4Addr::from_bits(number).to_string(), services.others());
         let given = spec["clusterIP"].as_str().or(spec["clusterIPs"][0].as_str()).map(str::to_owned);
         let address = match given {
             _ if spec["type"] == "ExternalName" => None,
             Some(given) if given == "None" || had.contains(&given) => Some(given),
-            _ if key == API_SERVICE => Some(self.service_range.api_address().to_string()),
+            _ if key == API_SERVICE => Some(services.api_address().to_string()),
             Some(given) => {
                 let number = given.parse::<Ipv4Addr>().ok().map(Ipv4Addr::to_bits);
                 Some(ip(self.check_free("spec.clusterIP", (&given, number), range, ip).await?))

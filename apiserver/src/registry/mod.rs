@@ -45,7 +45,7 @@ use crate::{
     error::ApiError,
     keys,
     ledger::writers::Writers,
-    pod_security::Level,
+    settings::SettingsSlot,
     space::Space,
     storage::{Guard, Outcome, Part, Storage, StoreError},
 };
@@ -181,10 +181,8 @@ pub struct Registry {
     write_batcher: Arc<write_batcher::WriteBatcher>,
     /// The wall clock, for times that users read.
     clock: fn() -> Time,
-    /// The enforced Pod Security level of namespaces that have no label for it.
-    pod_security: Level,
-    /// The cluster IPs of Services.
-    pub service_range: addresses::ServiceRange,
+    /// The cluster's settings.
+    pub settings: SettingsSlot,
     conflicts: Arc<minipod_daemon::metrics::Counter>,
 }
 
@@ -195,9 +193,9 @@ impl Registry {
             metrics.counter("minipod_write_conflicts_total", &[], "Writes repeated because the object had changed.");
         let clock = || Time::from(std::time::SystemTime::now());
         let write_batcher = write_batcher::WriteBatcher::new(storage.clone(), metrics);
-        let (writers, space, pod_security) = (Writers::default(), Arc::default(), Level::Privileged);
-        let service_range = addresses::ServiceRange::default();
-        Registry { storage, cache, writers, space, write_batcher, clock, pod_security, service_range, conflicts }
+        let (writers, space) = (Writers::default(), Arc::default());
+        let settings = SettingsSlot::default();
+        Registry { storage, cache, writers, space, write_batcher, clock, settings, conflicts }
     }
 
     /// The wall clock.

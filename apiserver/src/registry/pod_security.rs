@@ -16,10 +16,9 @@ use crate::{
 };
 
 impl Registry {
-    /// Uses this level in namespaces without the label `pod-security.kubernetes.io/enforce`.
-    #[must_use]
-    pub fn with_pod_security(self, level: Level) -> Registry {
-        Registry { pod_security: level, ..self }
+    /// The level of namespaces without the label `pod-security.kubernetes.io/enforce`.
+    fn default_level(&self) -> Level {
+        self.settings.get().pod_security
     }
 
     /// Checks a new object: a pod against the standard of its namespace, and a namespace for wrong labels.
@@ -28,10 +27,12 @@ impl Registry {
     /// [`ApiError::Forbidden`] for a pod that its namespace does not allow, [`ApiError::Invalid`] for wrong labels.
     pub(super) async fn check_pod_security(&self, object: &Object) -> Result<(), ApiError> {
         if object.kind_of() == Some(Kind::Namespace) {
-            return admission::problems(&Policy::of(&object.meta().labels, self.pod_security).1);
+            return admission::problems(&Policy::of(&object.meta().labels, self.default_level()).1);
         }
         self.warn_of_template(object);
         let Some(pod) = object.as_pod() else { return Ok(()) };
+        // A server that has just started must not judge by its own flags.
+        self.settings.known().await?;
         let namespace = match self.cache.get(Kind::Namespace, pod.namespace()) {
             Some(known) => Some(known),
             // Another API server may have created the namespace a moment ago.
@@ -47,7 +48,7 @@ impl Registry {
     /// As [`Registry::check_pod_security`]. Wrong labels that the namespace had before are no error.
     pub(super) fn check_pod_security_change(&self, old: &Object, new: &Object) -> Result<(), ApiError> {
         if new.kind_of() == Some(Kind::Namespace) {
-            let wrong = |object: &Object| Policy::of(&object.meta().labels, self.pod_security).1;
+            let wrong = |object: &Object| Policy::of(&object.meta().labels, self.default_level()).1;
             let known: Vec<String> = wrong(old).iter().map(ToString::to_string).collect();
             let added: Vec<String> = wrong(new).iter().map(ToString::to_string).collect();
             return admission::problems(&added.into_iter().filter(|wrong| !known.contains(wrong)).collect::<Vec<_>>());
@@ -70,7 +71,7 @@ impl Registry {
         if let (Some(pod), Some(namespace)) =
             (example.as_pod(), self.cache.get(Kind::Namespace, &workload.meta().namespace))
         {
-            let (policy, _) = Policy::of(&namespace.object.meta().labels, self.pod_security);
+            let (policy, _) = Policy::of(&namespace.object.meta().labels, self.default_level());
             let Outcome { refuse, warnings, .. } = decide(&policy, pod);
             notes::add(|notes| {
                 notes
@@ -81,7 +82,7 @@ impl Registry {
     }
 
     fn check_in(&self, namespace: &Object, pod: &Pod) -> Result<(), ApiError> {
-        let (policy, _) = Policy::of(&namespace.meta().labels, self.pod_security);
+        let (policy, _) = Policy::of(&namespace.meta().labels, self.default_level());
         let outcome = decide(&policy, pod);
         notes::add(|notes| {
             let violation =

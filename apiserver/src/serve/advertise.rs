@@ -21,7 +21,11 @@ pub fn identity(
         Some(plain) => plain.to_string(),
         None => secure.clone(),
     };
-    let named = |relay| Identity { secure: secure.clone(), ..Identity::new(address.clone(), relay) };
+    let named = |relay| Identity {
+        secure: secure.clone(),
+        flags: config.compared_flags(),
+        ..Identity::new(address.clone(), relay)
+    };
     if let StoreAt::Replica(replica) = &config.store {
         check_urls(replica.members.values().flatten(), replica.tls.is_some())?;
         let tls = replica.tls.as_ref().map(PeerTls::load).transpose()?;

@@ -1,6 +1,6 @@
 //! The configuration of a server.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, time::Duration};
 
 use minipod_store::{members::Members, peer::tls::TlsFiles};
 
@@ -9,10 +9,9 @@ use crate::{
     auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs},
     cache::Limits,
     loops::snapshots::Schedule,
-    nodes::cidr::ClusterCidr,
     pki,
     pod_security::Level,
-    registry::addresses::ServiceRange,
+    settings::{Chosen, ClusterCidr, ServiceRange, Setting, Settings, SettingsSlot},
     storage::EtcdAccess,
 };
 
@@ -144,6 +143,9 @@ pub struct Config {
     pub service_range: ServiceRange,
     /// Whether the server runs the controllers.
     pub has_controllers: bool,
+    /// The settings of the cluster for which this configuration has only a default. For the others, it proposes its
+    /// values to the cluster.
+    pub unnamed: BTreeSet<Setting>,
     /// How long a node may be silent before it is not ready.
     pub node_grace: Duration,
     /// How long the store keeps its history; `None`: somebody else compacts the store.
@@ -159,10 +161,54 @@ pub struct Config {
 }
 
 impl Config {
+    /// The settings that this server proposes to the cluster.
+    pub(super) fn settings(&self) -> Chosen {
+        let values = Settings {
+            pods: self.cluster_cidr,
+            services: self.service_range,
+            pod_security: self.pod_security,
+            has_controllers: self.has_controllers,
+        };
+        Chosen { values, named: Setting::ALL.into_iter().filter(|setting| !self.unnamed.contains(setting)).collect() }
+    }
+
+    /// The flags that `minictl check` compares between the servers, `--NAME=VALUE` each.
+    pub(super) fn compared_flags(&self) -> Vec<String> {
+        let Chosen { values, named } = self.settings();
+        let mut flags: Vec<String> = named.into_iter().map(|setting| values.flag(setting)).collect();
+        flags.push(format!("--node-grace={:?}", self.node_grace));
+        if self.store.dir().is_some() {
+            flags.push(format!("--store-quota={}", self.store_quota_bytes));
+        }
+        if self.audit.audit_log_path.is_some() {
+            // The files may have different names.
+            flags.push("--audit-log-path=FILE".to_owned());
+        }
+        let oidc = &self.oidc;
+        for (name, value) in [
+            ("issuer", &oidc.oidc_issuer),
+            ("client-id", &oidc.oidc_client_id),
+            ("username-claim", &oidc.oidc_username_claim),
+            ("username-prefix", &oidc.oidc_username_prefix),
+            ("groups-claim", &oidc.oidc_groups_claim),
+            ("groups-prefix", &oidc.oidc_groups_prefix),
+        ] {
+            flags.extend(value.iter().map(|value| format!("--oidc-{name}={value}")));
+        }
+        flags.extend(
+            oidc.oidc_required_claim.iter().map(|(claim, value)| format!("--oidc-required-claim={claim}={value}")),
+        );
+        flags
+    }
+
     /// A function that returns the present names and addresses for this server's certificate.
-    pub(super) fn hosts(&self) -> impl Fn() -> Vec<String> + Send + use<> {
+    pub(super) fn hosts(&self, settings: SettingsSlot) -> impl Fn() -> Vec<String> + Send + use<> {
         let listen = self.secure.map_or(SocketAddr::from(([0, 0, 0, 0], 0)), |secure| secure.address);
         let (advertise, names) = (self.advertise.clone(), self.pki.names.clone());
-        move || crate::pki::hosts(listen, &advertise, &names)
+        move || {
+            let mut names = names.clone();
+            names.push(settings.get().services.api_address().to_string());
+            crate::pki::hosts(listen, &advertise, &names)
+        }
     }
 }

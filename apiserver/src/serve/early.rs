@@ -17,6 +17,7 @@ use crate::{
     auth::door::{Connection, Door, Doors},
     members::growth::MemberRecord,
     pki::{Pki, tls_certificates},
+    settings::SettingsSlot,
 };
 
 /// The door accepts connections for so long. A server that never gets the cluster's CA must not collect them for ever.
@@ -42,7 +43,7 @@ impl EarlyDoor {
         }
         let files = config.pki.shared_files().ok()??;
         let authority = Authority::from_pem(&files.authority_certificate, &files.authority_key).ok()?;
-        EarlyDoor::of(&authority, config.hosts()())
+        EarlyDoor::of(&authority, config.hosts(SettingsSlot::new(config.settings().values))())
     }
 
     fn of(authority: &Authority, hosts: Vec<String>) -> Option<EarlyDoor> {

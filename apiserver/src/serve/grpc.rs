@@ -154,12 +154,7 @@ fn nodes(parts: &Parts, config: &Config, (routes, rules, policies): NodeTables) 
     let heartbeat = (config.node_grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
     let (registry, sessions, recorder) = (&parts.registry, &parts.sessions, &parts.recorder);
-    let registrar = Registrar::new(
-        Arc::clone(registry),
-        (Arc::clone(sessions), recorder.clone()),
-        config.cluster_cidr,
-        heartbeat_ms,
-    );
+    let registrar = Registrar::new(Arc::clone(registry), (Arc::clone(sessions), recorder.clone()), heartbeat_ms);
     let shared = session::Shared {
         registry: Arc::clone(registry),
         sessions: Arc::clone(sessions),
@@ -168,7 +163,6 @@ fn nodes(parts: &Parts, config: &Config, (routes, rules, policies): NodeTables) 
         rules,
         policies,
         grace: config.node_grace,
-        service_address: config.service_range.api_address(),
     };
     NodesApi::new(registrar, Arc::new(shared), Arc::clone(&parts.tunnels))
 }

@@ -62,6 +62,7 @@ use crate::{
     pki::PkiSlot,
     registry::Registry,
     services::{usage::UsageApi, writes::Writes},
+    settings::SettingsSlot,
     tunnels::{Tunnels, relay::Dialer},
 };
 
@@ -102,8 +103,7 @@ struct Parts {
 ///
 /// # Errors
 /// When the server cannot listen or cannot open its embedded store, or its configuration is invalid.
-pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
-    config.pki.names.push(config.service_range.api_address().to_string());
+pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
     let ports = Ports::bind(&config)?;
     let (audit, provider) = (AuditLog::open(&config.audit)?, Provider::new(&config.oidc)?);
@@ -136,8 +136,8 @@ pub async fn start(mut config: Config, shutdown: Shutdown) -> Result<Running, St
     // Load the keys for Secrets before the cache first reads the store, so that the cache can decrypt Secrets. If
     // loading fails, the task `pki` tries again and logs the reason.
     let _ = keeper.load();
-    let mut registry = Registry::new(storage, cache, &metrics).with_pod_security(config.pod_security);
-    registry.service_range = config.service_range;
+    let mut registry = Registry::new(storage, cache, &metrics);
+    registry.settings = SettingsSlot::new(config.settings().values);
     let registry = Arc::new(registry);
     let (recorder, queue) = Recorder::new(&metrics);
     let members = store.members;
@@ -190,6 +190,25 @@ async fn serve(
     outcome
 }
 
+/// Runs the controllers while the cluster's settings ask for them, until the shutdown.
+async fn run_controllers(controllers: Arc<Controllers>, settings: SettingsSlot, shutdown: Shutdown) {
+    loop {
+        let is_on = tokio::select! {
+            known = settings.until(|_| true) => known.has_controllers,
+            () = shutdown.asked() => return,
+        };
+        let work = async {
+            Arc::clone(&controllers).run(is_on, shutdown.clone()).await;
+            shutdown.asked().await;
+        };
+        // The controllers may end at any moment, as they do when their process is killed.
+        tokio::select! {
+            () = work => return,
+            _ = settings.until(|now| now.has_controllers != is_on) => {}
+        }
+    }
+}
+
 impl Parts {
     /// Creates `Writes`, which handles all writes except those of nodes and schedulers.
     fn writes(&self) -> Arc<Writes> {
@@ -206,13 +225,20 @@ impl Parts {
     fn start_controllers(&self, config: &Config, writes: &Arc<Writes>, shutdown: &Shutdown) {
         let usage = UsageApi::new(Arc::clone(&self.registry), Arc::clone(&self.tunnels));
         let controllers = Controllers::new(Arc::clone(writes), usage, self.sessions.identity(), config.node_grace);
-        tokio::spawn(controllers.run(config.has_controllers, shutdown.clone()));
+        tokio::spawn(run_controllers(controllers, self.registry.settings.clone(), shutdown.clone()));
     }
 
     /// Starts the tasks that get the cluster's keys and this server's certificate, and the task for service accounts.
     fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
-        loops::spawn(pki::run(Arc::clone(&self.keeper), config.hosts(), url), shutdown);
+        let settings = self.registry.settings.clone();
+        let certify = pki::run(Arc::clone(&self.keeper), config.hosts(settings.clone()), url);
+        // The certificate has the first address of the cluster's range of Services.
+        let certify = async move {
+            settings.until(|_| true).await;
+            certify.await;
+        };
+        loops::spawn(certify, shutdown);
         loops::spawn(pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
         loops::spawn(accounts::run(Arc::clone(&self.registry), self.pki.clone()), shutdown);
     }
@@ -236,6 +262,9 @@ impl Parts {
         let (table, routes) = watch::channel(Arc::new(RouteTable::new(Vec::new())));
 
         tokio::spawn(feed::follow(cache(), storage(), shutdown.clone()));
+        let settings =
+            loops::settings::run(registry(), Arc::clone(&self.sessions), self.recorder.clone(), config.settings());
+        loops::spawn(settings, shutdown);
         let (sessions, recorder) = (Arc::clone(&self.sessions), self.recorder.clone());
         tokio::spawn(contact::run(registry(), sessions, recorder, config.node_grace, shutdown.clone()));
         loops::spawn(space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);

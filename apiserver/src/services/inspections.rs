@@ -21,6 +21,7 @@ use crate::{
     keys::{self, Parsed},
     ledger::Ledger,
     members::Members,
+    nodes::servers,
     registry::Registry,
     storage::{self, Item, Storage},
     tunnels::Tunnels,
@@ -56,7 +57,13 @@ impl Inspections for InspectionsApi {
     async fn store(&self, _: Request<InspectStoreRequest>) -> Result<Response<Self::StoreStream>, Status> {
         let storage = self.registry.storage.clone();
         let revision = storage.revision().await.map_err(ApiError::from)?;
-        let empty = StorePiece { revision, now_ms: self.registry.now().unix_ms(), ..StorePiece::default() };
+        let empty = StorePiece {
+            revision,
+            now_ms: self.registry.now().unix_ms(),
+            settings: self.registry.settings.known().await?.flags(),
+            servers: servers::flags_of_running(self.tunnels.identity(), &self.registry.cache),
+            ..StorePiece::default()
+        };
         // The channel holds one piece, so the task can read the next piece while the previous one is sent.
         let (sender, pieces) = mpsc::channel(1);
         tokio::spawn(async move {

@@ -156,6 +156,7 @@ pub fn config(etcd: &Etcd) -> Config {
         cluster_cidr: "10.42.0.0/16".parse().expect("a good range"),
         service_range: Default::default(),
         has_controllers: true,
+        unnamed: Default::default(),
         node_grace: Duration::from_secs(600),
         keep_history: None,
         audit: Default::default(),

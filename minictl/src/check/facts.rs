@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use minipod_proto::Kind;
-use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Object, Pod, StoredLedger};
+use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Object, Pod, ServerFlags, StoredLedger};
 
 /// Everything that is known about the cluster.
 #[derive(Debug, Default)]
@@ -38,6 +38,10 @@ pub struct Stored {
     pub nodes: BTreeMap<String, Node>,
     pub pods: Vec<Pod>,
     pub ledgers: BTreeMap<String, StoredLedger>,
+    /// The cluster's settings, `--NAME=VALUE` each. Empty if the API server has version 0.1.1.
+    pub settings: Vec<String>,
+    /// The running API servers.
+    pub servers: Vec<ServerFlags>,
     /// The objects that cannot be decoded, each with its key and the reason.
     pub damaged: Vec<(Kind, String, String)>,
 }

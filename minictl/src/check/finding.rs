@@ -80,6 +80,8 @@ pub enum Proof {
     Twice,
     /// Every look over a long time must have the finding, because a healthy cluster is briefly in this state too.
     Lasting,
+    /// As `Lasting`, with more time, because an agent corrects the state only at its next probe of the other nodes.
+    Probed,
 }
 
 /// Something that contradicts an invariant.

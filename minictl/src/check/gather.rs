@@ -52,6 +52,8 @@ async fn stored(client: &Client) -> Result<Stored, ClientError> {
     let mut store = Stored::default();
     let read = client.inspect_store(|piece| {
         (store.revision, store.now_ms) = (piece.revision, piece.now_ms);
+        store.settings = piece.settings;
+        store.servers = piece.servers;
         for node in piece.nodes {
             let node = decode::<Node>(node, &mut store.damaged);
             store.nodes.extend(node.map(|node| (node.name().to_owned(), node)));

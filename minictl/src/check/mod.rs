@@ -29,7 +29,7 @@ pub use self::report::Report;
 use self::suspects::Suspects;
 
 /// Checks the cluster. A healthy, idle cluster needs one look. With suspects the check takes about 15 s more, and at
-/// most about 30 s more.
+/// most about 45 s more.
 ///
 /// # Errors
 /// When no API server can read the store, the user lacks a right, or the API server has version 0.1.0. It is not an

@@ -17,6 +17,7 @@ pub struct Report {
     violations: Vec<(Invariant, String)>,
     gaps: Vec<(Invariant, String)>,
     warnings: Vec<String>,
+    settings: Vec<String>,
     revision: i64,
     nodes: usize,
     inspected_nodes: usize,
@@ -32,6 +33,7 @@ impl Report {
             violations,
             gaps,
             warnings: judgement.warnings.clone(),
+            settings: facts.store.settings.clone(),
             revision: facts.store.revision,
             nodes: facts.store.nodes.len(),
             inspected_nodes: facts.kernels.values().filter(|answer| answer.is_ok()).count(),
@@ -77,6 +79,7 @@ impl Report {
             "pods": self.pods,
             "invariants": Invariant::ALL.map(of_invariant),
             "warnings": self.warnings,
+            "settings": self.settings,
         })
     }
 
@@ -118,6 +121,9 @@ impl fmt::Display for Report {
         }
         if self.warnings.len() > SHOWN {
             writeln!(f, "warning: and {} more; -o json shows all", self.warnings.len() - SHOWN)?;
+        }
+        if !self.settings.is_empty() {
+            writeln!(f, "settings: {}", text::line(&self.settings.join(" ")))?;
         }
         let Report { revision, nodes, inspected_nodes, pods, .. } = self;
         writeln!(f, "revision {revision}, pods: {pods}, nodes: {nodes}, kernels read: {inspected_nodes}")?;

@@ -8,6 +8,8 @@ use super::finding::{Finding, Invariant, Judgement, Proof, Source};
 /// A finding with [`Proof::Lasting`] must last this long. A pod that was deleted by force gets 2 s to end, and the rest
 /// is a margin for a busy node. The checker also retries a source that does not answer for this long.
 const PATIENCE: Duration = Duration::from_secs(15);
+/// A finding with [`Proof::Probed`] must last this long. Agents probe each other at least every 30 s.
+const PROBE_PATIENCE: Duration = Duration::from_secs(45);
 /// The pause after the first look. Each following pause is twice as long as the one before, up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
@@ -46,6 +48,7 @@ impl Suspects {
                 Proof::Once => true,
                 Proof::Twice => since.is_some(),
                 Proof::Lasting => since.is_some_and(|since| now >= since + PATIENCE),
+                Proof::Probed => since.is_some_and(|since| now >= since + PROBE_PATIENCE),
             };
             if is_proven {
                 self.proven.insert(key, finding.text.clone());
@@ -82,9 +85,9 @@ mod tests {
     use super::super::finding::Gap;
     use super::*;
 
-    /// Builds the result of a look from a short notation. `1x`, `2x` and `Lx` are findings on node x with the proofs
-    /// Once, Twice and Lasting. `?x` and `!x` say that node x has not answered, for a transient and for a permanent
-    /// reason.
+    /// Builds the result of a look from a short notation. `1x`, `2x`, `Lx` and `Px` are findings on node x with the
+    /// proofs Once, Twice, Lasting and Probed. `?x` and `!x` say that node x has not answered, for a transient and for
+    /// a permanent reason.
     fn judgement(words: &str) -> Judgement {
         let mut judgement = Judgement::default();
         for (sign, node) in words.split_whitespace().map(|word| word.split_at(1)) {
@@ -92,6 +95,7 @@ mod tests {
                 "1" => Proof::Once,
                 "2" => Proof::Twice,
                 "L" => Proof::Lasting,
+                "P" => Proof::Probed,
                 _ => {
                     let (source, text) = (Source::Node(node.to_owned()), String::new());
                     judgement.gaps.push(Gap { invariants: &[], source, text, is_transient: sign == "?" });
@@ -113,6 +117,8 @@ mod tests {
             ("seen twice", "2a|2a", "a"),
             ("passes", "La|La|La|", ""),
             ("lasts", "La|La|La|La", "a"),
+            ("passes at the next probe", "Pa|Pa|Pa|Pa|Pa|Pa|", ""),
+            ("outlasts a probe", "Pa|Pa|Pa|Pa|Pa|Pa|Pa|Pa|Pa", "a"),
             ("a busy cluster has other suspects each time", "La|Lb", ""),
             ("a proven finding stays", "2a Lb|2a Lb|", "a"),
             ("an old agent is not waited for", "!a", ""),

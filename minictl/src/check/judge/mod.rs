@@ -5,6 +5,7 @@ mod copies;
 mod init_order;
 mod kernel;
 mod ledgers;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod twice;
@@ -36,6 +37,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     let mut out = Judgement::default();
     let pods: ByUid<'_> = facts.store.pods.iter().map(|pod| (pod.uid(), pod)).collect();
     copies::judge(facts, &mut out);
+    settings::judge(&facts.store, &mut out);
     ledgers::judge(&facts.store, &mut out.findings);
     convergence::judge(&facts.store, &mut out.findings);
     init_order::judge(facts, &pods, &mut out.findings);

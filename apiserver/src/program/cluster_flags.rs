@@ -1,0 +1,82 @@
+//! The flags for the settings of the whole cluster, see [`crate::settings`].
+
+use std::collections::BTreeSet;
+
+use crate::{
+    pod_security::Level,
+    settings::{ClusterCidr, NODE_BITS, ServiceRange, Setting, Settings},
+};
+
+/// These flags have no `default_value`, because a default must not replace the cluster's value.
+#[derive(Debug, Default, clap::Args)]
+#[command(about = None, next_help_heading = "Settings of the cluster (kept in the store; one API server names them for all)")]
+pub struct ClusterFlags {
+    /// The address range of all pods. Every node gets a part of it, so the range can only grow while the cluster has
+    /// nodes [default: 10.42.0.0/16].
+    #[arg(long, env = "MINIPOD_CLUSTER_CIDR")]
+    cluster_cidr: Option<ClusterCidr>,
+    /// Prefix length of each node's part of --cluster-cidr. A /24 has 253 addresses for pods. It cannot change while
+    /// the cluster has nodes [default: 24].
+    #[arg(long, env = "MINIPOD_NODE_CIDR_MASK_SIZE")]
+    node_cidr_mask_size: Option<u32>,
+    /// The address range of Services, which no machine and no pod uses. Pods reach the API at its first address
+    /// [default: 10.43.0.0/16, or 172.30.0.0/16 if --cluster-cidr overlaps that].
+    #[arg(long, env = "MINIPOD_SERVICE_CIDR")]
+    service_cidr: Option<ServiceRange>,
+    /// The Pod Security Standard of namespaces without the label pod-security.kubernetes.io/enforce: privileged,
+    /// baseline or restricted [default: privileged].
+    #[arg(long, env = "MINIPOD_POD_SECURITY")]
+    pod_security: Option<Level>,
+    /// Whether the API servers run the controllers of Deployments, Jobs, Services and so on. Choose `none` if a
+    /// kube-controller-manager does that work [default: all].
+    #[arg(long, env = "MINIPOD_CONTROLLERS", value_parser = ["all", "none"])]
+    controllers: Option<String>,
+}
+
+impl ClusterFlags {
+    /// The values, with defaults for missing flags.
+    ///
+    /// # Errors
+    /// When the ranges do not fit together.
+    pub fn values(&self) -> Result<Settings, String> {
+        let defaults = Settings::default();
+        let pods = self.cluster_cidr.unwrap_or(defaults.pods);
+        let pods = pods.with_node_bits(self.node_cidr_mask_size.unwrap_or(NODE_BITS))?;
+        let services = self.service_cidr.unwrap_or(ServiceRange::default_beside(pods));
+        if services.overlaps(pods) {
+            return Err(format!("--service-cidr: \"{services}\", want a range outside of --cluster-cidr {pods}"));
+        }
+        Ok(Settings {
+            pods,
+            services,
+            pod_security: self.pod_security.unwrap_or(defaults.pod_security),
+            has_controllers: self.controllers.as_deref() != Some("none"),
+        })
+    }
+
+    /// The settings without a flag.
+    pub fn unnamed(&self) -> BTreeSet<Setting> {
+        let is_missing = |setting: &Setting| match setting {
+            Setting::ClusterCidr => self.cluster_cidr.is_none(),
+            Setting::NodeCidrMaskSize => self.node_cidr_mask_size.is_none(),
+            Setting::ServiceCidr => self.service_cidr.is_none(),
+            Setting::PodSecurity => self.pod_security.is_none(),
+            Setting::Controllers => self.controllers.is_none(),
+        };
+        Setting::ALL.into_iter().filter(is_missing).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_range_of_services_that_somebody_gave_is_refused() {
+        let flags = ClusterFlags { cluster_cidr: "10.0.0.0/8".parse().ok(), ..ClusterFlags::default() };
+        assert_eq!(flags.values().expect("ranges").services.to_string(), "172.30.0.0/16");
+        assert_eq!(Vec::from_iter(flags.unnamed()), Setting::ALL[1..]);
+        let flags = ClusterFlags { service_cidr: Some(ServiceRange::default()), ..flags };
+        assert!(flags.values().expect_err("they overlap").ends_with("outside of --cluster-cidr 10.0.0.0/8"));
+    }
+}

@@ -1,0 +1,163 @@
+//! Compares the flags of the API servers with the cluster's settings and with each other. Also finds nodes whose pods
+//! are cut off: by addresses outside of the cluster's range, or by the network.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use minipod_proto::node_loss::is_marked_silent;
+use minipod_proto::v1::ServerFlags;
+
+use crate::check::facts::Stored;
+use crate::check::finding::Invariant::{Network, Settings};
+use crate::check::finding::Proof::{Probed, Twice};
+use crate::check::finding::{Finding, Judgement};
+
+pub(super) fn judge(store: &Stored, out: &mut Judgement) {
+    judge_servers(store, out);
+    judge_parts(store, out);
+    judge_reach(store, out);
+}
+
+/// The part of `--NAME=VALUE` before the value.
+fn name_of(flag: &str) -> &str {
+    flag.split_once('=').map_or(flag, |(name, _)| name)
+}
+
+fn judge_servers(store: &Stored, out: &mut Judgement) {
+    if store.settings.is_empty() {
+        return;
+    }
+    let setting_for = |flag: &str| store.settings.iter().find(|setting| name_of(setting) == name_of(flag));
+    let (old, new): (Vec<&ServerFlags>, Vec<_>) = store.servers.iter().partition(|server| server.flags.is_empty());
+    for ServerFlags { address, .. } in old {
+        out.warnings.push(format!(
+            "the API server at {address} is older than version 0.1.2, and works with its own flags instead of the \
+             cluster's settings: upgrade it"
+        ));
+    }
+    let mut own_flags = BTreeSet::new();
+    for ServerFlags { address, flags } in &new {
+        for flag in flags {
+            match setting_for(flag) {
+                Some(setting) if setting != flag => {
+                    let text = format!(
+                        "the API server at {address} was started with {flag}, and the cluster has {setting}: remove or \
+                         correct the flag, and restart that server"
+                    );
+                    out.findings.push(Finding::new(Settings, Twice, text));
+                }
+                Some(_) => {}
+                None => {
+                    own_flags.insert(flag);
+                }
+            }
+        }
+    }
+    for flag in own_flags {
+        let without = new.iter().filter(|server| !server.flags.contains(flag));
+        let without: Vec<&str> = without.map(|server| server.address.as_str()).collect();
+        if !without.is_empty() {
+            out.warnings.push(format!("some API servers have {flag}, but not {}", without.join(" and ")));
+        }
+    }
+}
+
+/// The lowest address and the prefix length of an IPv4 network.
+fn network(text: &str) -> Option<(u32, u32)> {
+    let (address, bits) = text.split_once('/')?;
+    Some((address.parse::<Ipv4Addr>().ok()?.to_bits(), bits.parse().ok()?))
+}
+
+fn judge_parts(store: &Stored, out: &mut Judgement) {
+    let Some(range) = store.settings.iter().find_map(|flag| flag.strip_prefix("--cluster-cidr=")) else { return };
+    let Some((base, bits)) = network(range) else { return };
+    for (name, node) in &store.nodes {
+        let part = &node.spec().pod_cidr;
+        let Some((part_base, part_bits)) = network(part) else { continue };
+        if part_bits < bits || (base ^ part_base).leading_zeros() < bits {
+            let text = format!(
+                "node {name} has the pod addresses {part} outside of the cluster's {range}, so its pods and those of \
+                 other nodes do not reach each other: run `minictl drain {name}` and `minictl delete node {name}`, and \
+                 then `minictl join TOKEN` on that machine"
+            );
+            out.findings.push(Finding::new(Network, Twice, text));
+        }
+    }
+}
+
+fn judge_reach(store: &Stored, out: &mut Judgement) {
+    // No node reaches a machine that is off. The rule for silent nodes names that cause.
+    if store.nodes.values().any(is_marked_silent) {
+        return;
+    }
+    for (name, node) in &store.nodes {
+        if let Some(cut_off) = node.condition("NetworkUnavailable").filter(|condition| condition.status == "True") {
+            let text = format!("node {name} has the condition NetworkUnavailable");
+            out.findings.push(Finding::new(Network, Probed, text).with_details(&cut_off.message));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{Node, Time};
+
+    use super::*;
+
+    fn words(text: &str) -> Vec<String> {
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    fn cluster() -> Stored {
+        Stored { settings: words("--cluster-cidr=10.99.0.0/16 --pod-security=baseline"), ..Stored::default() }
+    }
+
+    /// All results, a line for each. A finding begins with its invariant's letter, and a warning with `w`.
+    fn said(store: &Stored) -> Vec<String> {
+        let mut out = Judgement::default();
+        judge(store, &mut out);
+        let findings = out.findings.iter().map(|finding| format!("{} {}", finding.invariant.words().0, finding.text));
+        findings.chain(out.warnings.iter().map(|warning| format!("w {warning}"))).collect()
+    }
+
+    fn assert_begin(said: &[String], expected: &[&str]) {
+        let all_begin = said.iter().zip(expected).all(|(line, beginning)| line.starts_with(beginning));
+        assert!(said.len() == expected.len() && all_begin, "{said:#?}, want {expected:#?}");
+    }
+
+    #[test]
+    fn flags_that_differ_are_named() {
+        for (second, expected) in [
+            ("--node-grace=15s", &[][..]),
+            ("--node-grace=15s --pod-security=baseline", &[]),
+            (
+                "--node-grace=15s --cluster-cidr=10.42.0.0/16",
+                &[
+                    "E the API server at b was started with --cluster-cidr=10.42.0.0/16, and the cluster has --cluster-cidr=10.99",
+                ],
+            ),
+            ("--node-grace=15s --oidc-issuer=x", &["w some API servers have --oidc-issuer=x, but not a"]),
+            ("", &["w the API server at b is older"]),
+        ] {
+            let server = |address: &str, flags| ServerFlags { address: address.into(), flags: words(flags) };
+            let servers = vec![server("a", "--cluster-cidr=10.99.0.0/16 --node-grace=15s"), server("b", second)];
+            assert_begin(&said(&Stored { servers, ..cluster() }), expected);
+        }
+    }
+
+    #[test]
+    fn nodes_whose_pods_are_cut_off_are_named() {
+        for (part, is_unavailable, expected) in [
+            ("10.99.255.0/24", "False", &[][..]),
+            ("", "Unknown", &[]),
+            ("10.42.3.0/24", "False", &["N node m has the pod addresses 10.42.3.0/24 outside"]),
+            ("10.98.0.0/15", "False", &["N node m has the pod addresses 10.98.0.0/15 outside"]),
+            ("10.99.0.0/24", "True", &["N node m has the condition NetworkUnavailable: no way to n"]),
+        ] {
+            let mut node = Node::default();
+            node.spec_mut().pod_cidr = part.to_owned();
+            node.status_mut().set_condition("NetworkUnavailable", is_unavailable, "", "no way to n", Time::default());
+            assert_begin(&said(&Stored { nodes: [("m".to_owned(), node)].into(), ..cluster() }), expected);
+        }
+    }
+}
