@@ -144,6 +144,11 @@ pub fn old_dependents() -> Vec<u8> {
     format!("{PREFIX}controllers/old-dependents").into_bytes()
 }
 
+/// Key that exists once the cluster has the right for `externalIPs`, and an upgraded cluster has given it to all users.
+pub fn external_ips_decided() -> Vec<u8> {
+    format!("{PREFIX}upgrades/external-ips").into_bytes()
+}
+
 /// Key that reserves a cluster IP or a node port for one Service.
 pub fn service_address(address: &str) -> Vec<u8> {
     format!("{PREFIX}addresses/{address}").into_bytes()

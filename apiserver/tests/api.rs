@@ -206,7 +206,15 @@ async fn bad_input_is_refused_by_name_and_stores_nothing() {
     let after = objects.list(list("Pod")).await.expect("the server is alive").into_inner();
     // Ignore the writes that the server makes by itself at its start: the records of its cryptographic keys, the
     // default roles, the records for the controllers, and the default objects of each namespace.
-    let own = ["/ca", "/encryption", "/tokenkey", "/old-dependents", "/addresses/10.43.0.1", "/kube-root-ca.crt"];
+    let own = [
+        "/ca",
+        "/encryption",
+        "/tokenkey",
+        "/old-dependents",
+        "/external-ips",
+        "/addresses/10.43.0.1",
+        "/kube-root-ca.crt",
+    ];
     let is_own = |key: &str| key.starts_with("/minipod/documents/") || own.iter().any(|end| key.ends_with(end));
     let later = cluster.history().await.into_iter().filter(|(revision, _)| *revision > before);
     let keys = later.flat_map(|(_, events)| events).map(|event| String::from_utf8_lossy(&event.key).into_owned());

@@ -166,7 +166,10 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
 fn external_addresses(service: &Json) -> String {
     let balanced = elements(&service["status"]["loadBalancer"]["ingress"]).flat_map(|it| [&it["ip"], &it["hostname"]]);
     let all = balanced.chain(elements(&service["spec"]["externalIPs"])).chain([&service["spec"]["externalName"]]);
-    or_none(&all.filter_map(Json::as_str).collect::<Vec<_>>().join(","))
+    match all.filter_map(Json::as_str).collect::<Vec<_>>().join(",") {
+        none if none.is_empty() && service["spec"]["type"] == "LoadBalancer" => "<pending>".to_owned(),
+        addresses => or_none(&addresses),
+    }
 }
 
 /// The current and the target value of each metric of an autoscaler: `cpu: 35%/80%`.

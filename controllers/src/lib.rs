@@ -11,7 +11,8 @@
 //! | module | what it decides |
 //! |---|---|
 //! | `replica_set`, `deployment`, `stateful_set`, `daemon_set`, `job`, [`cron_job`] | the pods and the status of these kinds |
-//! | `endpoints` | the EndpointSlices and Endpoints of a Service |
+//! | `endpoints` | the EndpointSlices, the Endpoints and the status of a Service |
+//! | [`exposure`] | which Service has asked first for a port of the nodes or at an external IP |
 //! | [`autoscaler`] | the number of replicas |
 //! | [`collector`] | which objects are deleted because their owners are gone |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
@@ -25,6 +26,7 @@ pub mod cron_job;
 mod daemon_set;
 mod deployment;
 mod endpoints;
+pub mod exposure;
 #[cfg(test)]
 mod fake;
 mod job;

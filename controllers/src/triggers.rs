@@ -12,7 +12,7 @@ use minipod_proto::{
 use crate::{
     View,
     collector::{self, FOREGROUND, ORPHAN},
-    endpoints::public_address,
+    endpoints,
     job::TRACKING,
     quota,
 };
@@ -86,12 +86,6 @@ impl Triggers {
                 {
                     tasks.extend(all(Kind::DaemonSet, ""));
                 }
-                if old.and_then(public_address) != new.and_then(public_address) {
-                    // Looking for the word is much faster than parsing each Service.
-                    let mut services = view.list(Kind::Service, "");
-                    services.retain(|it| it.as_document().is_some_and(|it| it.content.contains(r#""LoadBalancer""#)));
-                    tasks.extend(services.iter().map(|service| Task::Control(Kind::Service, service.key())));
-                }
             }
             _ => {}
         }
@@ -100,6 +94,7 @@ impl Triggers {
         {
             tasks.extend(all(Kind::ResourceQuota, &object.meta().namespace));
         }
+        tasks.extend(endpoints::triggers::after(view, kind, before, after));
         collect(view, kind, (before, after), &mut tasks);
         tasks
     }

@@ -11,7 +11,37 @@ fn is_port(number: &Json) -> bool {
     number.as_u64().is_some_and(|number| (1..=65_535).contains(&number))
 }
 
-pub(crate) fn service(trail: &mut Trail, spec: &Json) {
+/// The most combinations of an external IP and a port in one Service. Each is a rule on every node.
+const EXTERNAL_PORTS: usize = 4_096;
+
+/// Addresses that the stored spec `old` has already stay valid. Nodes ignore those that they cannot use.
+fn external_ips(trail: &mut Trail, old: &Json, spec: &Json) {
+    let stored: HashSet<&Json> = elements(&old["externalIPs"]).iter().collect();
+    for (index, address) in elements(&spec["externalIPs"]).iter().enumerate() {
+        let is_special = |ip: IpAddr| match ip.to_canonical() {
+            IpAddr::V4(ip) => {
+                ip.is_loopback() || ip.is_unspecified() || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast()
+            }
+            IpAddr::V6(ip) => {
+                ip.is_loopback() || ip.is_unspecified() || ip.is_unicast_link_local() || ip.is_multicast()
+            }
+        };
+        trail.expect(
+            stored.contains(address) || text(address).parse().is_ok_and(|ip| !is_special(ip)),
+            &format!("externalIPs[{index}]"),
+            address,
+            "an IP address that other machines can use, and no loopback, link-local or multicast address",
+        );
+    }
+    let count = |spec: &Json| elements(&spec["externalIPs"]).len() * elements(&spec["ports"]).len();
+    if count(spec) > count(old).max(EXTERNAL_PORTS) {
+        let problem = format!("found {} combinations with the ports: want at most {EXTERNAL_PORTS}", count(spec));
+        trail.field("externalIPs", |trail| trail.problem(problem));
+    }
+}
+
+/// `old` is the stored spec, or null for a new Service.
+pub(crate) fn service(trail: &mut Trail, old: &Json, spec: &Json) {
     let (ports, name, kind) = (elements(&spec["ports"]), &spec["externalName"], text(&spec["type"]));
     let needs_ports = kind != "ExternalName" && spec["clusterIP"] != "None";
     trail.expect(!needs_ports || !ports.is_empty(), "ports", &spec["ports"], "at least one port");
@@ -36,10 +66,7 @@ pub(crate) fn service(trail: &mut Trail, spec: &Json) {
         sources,
         "none, because minipod does not limit the clients of a LoadBalancer",
     );
-    for (index, address) in elements(&spec["externalIPs"]).iter().enumerate() {
-        let is_usable = text(address).parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback() && !ip.is_unspecified());
-        trail.expect(is_usable, &format!("externalIPs[{index}]"), address, "an IP address that other machines can use");
-    }
+    external_ips(trail, old, spec);
     let (mut names, mut numbers) = (HashSet::new(), HashSet::new());
     for (index, port) in ports.iter().enumerate() {
         let (name, target) = (&port["name"], &port["targetPort"]);

@@ -44,7 +44,7 @@ pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
         trail.expect(text(name).len() <= longest, "metadata.name", name, format_args!("at most {longest} characters"));
     }
     // An unchanged spec is not checked again, so that a client can always change the metadata.
-    if old.is_none_or(|old| old["spec"] != *spec || spec.is_null()) {
+    if old.as_ref().is_none_or(|old| old["spec"] != *spec || spec.is_null()) {
         match kind {
             Kind::Deployment | Kind::ReplicaSet | Kind::StatefulSet | Kind::DaemonSet | Kind::ReplicationController => {
                 trail.field("spec", |trail| replicated(trail, kind, spec));
@@ -58,7 +58,10 @@ pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
             }
             Kind::APIService => api_service(&mut trail, name, spec),
             Kind::NetworkPolicy => trail.field("spec", |trail| network::policy(trail, spec)),
-            Kind::Service => trail.field("spec", |trail| network::service(trail, spec)),
+            Kind::Service => {
+                let old = old.as_ref().map_or(&Json::Null, |old| &old["spec"]);
+                trail.field("spec", |trail| network::service(trail, old, spec));
+            }
             Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => {
                 for (index, hook) in elements(&new["webhooks"]).iter().enumerate() {
                     trail.field("webhooks", |trail| trail.element(index, |trail| webhook(trail, hook)));

@@ -98,6 +98,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     agent.enforce_allocatable(&config);
     agent.network.open_saved().await;
     agent.policies.apply().await;
+    agent.reserve_servers();
     agent.services.apply().await;
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
@@ -127,7 +128,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.network.keep_probing() => {}
         // Never returns.
-        () = agent.services.keep() => {}
+        () = agent.services.keep(|refused| agent.node.set_refused_ports(refused)) => {}
         // Never returns.
         () = agent.policies.keep() => {}
         () = until_end => {}

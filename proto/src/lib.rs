@@ -37,6 +37,7 @@ mod objects;
 pub mod problem;
 pub mod quantity;
 pub mod references;
+pub mod refused_ports;
 pub mod resize;
 pub mod resources;
 mod room;

@@ -14,8 +14,8 @@ use super::Access;
 use crate::error::ApiError;
 
 impl Access {
-    /// Checks that a user may write this object, if it is a role or a binding. `old`: the stored object that the new
-    /// one replaces.
+    /// Checks that a user may write this object, if it is a role, a binding or a Service. `old`: the stored object
+    /// that the new one replaces.
     ///
     /// # Errors
     /// [`ApiError::Forbidden`] when the object would grant rights that the user lacks. [`ApiError::Invalid`] when the
@@ -23,6 +23,9 @@ impl Access {
     pub fn may_write(&self, user: &User, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
         let (Some(kind), Some(document)) = (new.kind_of(), new.as_document()) else { return Ok(()) };
         check_content(document)?;
+        if kind == Kind::Service {
+            return self.may_use_external_ips(user, old, new);
+        }
         if !super::roles::KINDS.contains(&kind) {
             return Ok(());
         }

@@ -12,6 +12,7 @@ mod authorize;
 mod body;
 pub mod caller;
 pub mod door;
+mod external_ips;
 mod grants;
 pub mod guard;
 mod identify;

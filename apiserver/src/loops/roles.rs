@@ -5,8 +5,11 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::{join_all, select_all};
 use minipod_daemon::backoff::Backoff;
-use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, defaults, reconcile};
-use minipod_proto::v1::{CreateRequest, Document, Object, UpdateRequest};
+use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, defaults, external_ips_for_all, reconcile};
+use minipod_proto::{
+    Kind,
+    v1::{CreateRequest, Document, Object, UpdateRequest},
+};
 use serde::Serialize;
 
 use crate::{
@@ -16,7 +19,9 @@ use crate::{
     },
     cache::{Cache, Filter},
     error::ApiError,
+    keys,
     registry::{ANY_WRITE, Registry},
+    storage::{Guard, Write},
 };
 
 /// First and longest pause after a write that failed.
@@ -34,6 +39,7 @@ pub async fn run(registry: Arc<Registry>, access: Arc<Access>) {
     };
     let writing = async {
         let mut changes = access.roles.changes();
+        retry(|| keep_external_ips(&registry)).await;
         retry(|| write_defaults(&registry)).await;
         access.roles.defaults_are_stored();
         while changes.changed().await.is_ok() {
@@ -61,6 +67,23 @@ async fn retry<F: Future<Output = Result<(), ApiError>>>(write: impl Fn() -> F) 
         tracing::debug!(%error, "roles are not written yet");
         tokio::time::sleep(pauses.next_wait()).await;
     }
+}
+
+/// Version 0.1.1 needed no right for `externalIPs`, so the users of an upgraded cluster get that right, once. A server
+/// writes the key before the default roles. So a cluster that has roles without the key is an upgraded one.
+async fn keep_external_ips(registry: &Registry) -> Result<(), ApiError> {
+    let has_roles = registry.cache.get(Kind::ClusterRole, "system:aggregate-to-edit").is_some();
+    let key = keys::external_ips_decided();
+    if registry.storage.get(key.clone()).await?.0.is_some() {
+        return Ok(());
+    }
+    if has_roles {
+        for binding in to_objects(&ClusterObjects { roles: Vec::new(), bindings: vec![external_ips_for_all()] }) {
+            registry.create_if_missing(binding).await?;
+        }
+    }
+    registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![Write::Put(key, b"decided".to_vec())]).await?;
+    Ok(())
 }
 
 /// Creates the missing default roles and bindings, extends the existing ones, and waits until the cache has them.

@@ -1,6 +1,7 @@
 //! The members of the store: their status, changes of the membership, and snapshots of the data. The store is either
 //! embedded in the API servers, or an etcd. It is replicated, and a *member* is one replica.
 
+mod addresses;
 mod change;
 pub mod growth;
 pub mod peers;

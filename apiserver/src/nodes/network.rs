@@ -1,24 +1,94 @@
-//! The table of Services, and the messages that send it to the agents. An agent gets the whole
-//! table when its session begins, and then the changes.
+//! The table of Services, and the messages that send it to the agents. An agent gets the whole table when its session
+//! begins, and then the changes.
 
 use std::{
     collections::BTreeMap,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
-use minipod_proto::{Kind, v1::NetworkRules};
+use minipod_proto::v1::{NetworkRules, ReservedAddresses, ServiceRoute};
 use prost::Message;
 use tokio::sync::watch;
 
 use crate::wire::EncodedMessage;
 
-/// One row for each Service: an encoded [`NetworkRules`] message that contains only that object.
-/// Protobuf merges concatenated messages, so rows can be joined without decoding them.
-pub type Rows = BTreeMap<(Kind, Arc<str>), Bytes>;
+/// The number of parts of a table. A change copies and compares one part: about 20 rows among 5,000 Services.
+const PARTS: usize = 256;
 
 /// The newest table; `None` until the cache has caught up with the store.
 pub type RuleTables = watch::Receiver<Option<Arc<RuleTable>>>;
+
+type Part = BTreeMap<Arc<str>, Bytes>;
+
+/// One row for each Service, by its key: an encoded [`NetworkRules`] message that contains only that Service. Protobuf
+/// merges concatenated messages, so rows can be joined without decoding them. Clones share the unchanged parts.
+#[derive(Clone)]
+pub struct Rows {
+    parts: Vec<Arc<Part>>,
+    /// A message with only the reserved addresses.
+    reserved: Bytes,
+}
+
+impl Default for Rows {
+    fn default() -> Rows {
+        Rows { parts: (0..PARTS).map(|_| Arc::default()).collect(), reserved: Bytes::new() }
+    }
+}
+
+impl Rows {
+    /// The keys of all Services.
+    pub fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.parts.iter().flat_map(|part| part.keys())
+    }
+
+    /// Sets or removes the row of a Service. Returns whether that has changed anything.
+    pub fn set(&mut self, key: Arc<str>, route: Option<ServiceRoute>) -> bool {
+        let row = route.map(|route| NetworkRules { services: vec![route], ..NetworkRules::default() });
+        let row = row.map(|row| Bytes::from(row.encode_to_vec()));
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&key);
+        let part = &mut self.parts[hash as usize % PARTS];
+        if part.get(&key) == row.as_ref() {
+            return false;
+        }
+        match row {
+            Some(row) => Arc::make_mut(part).insert(key, row),
+            None => Arc::make_mut(part).remove(&key),
+        };
+        true
+    }
+
+    /// Sets the reserved addresses. Returns whether they have changed.
+    pub fn set_reserved(&mut self, reserved: ReservedAddresses) -> bool {
+        let row = NetworkRules { reserved_addresses: Some(reserved), ..NetworkRules::default() }.encode_to_vec();
+        let old = std::mem::replace(&mut self.reserved, row.into());
+        old != self.reserved
+    }
+
+    /// The message that turns `old` into these rows; without `old`, a complete message.
+    fn changes_since(&self, old: Option<&Rows>) -> Bytes {
+        let mut head = NetworkRules { is_complete: old.is_none(), ..NetworkRules::default() };
+        let mut message = Vec::new();
+        let none = Arc::default();
+        for (index, part) in self.parts.iter().enumerate() {
+            let before = old.map_or(&none, |old| &old.parts[index]);
+            if Arc::ptr_eq(before, part) {
+                continue;
+            }
+            head.removed_services
+                .extend(before.keys().filter(|key| !part.contains_key(*key)).map(|key| key.to_string()));
+            for (_, row) in part.iter().filter(|(key, row)| before.get(*key) != Some(row)) {
+                message.extend_from_slice(row);
+            }
+        }
+        if old.is_none_or(|old| old.reserved != self.reserved) {
+            message.extend_from_slice(&self.reserved);
+        }
+        message.extend(head.encode_to_vec());
+        message.into()
+    }
+}
 
 /// One state of the table.
 pub struct RuleTable {
@@ -34,20 +104,6 @@ impl RuleTable {
     #[must_use]
     pub fn new(number: u64, rows: Rows) -> RuleTable {
         RuleTable { number, rows, last_changes: OnceLock::new() }
-    }
-
-    fn changes_since(&self, old: Option<&RuleTable>) -> Bytes {
-        let none = Rows::new();
-        let before = old.map_or(&none, |old| &old.rows);
-        let removed = |wanted: Kind| {
-            let gone = before.keys().filter(|key| key.0 == wanted && !self.rows.contains_key(key));
-            gone.map(|(_, key)| key.to_string()).collect()
-        };
-        let removed_services = removed(Kind::Service);
-        let head = NetworkRules { removed_services, is_complete: old.is_none(), ..Default::default() };
-        let mut message = head.encode_to_vec();
-        self.rows.iter().filter(|(key, row)| before.get(key) != Some(row)).for_each(|(_, row)| message.extend(row));
-        message.into()
     }
 }
 
@@ -70,9 +126,41 @@ impl AgentRules {
         let Some(table) = table.ok().and_then(|table| table.clone()) else { return std::future::pending().await };
         EncodedMessage::NetworkRules(match self.sent.replace(Arc::clone(&table)) {
             Some(old) if old.number + 1 == table.number => {
-                table.last_changes.get_or_init(|| table.changes_since(Some(&old))).clone()
+                table.last_changes.get_or_init(|| table.rows.changes_since(Some(&old.rows))).clone()
             }
-            old => table.changes_since(old.as_deref()),
+            old => table.rows.changes_since(old.as_ref().map(|old| &old.rows)),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_copies_one_part_and_sends_one_row() {
+        let route = |key: &str, ip: &str| ServiceRoute { key: key.into(), cluster_ip: ip.into(), ..Default::default() };
+        let decode = |bytes: Bytes| NetworkRules::decode(bytes).expect("a message");
+        let mut rows = Rows::default();
+        for key in (0..5_000).map(|number| format!("n/{number}")) {
+            assert!(rows.set(key.as_str().into(), Some(route(&key, "old"))));
+        }
+        let reserved = ReservedAddresses { service_cidr: "10.43.0.0/16".into(), ..Default::default() };
+        assert_eq!((rows.set_reserved(reserved.clone()), rows.set_reserved(reserved.clone())), (true, false));
+        let whole = decode(rows.changes_since(None));
+        assert_eq!((whole.services.len(), whole.is_complete, whole.reserved_addresses), (5_000, true, Some(reserved)));
+
+        let old = rows.clone();
+        assert!(!rows.set("n/1".into(), Some(route("n/1", "old"))));
+        assert!(rows.set("n/2".into(), Some(route("n/2", "new"))));
+        let copied = rows.parts.iter().zip(&old.parts).filter(|(new, old)| !Arc::ptr_eq(new, old));
+        assert!(copied.map(|(part, _)| part.len()).sum::<usize>() < 100);
+        assert!(rows.set("n/3".into(), None));
+        let want = NetworkRules {
+            services: vec![route("n/2", "new")],
+            removed_services: vec!["n/3".into()],
+            ..NetworkRules::default()
+        };
+        assert_eq!(decode(rows.changes_since(Some(&old))), want);
     }
 }

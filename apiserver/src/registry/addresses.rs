@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeSet, net::Ipv4Addr, ops::Range};
 
+use minipod_controllers::exposure::ADDED_AT;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind,
@@ -24,7 +25,7 @@ use crate::{
 /// The key of the Service through which pods reach the API. Only this Service gets the first cluster IP.
 pub const API_SERVICE: &str = "default/kubernetes";
 /// The ports that Services get on the nodes, as in Kubernetes.
-const NODE_PORTS: Range<u32> = 30_000..32_768;
+pub(super) const NODE_PORTS: Range<u32> = 30_000..32_768;
 /// Number of candidate addresses that are checked with one read of the store.
 const TRIED_AT_ONCE: usize = 16;
 
@@ -53,6 +54,9 @@ pub(super) fn reserve(key: &str, old: Option<&Object>, new: Option<&Object>, to:
 /// Keeps the addresses of a stored Service that its new manifest leaves out, and drops those that the Service's new
 /// type cannot have.
 pub(super) fn carry_over(old: &Document, new: &mut Document) {
+    if let Some(record) = old.meta().annotations.get(ADDED_AT) {
+        new.meta_mut().annotations.insert(ADDED_AT.to_owned(), record.clone());
+    }
     let (old, mut json) = (old.to_json()["spec"].take(), new.to_json());
     let Some(spec) = json["spec"].as_object_mut() else { return };
     let kind = spec.get("type").map(text).unwrap_or_default().to_owned();
@@ -120,6 +124,9 @@ impl Registry {
         (spec["clusterIPs"], spec["clusterIP"]) = (address.iter().cloned().collect(), address.into());
         let is_external = matches!(text(&spec["type"]), "NodePort" | "LoadBalancer");
         let needs_ports = is_external && spec["allocateLoadBalancerNodePorts"] != false;
+        if needs_ports && elements(&spec["ports"]).iter().any(|port| port["nodePort"].is_null()) {
+            taken.extend(self.exposed_numbers(service));
+        }
         for (index, port) in spec["ports"].as_array_mut().into_iter().flatten().enumerate() {
             let (field, given) = (format!("spec.ports[{index}].nodePort"), port["nodePort"].to_string());
             if port["nodePort"].is_null() && needs_ports {
@@ -136,6 +143,7 @@ impl Registry {
             document.set_content(json);
             minipod_kube_schema::defaults::apply(document);
         }
+        self.note_additions(old, service);
         Ok(())
     }
 

@@ -15,6 +15,7 @@ mod commit;
 pub mod delete;
 mod documents;
 mod evict;
+mod exposure;
 mod lost;
 pub mod namespace;
 pub mod owners;
@@ -283,6 +284,7 @@ impl Registry {
         admission::validate(&object)?;
         // Validation has checked the names.
         let key = object.key();
+        self.check_exposure(None, &object)?;
         self.resolve_account(&mut object).await?;
         self.check_pod_security(&object).await?;
         Ok((kind, key, object))

@@ -58,6 +58,7 @@ impl Registry {
             let verdict = decide(old)?;
             if let Verdict::Put(new) = &verdict {
                 may_write(Some(old), new)?;
+                self.check_exposure(Some(old), new)?;
                 self.check_pod_security_change(old, new)?;
             }
             Ok(verdict)

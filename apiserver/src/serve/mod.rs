@@ -274,7 +274,7 @@ impl Parts {
         loops::spawn(claims::run(registry(), Arc::clone(&self.tunnels)), shutdown);
         loops::spawn(routes::run(cache(), storage(), table), shutdown);
         let (tables, rules) = watch::channel(None);
-        loops::spawn(network::run(registry(), tables), shutdown);
+        loops::spawn(network::run(registry(), self.members.clone(), tables), shutdown);
         let (tables, policies) = watch::channel(None);
         loops::spawn(loops::policies::run(registry(), tables), shutdown);
         loops::spawn(events::run(registry(), queue), shutdown);

@@ -6,6 +6,7 @@ mod kubernetes;
 mod oidc;
 mod reviews;
 mod roles;
+mod services;
 mod table;
 
 use minipod_client::{Client, ClientError, Options};

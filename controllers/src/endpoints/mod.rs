@@ -1,26 +1,22 @@
 //! Lists the addresses behind a Service in EndpointSlices, from which the nodes get their routes. Also writes the
-//! addresses of the nodes into the status of a LoadBalancer.
+//! status of a Service (`status.rs`).
 //!
 //! The addresses come from the pods that the Service selects. They also go into an Endpoints object, for older
 //! programs. A Service without a selector takes its addresses from an Endpoints object that the user writes.
 
 mod legacy;
 mod slices;
+mod status;
+pub(crate) mod triggers;
 
 use std::collections::BTreeMap;
 
 use minipod_kube_schema::{elements, rules::pod_selector, text};
-use minipod_proto::{
-    Kind, Resource,
-    v1::{Node, Pod},
-};
+use minipod_proto::{Kind, Resource, v1::Pod};
 use serde_json::{Value as Json, json};
 pub(crate) use slices::SERVICE_NAME;
 
 use crate::{Moment, Plan, owner::Owner, pods};
-
-/// Maximum number of nodes in the status of a LoadBalancer.
-const LISTED_NODES: usize = 100;
 
 /// Endpoints in the JSON form of an EndpointSlice, grouped by their ports. The key is the list of ports as JSON text.
 type Groups = BTreeMap<String, Vec<Json>>;
@@ -36,7 +32,7 @@ pub(crate) fn plan(key: &str, moment: &Moment) -> Plan {
     if service.is_deleted() {
         return plan;
     }
-    list_nodes(&service, moment, &mut plan);
+    status::write(&service, moment, &mut plan);
     let spec = service.spec();
     let selector = pod_selector(Kind::Service, spec).ok();
     match selector.filter(|selector| !selector.is_everything() && spec["type"] != "ExternalName") {
@@ -87,23 +83,4 @@ fn endpoint(service: &Owner, pod: &Pod) -> Json {
         "nodeName": pod.node_name(),
         "targetRef": {"kind": "Pod", "namespace": pod.namespace(), "name": pod.name(), "uid": pod.uid()},
     })
-}
-
-/// The address at which a node answers for LoadBalancers; `None` if the node is not ready or has no address.
-pub(crate) fn public_address(node: &Node) -> Option<&str> {
-    node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| node.is_ready())
-}
-
-/// Writes the addresses of the nodes into the status of a LoadBalancer. A Service with a `loadBalancerClass` belongs to
-/// another controller, and stays unchanged.
-fn list_nodes(service: &Owner, moment: &Moment, plan: &mut Plan) {
-    if service.spec()["loadBalancerClass"].is_null() {
-        let is_balancer = service.spec()["type"] == "LoadBalancer";
-        let nodes = if is_balancer { moment.view.list(Kind::Node, "") } else { Vec::new() };
-        let addresses = nodes.iter().filter_map(|node| public_address(node.as_node()?)).take(LISTED_NODES);
-        let mut status = service.status().clone();
-        status["loadBalancer"] =
-            json!({"ingress": addresses.map(|ip| json!({"ip": ip, "ipMode": "VIP"})).collect::<Json>()});
-        service.set_status(status, plan);
-    }
 }

@@ -23,6 +23,7 @@
 //! | `stores` | `create` | makes a snapshot | |
 //! | `stores` | `update` | adds and removes members | |
 //! | `jointokens` | `create`, `list`, `delete` | manages the tokens with which machines join | |
+//! | `externalips` | `use` | gives a Service `externalIPs`; a resource name is an address | `minipod:external-ips` |
 //! | `nodes/accept` | `update` | accepts a node that has pods of another cluster | |
 //!
 //! As in Kubernetes, only `cluster-admin` has `pods/ephemeralcontainers` and `pods/resize`. An operator can add them to
@@ -43,6 +44,8 @@ pub const BOOTSTRAPPING: (&str, &str) = ("kubernetes.io/bootstrapping", "rbac-de
 /// At startup the API server adds missing rules and subjects to a default object, unless the object has this annotation
 /// with the value `false`.
 pub const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
+/// The role that allows `externalIPs`.
+const EXTERNAL_IPS: &str = "minipod:external-ips";
 /// The user name of Kubernetes' controller manager.
 const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
 
@@ -188,6 +191,7 @@ const PUBLIC_INFO_VIEWER: &[Rule] = &[Paths("/healthz /livez /readyz /version /v
 /// The default roles that have their own rules. Each entry has the role's name, the name of the role that collects its
 /// rules (empty if there is none), and the rules.
 const ROLES: &[(&str, &str, &[Rule])] = &[
+    (EXTERNAL_IPS, "", &[On("use", MINIPOD, "externalips")]),
     ("system:aggregate-to-admin", "admin", ADMIN),
     ("system:aggregate-to-edit", "edit", EDIT),
     ("system:aggregate-to-view", "view", VIEW),
@@ -242,6 +246,13 @@ pub fn defaults() -> ClusterObjects {
         metadata.annotations.insert(AUTOUPDATE.to_owned(), "true".to_owned());
     }
     ClusterObjects { roles, bindings }
+}
+
+/// The binding that lets everybody who may write a Service give it `externalIPs`, as version 0.1.1 did. It is no default
+/// binding: a cluster gets it once, at its upgrade.
+#[must_use]
+pub fn external_ips_for_all() -> ClusterRoleBinding {
+    same_name(EXTERNAL_IPS, vec![Subject::group(AUTHENTICATED)])
 }
 
 /// A binding that has the same name as the role that it refers to.

@@ -33,6 +33,7 @@ const PEOPLE: &str = "
     fit schedulings.minipod.dev                   -    own  own   own
     update schedulings.minipod.dev                -    -    -     own
     list images.minipod.dev                       -    -    -     own
+    use externalips.minipod.dev                   -    -    -     own
     get configmaps                                own  own  own   own
     update configmaps                             -    own  own   own
     get secrets                                   -    own  own   own
@@ -90,6 +91,7 @@ const CLUSTER: &[(&str, &str, &str)] = &[
         "get /api, get /api/v1, get /apis/apps/v1, get /openapi/v3, get /version, get /readyz",
         "get /metrics, get /readyz/etcd, post /api, get pods",
     ),
+    ("minipod:external-ips", "use externalips.minipod.dev", "create services, get pods"),
     ("system:public-info-viewer", "get /version, get /livez, get /readyz", "get /api, get /metrics, get pods"),
     (
         "system:node",

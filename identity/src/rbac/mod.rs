@@ -28,7 +28,7 @@ mod random_tests;
 mod testing;
 
 pub use aggregate::aggregate;
-pub use defaults::defaults;
+pub use defaults::{defaults, external_ips_for_all};
 pub use escalation::Escalation;
 pub use policy::{Decision, PathRequest, Policy, Request};
 pub use reconcile::{Changes, reconcile};

@@ -53,8 +53,19 @@ pub fn lines(kind: Kind, object: &Json, pods: &[Pod], events: &[Event]) -> Vec<S
             Progress::Stuck(why) => Some(format!("  it {why}")),
         });
     }
+    if kind == Kind::Service
+        && spec["type"] == "LoadBalancer"
+        && elements(&status["loadBalancer"]["ingress"]).is_empty()
+    {
+        lines.push(match spec["loadBalancerClass"].as_str() {
+            Some(class) => format!("  it has no external address: the controller of the class {class} has given none"),
+            None => {
+                "  it has no external address: no ready node answers for it, and no other controller does".to_owned()
+            }
+        });
+    }
     let is_bad = |it: &&Json| match text(&it["type"]) {
-        "ReplicaFailure" | "ScalingLimited" => it["status"] == "True",
+        "PortConflict" | "ReplicaFailure" | "ScalingLimited" => it["status"] == "True",
         "AbleToScale" | "ScalingActive" => it["status"] == "False",
         _ => false,
     };

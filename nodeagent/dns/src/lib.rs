@@ -6,9 +6,11 @@
 #![forbid(unsafe_code)]
 
 mod forward;
+mod rules_file;
 mod server;
 mod zone;
 
+pub use rules_file::{RulesReader, RulesWriter};
 pub use server::{Server, Settings};
 
 /// The DNS domain of all names in the cluster.

@@ -1,5 +1,5 @@
 //! Deletes entries of the kernel's connection tracking (conntrack). This is needed when a port of the node (`hostPort`)
-//! moves to another pod, because the kernel decides only once for each connection where its packets go.
+//! or of a Service moves to another pod, because the kernel decides only once for each connection where its packets go.
 //!
 //! A UDP connection has no end: a program that keeps sending from the same port would still reach the old pod, or
 //! nothing. An SCTP connection has an end, but its programs often use a fixed port on both sides. So the kernel would
@@ -8,7 +8,7 @@
 //! The constants are those of linux/netfilter/nfnetlink_conntrack.h.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST};
 use netlink_sys::protocols::NETLINK_NETFILTER;
@@ -23,11 +23,13 @@ const AF_INET: u8 = 2;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
 const CTA_TUPLE_ORIG: u16 = 1;
+const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_IP_V4_SRC: u16 = 1;
 const CTA_IP_V4_DST: u16 = 2;
 const CTA_TUPLE_PROTO: u16 = 2;
 const CTA_PROTO_NUM: u16 = 1;
+const CTA_PROTO_SRC_PORT: u16 = 2;
 const CTA_PROTO_DST_PORT: u16 = 3;
 /// IPPROTO_UDP.
 pub(super) const UDP: u8 = 17;
@@ -47,6 +49,8 @@ pub(super) struct Connection {
     pub(super) protocol: u8,
     /// The destination port.
     pub(super) port: u16,
+    /// Where the packets really go: the destination after its translation.
+    pub(super) receiver: SocketAddrV4,
 }
 
 /// Deletes the entries of UDP and SCTP connections for which `is_stale` returns true, in this thread's network
@@ -126,15 +130,40 @@ fn read_i32(bytes: &[u8]) -> i32 {
 /// other protocols than UDP and SCTP.
 fn parse_entry(entry: &[u8]) -> Option<(Connection, &[u8])> {
     let (tuple, with_header) = attribute(entry, CTA_TUPLE_ORIG)?;
-    let (addresses, _) = attribute(tuple, CTA_TUPLE_IP)?;
-    let (transport, _) = attribute(tuple, CTA_TUPLE_PROTO)?;
-    let from: [u8; 4] = attribute(addresses, CTA_IP_V4_SRC)?.0.try_into().ok()?;
-    let to: [u8; 4] = attribute(addresses, CTA_IP_V4_DST)?.0.try_into().ok()?;
-    let protocol = *attribute(transport, CTA_PROTO_NUM)?.0.first()?;
-    let port = u16::from_be_bytes(attribute(transport, CTA_PROTO_DST_PORT)?.0.try_into().ok()?);
-    [UDP, SCTP]
-        .contains(&protocol)
-        .then_some((Connection { from: from.into(), to: to.into(), protocol, port }, with_header))
+    let first = Tuple::parse(tuple)?;
+    let reply = Tuple::parse(attribute(entry, CTA_TUPLE_REPLY)?.0)?;
+    let connection = Connection {
+        from: *first.from.ip(),
+        to: *first.to.ip(),
+        protocol: first.protocol,
+        port: first.to.port(),
+        receiver: reply.from,
+    };
+    [UDP, SCTP].contains(&first.protocol).then_some((connection, with_header))
+}
+
+/// One direction of a connection.
+struct Tuple {
+    protocol: u8,
+    from: SocketAddrV4,
+    to: SocketAddrV4,
+}
+
+impl Tuple {
+    fn parse(tuple: &[u8]) -> Option<Tuple> {
+        let (addresses, _) = attribute(tuple, CTA_TUPLE_IP)?;
+        let (transport, _) = attribute(tuple, CTA_TUPLE_PROTO)?;
+        let end = |address: u16, port: u16| {
+            let address: [u8; 4] = attribute(addresses, address)?.0.try_into().ok()?;
+            let port = u16::from_be_bytes(attribute(transport, port)?.0.try_into().ok()?);
+            Some(SocketAddrV4::new(address.into(), port))
+        };
+        Some(Tuple {
+            protocol: *attribute(transport, CTA_PROTO_NUM)?.0.first()?,
+            from: end(CTA_IP_V4_SRC, CTA_PROTO_SRC_PORT)?,
+            to: end(CTA_IP_V4_DST, CTA_PROTO_DST_PORT)?,
+        })
+    }
 }
 
 /// The value of the first attribute of the kind `wanted`, and the whole attribute with its header.
@@ -171,14 +200,20 @@ mod tests {
         // The kernel marks these attributes as nested (NLA_F_NESTED).
         let nested = |kind: u16, parts: &[Vec<u8>]| made(kind | 1 << 15, &parts.concat());
         for (protocol, is_one) in [(UDP, true), (SCTP, true), (6, false)] {
-            let addresses = [made(CTA_IP_V4_SRC, &[192, 0, 2, 7]), made(2, &[192, 0, 2, 1])];
-            let ports = [made(2, &[4, 0]), made(CTA_PROTO_DST_PORT, &[0x0b, 0x59])].concat();
-            let transport = [made(CTA_PROTO_NUM, &[protocol]), ports];
-            let parts = [nested(CTA_TUPLE_IP, &addresses), nested(CTA_TUPLE_PROTO, &transport)];
-            let tuple = nested(CTA_TUPLE_ORIG, &parts);
-            let entry = [tuple.clone(), nested(2, &[])].concat();
-            let want =
-                Connection { from: Ipv4Addr::new(192, 0, 2, 7), to: Ipv4Addr::new(192, 0, 2, 1), protocol, port: 2905 };
+            let direction = |kind: u16, from: SocketAddrV4, to: SocketAddrV4| {
+                let addresses = [made(CTA_IP_V4_SRC, &from.ip().octets()), made(CTA_IP_V4_DST, &to.ip().octets())];
+                let transport = [
+                    made(CTA_PROTO_NUM, &[protocol]),
+                    made(CTA_PROTO_SRC_PORT, &from.port().to_be_bytes()),
+                    made(CTA_PROTO_DST_PORT, &to.port().to_be_bytes()),
+                ];
+                nested(kind, &[nested(CTA_TUPLE_IP, &addresses), nested(CTA_TUPLE_PROTO, &transport)])
+            };
+            let [sender, called, receiver]: [SocketAddrV4; 3] =
+                ["192.0.2.7:1024", "192.0.2.1:2905", "10.42.0.5:9000"].map(|it| it.parse().expect("an address"));
+            let tuple = direction(CTA_TUPLE_ORIG, sender, called);
+            let entry = [tuple.clone(), direction(CTA_TUPLE_REPLY, receiver, sender)].concat();
+            let want = Connection { from: *sender.ip(), to: *called.ip(), protocol, port: 2905, receiver };
             assert_eq!(parse_entry(&entry), is_one.then_some((want, &tuple[..])));
         }
         assert_eq!(parse_entry(&[]), None);

@@ -54,7 +54,7 @@ pub use policies::PolicyRules;
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;
 pub use routes::{NodeRoute, Tunnel};
-pub use services::ServiceRules;
+pub use services::{Reserved, ServiceChanges, ServiceRules};
 
 #[cfg(test)]
 mod tests;

@@ -230,6 +230,11 @@ impl Network {
         (self.shared.config.pod_cidr, self.shared.lock().cluster)
     }
 
+    /// The UDP port of the tunnel, and the ports of the node that are forwarded to pods.
+    pub(super) fn own_ports(&self) -> (u16, Vec<PortForward>) {
+        (self.shared.config.tunnel_port, self.shared.lock().ports.all())
+    }
+
     /// The pod's address, if it has one.
     #[must_use]
     pub fn address(&self, uid: &str) -> Option<Ipv4Addr> {

@@ -179,7 +179,13 @@ impl Agent {
     /// session.
     async fn use_servers(&self, server: &str, servers: &ApiServers) {
         self.sessions.known.learn(server, servers).await;
+        self.reserve_servers();
         self.network.use_api(self.sessions.known.forward()).await;
+    }
+
+    /// Keeps Services away from the ports of all API servers that the agent may connect to.
+    pub fn reserve_servers(&self) {
+        self.services.reserve_servers([self.sessions.servers.as_slice(), &self.known_servers()].concat());
     }
 
     /// Sets the routes to the pods of the other nodes.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use minipod_client::Servers;
 use minipod_proto::conditions::of_other_cluster;
-use minipod_proto::v1::{Node, NodeStatus, Taint};
+use minipod_proto::v1::{Node, NodeStatus, RefusedPort, Taint};
 
 use super::address::{address_towards, is_for_others};
 use super::lock;
@@ -88,6 +88,8 @@ pub struct LocalNode {
     last_status: Mutex<Option<(u64, NodeStatus)>>,
     /// The conditions for memory, disk and process ids.
     conditions: Mutex<Conditions>,
+    /// The ports that the node does not give to Services.
+    refused_ports: Mutex<Vec<RefusedPort>>,
     /// Whether the machine is shutting down.
     is_shutting_down: AtomicBool,
 }
@@ -97,8 +99,18 @@ impl LocalNode {
     #[must_use]
     pub fn new(name: String, machine: Machine, settings: NodeSettings, inputs: StatusInputs) -> Self {
         let ip = settings.find_ip().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let (last_status, conditions, is_shutting_down) = Default::default();
-        Self { name, machine, settings, inputs, ip: Mutex::new(ip), last_status, conditions, is_shutting_down }
+        let (last_status, conditions, refused_ports, is_shutting_down) = Default::default();
+        Self {
+            name,
+            machine,
+            settings,
+            inputs,
+            ip: Mutex::new(ip),
+            last_status,
+            conditions,
+            refused_ports,
+            is_shutting_down,
+        }
     }
 
     /// This node's IP address.
@@ -171,6 +183,14 @@ impl LocalNode {
         }
     }
 
+    /// Stores the ports that the node does not give to Services. Reports the node's status if they have changed.
+    pub fn set_refused_ports(&self, refused: Vec<RefusedPort>) {
+        let before = std::mem::replace(&mut *lock(&self.refused_ports), refused.clone());
+        if before != refused {
+            self.report_changed_status();
+        }
+    }
+
     /// Reports that the node is not ready any more, because its machine shuts down.
     pub fn announce_shutdown(&self) {
         self.is_shutting_down.store(true, Ordering::Relaxed);
@@ -189,6 +209,7 @@ impl LocalNode {
         let previous = last.as_ref().map(|(_, status)| status);
         let status = status::node_status(&self.machine, self.ip(), measured, &images.list(), (previous, wall_ms()));
         let status = NodeStatus { declared_features: self.settings.features.clone(), ..status };
+        let status = NodeStatus { refused_ports: lock(&self.refused_ports).clone(), ..status };
         *last = Some((boot_ms(), status.clone()));
         status
     }

@@ -10,6 +10,7 @@ pub mod network;
 pub mod policies;
 pub mod pressure;
 pub mod problems;
+mod server_addresses;
 pub mod services;
 pub mod status;
 

@@ -1,33 +1,64 @@
-//! Keeps the cluster's Services, and makes the node follow them: its packet rules, and its DNS
-//! server. A copy on the disk serves that server, and the next start of the agent.
+//! Keeps the cluster's Services, and makes the node follow them: its packet rules, and its DNS server. A copy on the
+//! disk serves that server, and the next start of the agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use minipod_proto::v1::{NetworkRules, ServiceRoute};
-use prost::Message as _;
+use minipod_nodeagent_dns::{RulesReader, RulesWriter};
+use minipod_proto::v1::{NetworkRules, RefusedPort, ReservedAddresses, ServiceRoute};
 use tokio::sync::Notify;
 
 use super::dns::DnsProcess;
 use super::lock;
 use super::network::NodeNetwork;
-use crate::net::{NAMESERVER, Network, ServiceRules};
+use super::problems::Part;
+use super::server_addresses::ServerAddresses;
+use crate::net::{NAMESERVER, Network, Reserved, ServiceChanges, ServiceRules};
 use crate::report::chain;
 
 /// How often the agent checks that the DNS server runs, and on which ports programs of the machine listen.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// How often it checks that no other program has deleted the packet rules.
+/// How often it checks that no other program has deleted the packet rules, and resolves the names of the API servers.
 const REPAIR_EVERY: Duration = Duration::from_secs(30);
 
-/// The Services, by key.
-#[derive(Debug, Default, Clone)]
+/// What the API servers have sent.
+#[derive(Debug, Default)]
 struct Known {
+    /// By key.
     services: BTreeMap<String, Arc<ServiceRoute>>,
+    reserved: ReservedAddresses,
+    /// The changes of `services` that the followers do not have yet.
+    changes: ServiceChanges,
+}
+
+impl Known {
+    fn take(&mut self, message: NetworkRules) {
+        let mut removed = message.removed_services;
+        if message.is_complete {
+            let present: BTreeSet<&String> = message.services.iter().map(|service| &service.key).collect();
+            removed.extend(self.services.keys().filter(|key| !present.contains(key)).cloned());
+        }
+        for key in removed {
+            self.services.remove(&key);
+            self.changes.insert(key, None);
+        }
+        for service in message.services {
+            if self.services.get(&service.key).is_none_or(|known| **known != service) {
+                let service = Arc::new(service);
+                self.services.insert(service.key.clone(), Arc::clone(&service));
+                self.changes.insert(service.key.clone(), Some(service));
+            }
+        }
+        // An API server of version 0.1.1 sends none. Those of a newer server still hold then.
+        if let Some(reserved) = message.reserved_addresses {
+            self.reserved = reserved;
+        }
+    }
 }
 
 /// The parts that follow [`Known`].
@@ -35,11 +66,12 @@ struct Known {
 struct Followers {
     rules: ServiceRules,
     dns: DnsProcess,
-    /// The state that the file has.
-    saved: Option<Arc<Known>>,
+    file: RulesWriter,
+    /// The reserved addresses that the file has.
+    saved_reserved: ReservedAddresses,
+    /// Whether the last write of the file has failed, which is logged only once.
+    is_file_behind: bool,
     repaired: Instant,
-    /// The last problem, which is logged only once.
-    problem: String,
 }
 
 /// The Services of this node.
@@ -48,8 +80,14 @@ pub struct NodeServices {
     network: Arc<NodeNetwork>,
     file: PathBuf,
     /// `None`: no API server has sent Services, as none of version 0.1.0 does.
-    known: Mutex<Option<Arc<Known>>>,
+    known: Mutex<Option<Known>>,
+    /// The URLs of the API servers that the agent may connect to.
+    own_servers: Mutex<Vec<String>>,
+    server_addresses: ServerAddresses,
     followers: Mutex<Followers>,
+    refused: Mutex<Vec<RefusedPort>>,
+    /// The last value of [`ServiceRules::has_requests`].
+    has_requests: AtomicBool,
     /// Whether this agent has seen the DNS server run.
     has_dns: AtomicBool,
     changed: Notify,
@@ -59,28 +97,43 @@ impl NodeServices {
     /// Reads the copy in `file`, and changes nothing yet.
     #[must_use]
     pub fn load(network: Arc<NodeNetwork>, file: PathBuf, rules: ServiceRules, dns: DnsProcess) -> Self {
-        let copy = std::fs::read(&file).ok().and_then(|bytes| NetworkRules::decode(&*bytes).ok());
-        let followers =
-            Mutex::new(Followers { rules, dns, saved: None, repaired: Instant::now(), problem: String::new() });
+        let copy = RulesReader::new(file.clone()).news();
+        let followers = Followers {
+            rules,
+            dns,
+            file: RulesWriter::new(file.clone()),
+            saved_reserved: ReservedAddresses::default(),
+            is_file_behind: false,
+            repaired: Instant::now(),
+        };
         let services = Self {
             network,
             file,
             known: Mutex::default(),
-            followers,
+            own_servers: Mutex::default(),
+            server_addresses: ServerAddresses::default(),
+            followers: Mutex::new(followers),
+            refused: Mutex::default(),
+            has_requests: AtomicBool::new(false),
             has_dns: AtomicBool::new(false),
             changed: Notify::new(),
         };
-        copy.filter(|copy| copy.is_complete).into_iter().for_each(|copy| services.take(copy));
+        for message in copy {
+            services.take(message);
+        }
         services
     }
 
     /// Takes a message of the API server. [`NodeServices::keep`] acts on it.
     pub fn take(&self, message: NetworkRules) {
-        let mut known = lock(&self.known);
-        known.take_if(|_| message.is_complete);
-        let known = Arc::make_mut(known.get_or_insert_default());
-        message.removed_services.iter().for_each(|key| drop(known.services.remove(key)));
-        known.services.extend(message.services.into_iter().map(|service| (service.key.clone(), Arc::new(service))));
+        lock(&self.known).get_or_insert_default().take(message);
+        self.changed.notify_one();
+    }
+
+    /// Sets the URLs of the API servers that the agent may connect to. No Service gets their ports, whatever the copy
+    /// on the disk says. Call it before the first [`NodeServices::apply`].
+    pub fn reserve_servers(&self, urls: Vec<String>) {
+        *lock(&self.own_servers) = urls;
         self.changed.notify_one();
     }
 
@@ -93,67 +146,141 @@ impl NodeServices {
     /// Whether this address is an endpoint of a Service. With `counts_ending` it may be one that is about to stop.
     #[must_use]
     pub fn is_endpoint(&self, ip: &str, counts_ending: bool) -> bool {
-        let known = lock(&self.known).clone().unwrap_or_default();
-        known.services.values().filter(|service| service.cluster_ip != "None").any(|service| {
+        let known = lock(&self.known);
+        let services = known.iter().flat_map(|known| known.services.values());
+        services.filter(|service| service.cluster_ip != "None").any(|service| {
             let found = service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip));
             found.is_ok_and(|at| counts_ending || !service.endpoints[at].is_ending)
         })
     }
 
-    /// Makes the node follow each change, and repairs what others have changed. Never returns.
-    pub async fn keep(self: &Arc<Self>) {
-        loop {
-            // Cancel safe: `Notify` keeps a wake-up.
-            let _ = tokio::time::timeout(CHECK_EVERY, self.changed.notified()).await;
-            self.apply().await;
-        }
+    /// Makes the node follow each change, and repairs what others have changed. After each round, `report` gets the
+    /// ports that the node does not give to Services. Never returns.
+    pub async fn keep(self: &Arc<Self>, report: impl Fn(Vec<RefusedPort>)) {
+        let following = async {
+            loop {
+                // Cancel safe: `Notify` keeps a wake-up.
+                let _ = tokio::time::timeout(CHECK_EVERY, self.changed.notified()).await;
+                self.apply().await;
+                let refused = lock(&self.refused).clone();
+                report(refused);
+            }
+        };
+        let resolving = async {
+            loop {
+                tokio::time::sleep(REPAIR_EVERY).await;
+                if self.has_requests.load(Ordering::Relaxed) {
+                    self.server_addresses.refresh().await;
+                }
+            }
+        };
+        tokio::join!(following, resolving);
     }
 
     /// Makes the node follow the present state.
     pub async fn apply(self: &Arc<Self>) {
         let Some(network) = self.network.now() else { return };
+        let Some(mut servers) = lock(&self.known).as_ref().map(|known| known.reserved.servers.clone()) else { return };
+        servers.extend_from_slice(&lock(&self.own_servers));
+        self.server_addresses.follow(servers.into_iter().collect()).await;
         let services = Arc::clone(self);
-        let work = move || {
-            let mut followers = lock(&services.followers);
-            let problem =
-                services.follow(&network, &mut followers).err().map(|error| chain(&error)).unwrap_or_default();
-            if !problem.is_empty() && problem != followers.problem {
-                tracing::warn!(problem, "Services or their names may not work on this node");
-            }
-            followers.problem = problem;
-        };
         // An error means that the agent is ending.
-        let _ = tokio::task::spawn_blocking(work).await;
+        let _ = tokio::task::spawn_blocking(move || services.follow(&network)).await;
     }
 
-    fn follow(&self, network: &Network, followers: &mut Followers) -> io::Result<()> {
-        let Some(known) = lock(&self.known).clone() else { return Ok(()) };
+    fn follow(&self, network: &Network) {
+        let followers = &mut *lock(&self.followers);
+        let (changes, reserved) = match &mut *lock(&self.known) {
+            Some(known) => (std::mem::take(&mut known.changes), known.reserved.clone()),
+            None => return,
+        };
+        let outcome = self.follow_with_rules(network, followers, changes.clone(), &reserved);
+        self.network.problems.note(Part::Services, outcome);
+        let saved = self.save(followers, changes, reserved);
+        let outcome = self.follow_with_names(network, followers, saved);
+        self.network.problems.note(Part::Dns, outcome.map_err(|error| chain(&error)));
+    }
+
+    fn follow_with_rules(
+        &self,
+        network: &Network,
+        followers: &mut Followers,
+        changes: ServiceChanges,
+        reserved: &ReservedAddresses,
+    ) -> Result<(), String> {
+        let mut checked = Ok(());
         if followers.repaired.elapsed() > REPAIR_EVERY {
             followers.repaired = Instant::now();
-            followers.rules.check()?;
+            checked = followers.rules.check().map_err(|error| chain(&error));
         }
-        let services = known.services.values().map(|it| &**it);
-        // Without packet rules, pods cannot reach the DNS server either.
-        followers.rules.apply(network, services).map_err(io::Error::other)?;
-        let mut saved = Ok(());
-        if !followers.saved.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, &known)) {
-            saved = save(&known, &self.file).map(|()| followers.saved = Some(known));
+        let mut servers = self.server_addresses.all();
+        // This address is known even if no nameserver answers.
+        servers.extend(self.network.api().map(|api| api.server));
+        let of_nodes = reserved.of_nodes.iter().filter_map(|ip| ip.parse().ok()).collect();
+        let reserved = Reserved { services: reserved.service_cidr.parse().ok(), servers, of_nodes };
+        followers.rules.apply(network, changes, &reserved).map_err(|error| chain(&error))?;
+        *lock(&self.refused) = followers.rules.refused();
+        self.has_requests.store(followers.rules.has_requests(), Ordering::Relaxed);
+        checked
+    }
+
+    /// Brings the file up to date.
+    fn save(&self, followers: &mut Followers, changes: ServiceChanges, reserved: ReservedAddresses) -> io::Result<()> {
+        if followers.file.is_current() && (!changes.is_empty() || reserved != followers.saved_reserved) {
+            let mut change = NetworkRules::default();
+            for (key, service) in changes {
+                match service {
+                    Some(service) => change.services.push(Arc::unwrap_or_clone(service)),
+                    None => change.removed_services.push(key),
+                }
+            }
+            change.reserved_addresses = (reserved != followers.saved_reserved).then(|| reserved.clone());
+            followers.file.append(&change);
         }
-        // On a full disk, the names of an older copy are better than none.
-        if self.file.exists() {
-            followers.dns.ensure(network.ranges().0.gateway())?;
-            self.has_dns.store(true, Ordering::Relaxed);
+        followers.saved_reserved = reserved;
+        if followers.file.is_current() {
+            return Ok(());
         }
-        saved
+        // These may be newer than `changes`. The next round then appends what the file has already, which does no harm.
+        let all: Vec<Arc<ServiceRoute>> =
+            lock(&self.known).iter().flat_map(|known| known.services.values().cloned()).collect();
+        followers.file.replace(all.iter().map(|service| &**service), &followers.saved_reserved)
+    }
+
+    fn follow_with_names(&self, network: &Network, followers: &mut Followers, saved: io::Result<()>) -> io::Result<()> {
+        let was_behind = std::mem::replace(&mut followers.is_file_behind, saved.is_err());
+        match saved {
+            Err(error) if !self.file.exists() => return Err(error),
+            // On a full disk, the names of an older copy are better than none.
+            Err(error) if !was_behind => tracing::warn!(%error, "the names of Services do not follow changes"),
+            _ => {}
+        }
+        followers.dns.ensure(network.ranges().0.gateway())?;
+        self.has_dns.store(true, Ordering::Relaxed);
+        Ok(())
     }
 }
 
-fn save(known: &Known, file: &Path) -> io::Result<()> {
-    // The fields of `NetworkRules`, without a copy of the messages. The mark comes last, so a cut file lacks it.
-    let mut bytes = Vec::new();
-    known.services.values().for_each(|service| prost::encoding::message::encode(1, &**service, &mut bytes));
-    bytes.extend(NetworkRules { is_complete: true, ..NetworkRules::default() }.encode_to_vec());
-    let draft = file.with_extension("draft");
-    std::fs::write(&draft, bytes)?;
-    std::fs::rename(&draft, file)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_complete_message_changes_only_the_services_that_differ() {
+        let complete = |services: &[(&str, &str)]| {
+            let route = |&(key, ip): &(&str, &str)| ServiceRoute {
+                key: key.into(),
+                cluster_ip: ip.into(),
+                ..Default::default()
+            };
+            NetworkRules { services: services.iter().map(route).collect(), is_complete: true, ..Default::default() }
+        };
+        let mut known = Known::default();
+        known.take(complete(&[("same", "1"), ("changed", "2"), ("gone", "3")]));
+        known.changes.clear();
+        known.take(complete(&[("same", "1"), ("changed", "4"), ("new", "5")]));
+        let changes: Vec<_> = known.changes.iter().map(|(key, now)| (key.as_str(), now.is_some())).collect();
+        assert_eq!(changes, [("changed", true), ("gone", false), ("new", true)]);
+        assert_eq!(known.services.keys().collect::<Vec<_>>(), ["changed", "new", "same"]);
+    }
 }

@@ -77,6 +77,7 @@ pub fn node_status(
         addresses: vec![address("InternalIP", node_ip.to_string()), address("Hostname", machine.hostname.clone())],
         node_info: Some(machine.info.clone()),
         declared_features: Vec::new(),
+        refused_ports: Vec::new(),
         images: images
             .iter()
             .take(MAX_LISTED_IMAGES)

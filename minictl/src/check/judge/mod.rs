@@ -5,6 +5,7 @@ mod copies;
 mod init_order;
 mod kernel;
 mod ledgers;
+mod services;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     copies::judge(facts, &mut out);
     settings::judge(&facts.store, &mut out);
     ledgers::judge(&facts.store, &mut out.findings);
+    services::judge(facts, &mut out);
     convergence::judge(&facts.store, &mut out.findings);
     init_order::judge(facts, &pods, &mut out.findings);
     kernel::judge(facts, &pods, &mut out.findings);

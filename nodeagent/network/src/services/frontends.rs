@@ -1,23 +1,23 @@
 //! Decides which addresses and ports (*frontends*) lead to which endpoints (*backends*) on this node.
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
 
-use minipod_proto::v1::ServiceRoute;
+use minipod_proto::v1::{RefusedPort, ServiceRoute};
 
-use crate::Protocol;
+pub(super) use super::grants::Frontend;
+use super::grants::{Cause, Grants, Refusal, Request};
+use super::machine::{Holder, Machine};
 
 /// The Service of the API. The agent forwards it to the API server that it uses itself, see [`crate::ApiForward`].
 const API_SERVICE: &str = "default/kubernetes";
+/// The most refusals in the node's status, for one Service and for all. One has about 100 bytes.
+const REPORTED_OF_SERVICE: usize = 8;
+const REPORTED: usize = 1_000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Frontend {
-    /// `None`: every address of the node but 127.0.0.1.
-    pub address: Option<Ipv4Addr>,
-    pub protocol: Protocol,
-    pub port: u16,
-}
+/// The new state of each Service that has changed, by key; `None`: the Service is gone.
+pub type ServiceChanges = BTreeMap<String, Option<Arc<ServiceRoute>>>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
@@ -27,50 +27,224 @@ pub(super) struct Target {
     pub is_sticky: bool,
 }
 
+/// The content of the table, or a part of it.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Frontends {
     pub targets: BTreeMap<Frontend, Target>,
     /// The node refuses connections to these that no target takes.
     pub cluster_ips: BTreeSet<Ipv4Addr>,
+    /// See [`Grants::left_alone`].
+    pub left_alone: BTreeSet<Frontend>,
 }
 
-impl Frontends {
-    /// If two Services want the same frontend, a cluster IP or a node port wins, and otherwise the first Service.
-    /// `own_ports` gives the ports on which programs of the machine listen. No LoadBalancer takes one of these.
-    pub fn of<'a>(
-        services: impl Iterator<Item = &'a ServiceRoute>,
-        node: &str,
-        own_ports: impl FnOnce() -> BTreeSet<(Protocol, u16)>,
-    ) -> Frontends {
-        let (mut all, mut shared, own_ports) = (Frontends::default(), Vec::new(), LazyCell::new(own_ports));
-        for service in services.filter(|service| service.key != API_SERVICE) {
-            let Ok(cluster_ip) = service.cluster_ip.parse() else { continue };
-            all.cluster_ips.insert(cluster_ip);
-            for (index, port) in service.ports.iter().enumerate() {
-                let Some(protocol) = Protocol::parse(&port.protocol) else { continue };
-                let frontend = |address, port: u32| {
-                    Some(Frontend { address, protocol, port: u16::try_from(port).ok().filter(|port| *port > 0)? })
-                };
-                let target = |is_local: bool| target(service, index, is_local.then_some(node));
-                let external = LazyCell::new(|| target(service.is_external_local));
-                all.targets.extend(frontend(Some(cluster_ip), port.port).zip(target(service.is_internal_local)));
-                all.targets.extend(frontend(None, port.node_port).and_then(|it| Some((it, external.clone()?))));
-                let given = service.external_ips.iter().filter_map(|ip| frontend(Some(ip.parse().ok()?), port.port));
-                let balanced = frontend(None, port.port)
-                    .filter(|it| service.is_load_balancer && !own_ports.contains(&(protocol, it.port)));
-                shared.extend(given.chain(balanced).filter_map(|it| Some((it, external.clone()?))));
+/// A change: the part `before` is replaced by `after`.
+#[derive(Debug, Default)]
+pub(super) struct Delta {
+    pub before: Frontends,
+    pub after: Frontends,
+}
+
+/// A Service that has a cluster IP.
+#[derive(Debug)]
+struct Routed {
+    route: Arc<ServiceRoute>,
+    cluster_ip: Ipv4Addr,
+}
+
+impl Routed {
+    fn of(route: Option<Arc<ServiceRoute>>) -> Option<Routed> {
+        let route = route?;
+        Some(Routed { cluster_ip: route.cluster_ip.parse().ok()?, route })
+    }
+
+    fn requests(&self) -> Vec<Request> {
+        if self.route.key == API_SERVICE { Vec::new() } else { Request::all(&self.route) }
+    }
+}
+
+/// The Services, and the frontends that follow from them. The maps have the Services' keys.
+#[derive(Debug, Default)]
+pub(super) struct Routing {
+    node: String,
+    services: BTreeMap<String, Routed>,
+    /// The Services of each cluster IP. Two can have the same for a moment, and then the first one gets it.
+    by_cluster_ip: BTreeMap<Ipv4Addr, BTreeSet<String>>,
+    /// No list is empty.
+    requests: BTreeMap<String, Vec<Request>>,
+    machine: Machine,
+    grants: Grants,
+    /// The parts of `all` that belong to each Service.
+    parts: BTreeMap<String, Part>,
+    all: Frontends,
+}
+
+#[derive(Debug)]
+struct Part {
+    cluster_ip: Option<Ipv4Addr>,
+    frontends: Vec<Frontend>,
+}
+
+impl Routing {
+    pub fn new(node: &str) -> Routing {
+        Routing { node: node.to_owned(), ..Routing::default() }
+    }
+
+    pub fn frontends(&self) -> &Frontends {
+        &self.all
+    }
+
+    /// Whether this was an address of the node at the last look.
+    pub fn is_own_address(&self, ip: Ipv4Addr) -> bool {
+        self.machine.addresses.contains(&ip)
+    }
+
+    pub fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    /// Whether a Service asks for other ports after these changes. [`Routing::change`] then needs the machine's state.
+    pub fn changes_requests(&self, changes: &ServiceChanges) -> bool {
+        changes.iter().any(|(key, route)| {
+            let new = Routed::of(route.clone()).map(|new| new.requests()).unwrap_or_default();
+            new != self.requests.get(key).map_or(&[][..], Vec::as_slice)
+        })
+    }
+
+    /// Takes changes of Services, and the machine's state if the caller has read it anew.
+    pub fn change(&mut self, changes: ServiceChanges, machine: Option<Machine>) -> Delta {
+        let mut must_decide = self.changes_requests(&changes);
+        if let Some(machine) = machine.filter(|machine| *machine != self.machine) {
+            self.machine = machine;
+            must_decide = true;
+        }
+        let mut stale = BTreeSet::new();
+        for (key, route) in changes {
+            let new = Routed::of(route);
+            let old_ip = self.services.get(&key).map(|old| old.cluster_ip);
+            let new_ip = new.as_ref().map(|new| new.cluster_ip);
+            if old_ip != new_ip {
+                // An external IP may be this cluster IP.
+                must_decide = true;
+                stale.extend(self.move_cluster_ip(&key, old_ip, new_ip));
+            }
+            match new.as_ref().map(Routed::requests).filter(|requests| !requests.is_empty()) {
+                Some(requests) => self.requests.insert(key.clone(), requests),
+                None => self.requests.remove(&key),
+            };
+            match new {
+                Some(new) => self.services.insert(key.clone(), new),
+                None => self.services.remove(&key),
+            };
+            stale.insert(key);
+        }
+        let mut delta = Delta::default();
+        if must_decide {
+            stale.extend(self.decide(&mut delta));
+        }
+        // A frontend may go from one Service to another, so all old ones leave first.
+        for key in &stale {
+            self.remove_part(key, &mut delta.before);
+        }
+        for key in stale {
+            self.add_part(key, &mut delta.after);
+        }
+        delta
+    }
+
+    /// Returns the Services that have one of the two addresses now.
+    fn move_cluster_ip(&mut self, key: &str, old: Option<Ipv4Addr>, new: Option<Ipv4Addr>) -> Vec<String> {
+        if let Some(ip) = old
+            && self.by_cluster_ip.get_mut(&ip).is_some_and(|keys| keys.remove(key) && keys.is_empty())
+        {
+            self.by_cluster_ip.remove(&ip);
+        }
+        if let Some(ip) = new {
+            self.by_cluster_ip.entry(ip).or_default().insert(key.to_owned());
+        }
+        old.iter().chain(&new).filter_map(|ip| self.by_cluster_ip.get(ip)).flatten().cloned().collect()
+    }
+
+    /// Decides about all requests. Returns the Services that have won or lost a frontend.
+    fn decide(&mut self, delta: &mut Delta) -> Vec<String> {
+        let new = Grants::decide(&self.requests, &self.machine, |ip| self.by_cluster_ip.contains_key(&ip));
+        let old = std::mem::replace(&mut self.grants, new);
+        let new = &self.grants;
+        delta.before.left_alone = std::mem::replace(&mut self.all.left_alone, new.left_alone.clone());
+        delta.after.left_alone.clone_from(&new.left_alone);
+        let keys = old.granted.keys().chain(new.granted.keys());
+        keys.filter(|key| old.granted.get(*key) != new.granted.get(*key)).cloned().collect()
+    }
+
+    fn remove_part(&mut self, key: &str, removed: &mut Frontends) {
+        let Some(part) = self.parts.remove(key) else { return };
+        if let Some(ip) = part.cluster_ip {
+            self.all.cluster_ips.remove(&ip);
+            removed.cluster_ips.insert(ip);
+        }
+        for frontend in part.frontends {
+            removed.targets.extend(self.all.targets.remove_entry(&frontend));
+        }
+    }
+
+    fn add_part(&mut self, key: String, added: &mut Frontends) {
+        let Some(Routed { route, cluster_ip }) = self.services.get(&key).filter(|_| key != API_SERVICE) else { return };
+        let is_first = self.by_cluster_ip.get(cluster_ip).and_then(BTreeSet::first) == Some(&key);
+        let mut targets = BTreeMap::new();
+        let mut add = |frontend: Frontend, index: usize, is_local: bool| {
+            if let Some(target) = target(route, index, is_local.then_some(self.node.as_str())) {
+                targets.insert(frontend, target);
+            }
+        };
+        for (index, port) in route.ports.iter().enumerate().filter(|_| is_first) {
+            if let Some(frontend) = Frontend::new(Some(*cluster_ip), &port.protocol, port.port) {
+                add(frontend, index, route.is_internal_local);
             }
         }
-        for (frontend, target) in shared {
-            if !frontend.address.is_some_and(|address| all.cluster_ips.contains(&address)) {
-                all.targets.entry(frontend).or_insert(target);
+        for request in self.grants.granted.get(&key).into_iter().flatten() {
+            add(request.frontend, request.index, route.is_external_local);
+        }
+        let part = Part { cluster_ip: is_first.then_some(*cluster_ip), frontends: targets.keys().copied().collect() };
+        self.all.cluster_ips.extend(part.cluster_ip);
+        self.all.targets.extend(targets.clone());
+        added.cluster_ips.extend(part.cluster_ip);
+        added.targets.extend(targets);
+        self.parts.insert(key, part);
+    }
+
+    /// The refusals for the node's status.
+    pub fn refused(&self) -> Vec<RefusedPort> {
+        let mut all = Vec::new();
+        for (key, refusals) in &self.grants.refused {
+            let mut refusals: Vec<&Refusal> = refusals.iter().filter(|it| !self.is_own_pod(key, it)).collect();
+            refusals.sort_by_key(|refusal| (refusal.request.frontend.address.is_some(), refusal.address.is_some()));
+            for Refusal { request, address, cause } in refusals.into_iter().take(REPORTED_OF_SERVICE) {
+                let Frontend { protocol, port, .. } = request.frontend;
+                all.push(RefusedPort {
+                    service: key.clone(),
+                    request: request.way().to_owned(),
+                    address: address.map(|ip| ip.to_string()).unwrap_or_default(),
+                    is_own_address: address.is_some_and(|ip| self.is_own_address(ip)),
+                    port: format!("{}/{port}", protocol.name().to_ascii_uppercase()),
+                    cause: cause.to_string(),
+                });
             }
         }
+        all.truncate(REPORTED);
         all
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.cluster_ips.is_empty()
+    /// Whether the holder of a refused port is an endpoint of the Service, with a `hostPort` or in the node's network.
+    /// Then the Service does answer there.
+    fn is_own_pod(&self, key: &str, refusal: &Refusal) -> bool {
+        let Request { frontend, index, .. } = refusal.request;
+        let mut endpoints = self.services.get(key).into_iter().flat_map(|service| &service.route.endpoints);
+        endpoints.any(|endpoint| match (&refusal.cause, endpoint.ip.parse::<Ipv4Addr>()) {
+            (Cause::Held(Holder::Pod(pod)), Ok(ip)) => ip == *pod,
+            (Cause::Held(Holder::Program), Ok(ip)) => {
+                self.is_own_address(ip) && endpoint.ports.get(index) == Some(&u32::from(frontend.port))
+            }
+            _ => false,
+        })
     }
 }
 
@@ -87,82 +261,105 @@ fn target(service: &ServiceRoute, port: usize, node: Option<&str>) -> Option<Tar
     })
 }
 
-/// The ports on which programs in the node's network listen for other machines.
-pub(super) fn own_ports() -> BTreeSet<(Protocol, u16)> {
-    // The states LISTEN and, for a UDP socket without a peer, CLOSE.
-    let files = [
-        ("tcp", Protocol::Tcp, "0A"),
-        ("tcp6", Protocol::Tcp, "0A"),
-        ("udp", Protocol::Udp, "07"),
-        ("udp6", Protocol::Udp, "07"),
-    ];
-    let mut ports = BTreeSet::new();
-    for (file, protocol, state) in files {
-        let text = std::fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
-        ports.extend(text.lines().filter_map(|line| {
-            let fields: Vec<&str> = line.split_whitespace().take(4).collect();
-            let (address, port) = fields.get(1).filter(|_| fields.get(3) == Some(&state))?.split_once(':')?;
-            let is_loopback = address.len() == 8
-                && Ipv4Addr::from(u32::from_str_radix(address, 16).ok()?.to_ne_bytes()).is_loopback();
-            Some((protocol, u16::from_str_radix(port, 16).ok().filter(|_| !is_loopback)?))
-        }));
-    }
-    ports
-}
-
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::service_route::{Endpoint, Port};
+    use minipod_proto::v1::service_route::Endpoint;
 
+    use super::super::testing::{changes, endpoint, machine, random_changes, random_machine, service, shown};
     use super::*;
+    use crate::Protocol;
 
     #[test]
     fn each_frontend_gets_its_backends() {
-        let endpoint = |ip: &str, node: &str, is_ending| Endpoint {
-            ip: ip.into(),
-            node: node.into(),
-            ports: vec![8],
-            is_ending,
-            ..Default::default()
-        };
-        let plain = ServiceRoute {
-            cluster_ip: "1.0.0.1".into(),
-            ports: vec![Port { port: 80, ..Port::default() }],
-            endpoints: vec![endpoint("2.0.0.1", "a", true), endpoint("2.0.0.2", "b", false)],
-            ..ServiceRoute::default()
-        };
-        let balancer = |port| ServiceRoute {
-            is_load_balancer: true,
-            ports: vec![Port { port, ..Port::default() }],
-            ..plain.clone()
-        };
-        for (service, want) in [
-            (plain.clone(), "1.0.0.1:80>2.0.0.2:8"),
-            (ServiceRoute { is_internal_local: true, ..plain.clone() }, "1.0.0.1:80>2.0.0.1:8"),
-            (ServiceRoute { cluster_ip: "None".into(), ..plain.clone() }, ""),
+        let ending = Endpoint { is_ending: true, ..endpoint("2.0.0.1", "a") };
+        let route =
+            |words| ServiceRoute { endpoints: vec![ending.clone(), endpoint("2.0.0.2", "b")], ..service(words, 1) };
+        for (route, want) in [
+            (route("s 80"), "tcp/10.43.0.1:80>2.0.0.2:8"),
+            (ServiceRoute { is_internal_local: true, ..route("s 80") }, "tcp/10.43.0.1:80>2.0.0.1:8"),
+            (ServiceRoute { cluster_ip: "None".into(), ..route("s 80 3.0.0.1") }, ""),
+            (route("default/kubernetes 80 3.0.0.1"), ""),
+            (route("s 80 3.0.0.1"), "tcp/3.0.0.1:80>2.0.0.2:8 tcp/10.43.0.1:80>2.0.0.2:8"),
             (
-                ServiceRoute { external_ips: vec!["3.0.0.1".into()], ..plain.clone() },
-                "1.0.0.1:80>2.0.0.2:8 3.0.0.1:80>2.0.0.2:8",
+                ServiceRoute { is_external_local: true, ..route("s 80 balancer") },
+                "tcp/*:80>2.0.0.1:8 tcp/10.43.0.1:80>2.0.0.2:8",
             ),
-            (ServiceRoute { is_external_local: true, ..balancer(80) }, "node:80>2.0.0.1:8 1.0.0.1:80>2.0.0.2:8"),
-            (balancer(22), "1.0.0.1:22>2.0.0.2:8"),
+            (route("s 22 balancer"), "tcp/10.43.0.1:22>2.0.0.2:8"),
         ] {
-            let found = Frontends::of([&service].into_iter(), "a", || [(Protocol::Tcp, 22)].into());
-            let shown = found.targets.iter().map(|(from, to)| {
+            let mut routing = Routing::new("a");
+            routing.change(changes([route]), Some(machine("tcp/*:22")));
+            let found = routing.frontends().targets.iter().map(|(from, to)| {
                 assert_eq!(to.backends.len(), 1);
-                format!("{}:{}>{}", from.address.map_or("node".into(), |ip| ip.to_string()), from.port, to.backends[0])
+                format!("{}>{}", shown(*from), to.backends[0])
             });
-            assert_eq!(shown.collect::<Vec<_>>().join(" "), want);
+            assert_eq!(found.collect::<Vec<_>>().join(" "), want);
         }
     }
 
     #[test]
-    fn a_listening_program_is_found() {
-        let [open, local] =
-            ["0.0.0.0:0", "127.0.0.1:0"].map(|address| std::net::TcpListener::bind(address).expect("bound"));
-        let is_own = |it: &std::net::TcpListener| {
-            own_ports().contains(&(Protocol::Tcp, it.local_addr().expect("an address").port()))
+    fn a_service_without_endpoints_keeps_its_port_until_it_is_gone() {
+        let younger = ServiceRoute { endpoints: vec![endpoint("2.0.0.2", "a")], ..service("a 80 balancer", 2) };
+        let port = Frontend { address: None, protocol: Protocol::Tcp, port: 80 };
+        let mut routing = Routing::new("a");
+        routing.change(changes([service("b 80 balancer", 1), younger]), Some(machine("")));
+        assert!(!routing.frontends().targets.contains_key(&port));
+        let delta = routing.change([("b".to_owned(), None)].into(), None);
+        assert!(delta.after.targets.contains_key(&port));
+    }
+
+    #[test]
+    fn a_port_that_a_pod_of_the_service_has_is_not_reported() {
+        let mut machine = machine("tcp/*:8");
+        machine.hold(Protocol::Tcp, 80, None, Holder::Pod(Ipv4Addr::new(10, 42, 0, 5)));
+        for (words, ip, want) in [
+            ("s 80 balancer", "10.42.0.5", ""),
+            ("s 80 balancer", "10.42.0.6", "LoadBalancer TCP/80: a pod has the port as its hostPort"),
+            ("s 8 balancer", "192.0.2.1", ""),
+            ("s 8 balancer", "192.0.2.2", "LoadBalancer TCP/8: a program of the node listens on the port"),
+        ] {
+            let mut routing = Routing::new("a");
+            let route = ServiceRoute { endpoints: vec![endpoint(ip, "a")], ..service(words, 1) };
+            routing.change(changes([route]), Some(machine.clone()));
+            let found = routing.refused().into_iter().map(|it| format!("{} {}: {}", it.request, it.port, it.cause));
+            assert_eq!(found.collect::<Vec<_>>().join(" "), want, "{words} {ip}");
+        }
+    }
+
+    #[test]
+    fn a_change_of_endpoints_touches_only_its_service() {
+        let route = |number: u8, ip: &str| ServiceRoute {
+            endpoints: vec![endpoint(ip, "a")],
+            ..service(&format!("s{number} 80 {}", 30_000 + u32::from(number)), number)
         };
-        assert_eq!((is_own(&open), is_own(&local)), (true, false));
+        let mut routing = Routing::new("a");
+        routing.change(changes((1..=200).map(|number| route(number, "2.0.0.1"))), Some(machine("")));
+        let change = changes([route(7, "2.0.0.2")]);
+        assert!(!routing.changes_requests(&change));
+        let delta = routing.change(change, None);
+        assert_eq!((delta.before.targets.len(), delta.after.targets.len()), (2, 2));
+    }
+
+    #[test]
+    fn changes_lead_to_the_same_frontends_as_a_new_start() {
+        for seed in 0..200 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let mut routing = Routing::new("a");
+            let mut all = ServiceChanges::new();
+            let mut machine = Machine::default();
+            for _ in 0..10 {
+                let changes = random_changes(&mut rng);
+                all.extend(changes.clone());
+                let new_machine = rng.bool().then(|| random_machine(&mut rng));
+                machine = new_machine.clone().unwrap_or(machine);
+                routing.change(changes, new_machine);
+                let mut fresh = Routing::new("a");
+                fresh.change(all.clone(), Some(machine.clone()));
+                assert_eq!(
+                    (routing.frontends(), routing.refused()),
+                    (fresh.frontends(), fresh.refused()),
+                    "seed {seed}"
+                );
+            }
+        }
     }
 }

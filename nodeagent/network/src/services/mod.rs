@@ -1,28 +1,55 @@
-//! Makes the packet rules for Services, in an nftables table of their own.
+//! Makes the packet rules for Services, in an nftables table of their own. The work for a change grows with the changed
+//! Services, and not with all Services.
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `listeners.rs` | reads the ports on which programs of the machine listen |
+//! | `machine.rs` | the addresses and ports that are not free for Services |
+//! | `grants.rs` | decides which Service gets which port outside of the cluster IPs |
 //! | `frontends.rs` | decides which addresses lead to which endpoints on this node |
 //! | `table.rs` | writes the commands for nft that make or change the table of Services |
+//! | `sessions.rs` | decides which senders of UDP and SCTP get another endpoint |
 
 mod frontends;
+mod grants;
+mod listeners;
+mod machine;
+mod sessions;
 mod table;
+#[cfg(test)]
+mod testing;
 
+use std::collections::BTreeSet;
 use std::io;
+use std::time::{Duration, Instant};
 
-use frontends::Frontends;
-use minipod_proto::v1::ServiceRoute;
+pub use frontends::ServiceChanges;
+use frontends::{Frontend, Routing};
+use machine::Machine;
+pub use machine::Reserved;
+use minipod_proto::v1::RefusedPort;
 use table::Table;
 
-use crate::{Cidr, NetError, Network, Protocol, conntrack, firewall, network::delete_connections};
+use crate::network::delete_connections;
+use crate::{Cidr, NetError, Network, firewall};
+
+/// How long the agent trusts its knowledge of the machine's addresses and ports. A little less than the pause between
+/// its regular calls of [`ServiceRules::apply`].
+const LOOK_EVERY: Duration = Duration::from_secs(4);
 
 /// The rules that this agent has given to the kernel. The kernel keeps them when the agent ends.
 #[derive(Debug)]
 pub struct ServiceRules {
     bridge: String,
-    node: String,
+    routing: Routing,
+    /// The changes that `routing` does not have yet.
+    pending: ServiceChanges,
+    /// The last look at the machine, and the addresses that were reserved then.
+    looked: Option<(Instant, Reserved)>,
     /// `None`: the kernel's table is not known, and has to be replaced.
-    services: Option<Table>,
+    table: Option<Table>,
+    /// The frontends whose senders may have to move, as soon as the kernel has the new rules.
+    unsettled: BTreeSet<Frontend>,
 }
 
 /// The names and ranges that the rules contain.
@@ -33,38 +60,71 @@ struct Place {
     cluster: Cidr,
 }
 
+impl Place {
+    fn table(&self) -> String {
+        firewall::table_name(&self.bridge) + firewall::SERVICES
+    }
+}
+
 impl ServiceRules {
     /// Changes nothing in the kernel yet.
     #[must_use]
     pub fn new(bridge: &str, node: &str) -> Self {
-        Self { bridge: bridge.to_owned(), node: node.to_owned(), services: None }
+        Self {
+            bridge: bridge.to_owned(),
+            routing: Routing::new(node),
+            pending: ServiceChanges::new(),
+            looked: None,
+            table: None,
+            unsettled: BTreeSet::new(),
+        }
     }
 
-    /// Makes the kernel's rules match these objects, in one transaction. It runs nft only if something has changed.
+    /// Makes the kernel's rules follow these changes, in one transaction. It runs nft only if a rule changes.
     ///
     /// # Errors
-    /// An error of nft. The old rules stay, and the next call replaces them all.
-    pub fn apply<'a>(
-        &mut self,
-        network: &Network,
-        services: impl Iterator<Item = &'a ServiceRoute>,
-    ) -> Result<(), NetError> {
+    /// An error of nft or netlink. The old rules stay, and the next call makes up for these changes.
+    pub fn apply(&mut self, network: &Network, changes: ServiceChanges, reserved: &Reserved) -> Result<(), NetError> {
         let (pods, cluster) = network.ranges();
         let place = Place { bridge: self.bridge.clone(), pods, cluster: cluster.unwrap_or(pods) };
-        let old = self.services.take();
-        let (table, commands) =
-            Table::after(old.as_ref(), place.clone(), Frontends::of(services, &self.node, frontends::own_ports));
+        self.pending.extend(changes);
+        let is_fresh = self.looked.as_ref().is_some_and(|(at, then)| at.elapsed() < LOOK_EVERY && then == reserved);
+        let mut machine = None;
+        if self.routing.changes_requests(&self.pending) || (self.routing.has_requests() && !is_fresh) {
+            machine = Some(Machine::read(network, reserved)?);
+            self.looked = Some((Instant::now(), reserved.clone()));
+        }
+        let delta = self.routing.change(std::mem::take(&mut self.pending), machine);
+        self.unsettled.extend(sessions::concerned(&delta));
+        let (table, commands) = Table::after(self.table.take(), &place, self.routing.frontends(), &delta);
         if !commands.is_empty() {
             firewall::nft(&commands).map_err(NetError::Rules)?;
         }
-        if table.is_new
-            && let Err(error) = firewall::nft(&table::failover(&place))
-        {
-            tracing::warn!(%error, "new connections to Services may fail in the seconds after a node has died");
+        if table.is_new {
+            // Endpoints may have gone while the agent was away, and senders may have begun while the rules were missing.
+            self.unsettled.extend(self.routing.frontends().targets.keys().copied().filter(sessions::has_sessions));
+            if let Err(error) = firewall::nft(&table::failover(&place)) {
+                tracing::warn!(%error, "new connections to Services may fail in the seconds after a node has died");
+            }
         }
-        old.iter().for_each(|old| cut_connections(&old.frontends, &table.frontends));
-        self.services = Some(table);
+        self.table = Some(table);
+        let unsettled = std::mem::take(&mut self.unsettled);
+        if !unsettled.is_empty() {
+            delete_connections(|connection| sessions::must_move(connection, &unsettled, &self.routing));
+        }
         Ok(())
+    }
+
+    /// Whether a Service asks for a port outside of its cluster IP. Only then do the reserved addresses matter.
+    #[must_use]
+    pub fn has_requests(&self) -> bool {
+        self.routing.has_requests()
+    }
+
+    /// The ports that this node does not give to Services, for the node's status.
+    #[must_use]
+    pub fn refused(&self) -> Vec<RefusedPort> {
+        self.routing.refused()
     }
 
     /// Checks whether another program has deleted the rules. Then the next [`ServiceRules::apply`] makes them again.
@@ -72,28 +132,10 @@ impl ServiceRules {
     /// # Errors
     /// An error of nft.
     pub fn check(&mut self) -> io::Result<()> {
-        let is_gone =
-            |end: &str| firewall::table_exists(&(firewall::table_name(&self.bridge) + end)).map(|exists| !exists);
-        if let Some(table) = self.services.as_mut().filter(|table| !table.frontends.is_empty())
-            && is_gone(firewall::SERVICES)?
-        {
-            table.frontends = Frontends::default();
+        let name = firewall::table_name(&self.bridge) + firewall::SERVICES;
+        if self.table.as_ref().is_some_and(|table| table.exists) && !firewall::table_exists(&name)? {
+            self.table = None;
         }
         Ok(())
-    }
-}
-
-/// Makes the kernel decide again for the UDP and SCTP senders of a port that has lost an endpoint, or has got its first.
-/// They would go on sending to the old place, because their connections have no end.
-fn cut_connections(old: &Frontends, new: &Frontends) {
-    let has_moved = |frontend: &&frontends::Frontend| match (old.targets.get(frontend), new.targets.get(frontend)) {
-        (Some(old), Some(new)) => old.backends.iter().any(|backend| new.backends.binary_search(backend).is_err()),
-        _ => true,
-    };
-    let all = old.targets.keys().chain(new.targets.keys()).filter(|frontend| frontend.protocol != Protocol::Tcp);
-    let number = |protocol| if protocol == Protocol::Udp { conntrack::UDP } else { conntrack::SCTP };
-    let moved: Vec<_> = all.filter(has_moved).map(|it| (it.address, number(it.protocol), it.port)).collect();
-    if !moved.is_empty() {
-        delete_connections(|it| [Some(it.to), None].into_iter().any(|to| moved.contains(&(to, it.protocol, it.port))));
     }
 }

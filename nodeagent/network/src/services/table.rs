@@ -1,33 +1,82 @@
 //! Writes the commands for nft that make or change the table of Services.
 //!
 //! The first packet of a connection costs two lookups, however many Services there are. The map `*_chains` leads from
-//! its frontend to the chain for the frontend's number of backends. That chain draws a number, and the map `*_backends`
+//! its frontend to the chain for the frontend's number of backends. That chain draws a number, and a map `*_backends_*`
 //! leads from the frontend and this number to the backend. So a change of a Service changes only elements of maps.
+//!
+//! The key of the second map contains the drawn number. nft 1.0.2 refuses such a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::net::Ipv4Addr;
 
 use super::Place;
-use super::frontends::{Frontend, Frontends, Target};
+use super::frontends::{Delta, Frontend, Frontends, Target};
 use crate::firewall;
 
 /// The bit of the packet mark that says "goes to a backend", from the choice until the packet leaves. kube-proxy uses
 /// the same bit, so other software avoids it.
 const MARK: u32 = 0x4000;
-/// The table has chains for so many more and fewer backends than any frontend has. nft 1.0.6 cannot add such a chain
-/// later, so a number beyond these needs a new table.
-const SPARE_CHAINS: usize = 16;
+/// The number of chains in a [`Group`].
+const GROUP_CHAINS: usize = 16;
 
-/// A chain that chooses a backend: whether its frontends have an address, whether it is sticky, and its backends.
-type Chain = (bool, bool, usize);
+/// The chains for a range of numbers of backends, with a map of backends of their own. A group is added when a frontend
+/// needs it. It brings its map along, because nft 1.0.6 cannot add a rule for such a map that exists already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    has_address: bool,
+    is_sticky: bool,
+    /// The largest number of backends, a multiple of [`GROUP_CHAINS`].
+    most: usize,
+}
+
+impl Group {
+    fn of(frontend: &Frontend, target: &Target) -> Group {
+        let most = target.backends.len().next_multiple_of(GROUP_CHAINS);
+        Group { has_address: frontend.address.is_some(), is_sticky: target.is_sticky, most }
+    }
+
+    fn chain(self, backends: usize) -> String {
+        format!("{}_{}_{backends}", family(self.has_address), if self.is_sticky { "sticky" } else { "random" })
+    }
+
+    fn map(self) -> String {
+        format!("{}_backends", self.chain(self.most))
+    }
+
+    /// The commands that add the map and the chains to the table.
+    fn commands(self, table: &str) -> String {
+        let key = if self.has_address { "ip daddr . meta l4proto . th dport" } else { "meta l4proto . th dport" };
+        let map = self.map();
+        let mut text = format!(
+            "table ip {table} {{\n    map {map} {{ typeof {key} . numgen random mod 1 : ip daddr . th dport; }}\n"
+        );
+        for count in self.most - GROUP_CHAINS + 1..=self.most {
+            let number = match self.is_sticky {
+                true => format!("jhash ip saddr mod {count} seed 1"),
+                false => format!("numgen random mod {count}"),
+            };
+            let _ = writeln!(
+                text,
+                "    chain {} {{\n        meta mark set meta mark | {MARK} meta l4proto {{ tcp, udp, sctp }} \
+                 dnat ip to {key} . {number} map @{map}\n    }}",
+                self.chain(count)
+            );
+        }
+        text + "}\n"
+    }
+}
 
 /// The kernel's table.
 #[derive(Debug)]
 pub(super) struct Table {
     place: Place,
-    chains: BTreeSet<Chain>,
-    pub frontends: Frontends,
-    /// Whether the last commands have created the table, and not only changed its elements.
+    /// A node without Services has no table.
+    pub exists: bool,
+    groups: BTreeSet<Group>,
+    /// The backends that are pods of this node, each with the number of its uses.
+    own_backends: BTreeMap<Ipv4Addr, usize>,
+    /// Whether the last commands have created the table, and not only changed it.
     pub is_new: bool,
 }
 
@@ -36,130 +85,165 @@ pub(super) struct Table {
 struct Edits(BTreeMap<(bool, String), Vec<String>>);
 
 impl Edits {
-    fn change(&mut self, set: &str, key: String, old: Option<String>, new: Option<String>) {
-        if old != new {
-            let mut list =
-                |is_added: bool, element| self.0.entry((is_added, set.to_owned())).or_default().push(element);
-            old.into_iter().for_each(|_| list(false, key.clone()));
-            new.into_iter().for_each(|value| list(true, format!("{key}{value}")));
+    fn add(&mut self, set: &str, element: String) {
+        self.0.entry((true, set.to_owned())).or_default().push(element);
+    }
+
+    fn delete(&mut self, set: &str, key: String) {
+        self.0.entry((false, set.to_owned())).or_default().push(key);
+    }
+
+    fn change_set<T: Ord>(&mut self, set: &str, old: &BTreeSet<T>, new: &BTreeSet<T>, key: impl Fn(&T) -> String) {
+        for gone in old.difference(new) {
+            self.delete(set, key(gone));
+        }
+        for added in new.difference(old) {
+            self.add(set, key(added));
         }
     }
 
-    fn change_set(&mut self, set: &str, old: &BTreeSet<String>, new: &BTreeSet<String>) {
-        let value = |all: &BTreeSet<String>, key| all.contains(key).then(String::new);
-        old.symmetric_difference(new).for_each(|key| self.change(set, key.clone(), value(old, key), value(new, key)));
+    fn change_target(&mut self, frontend: &Frontend, old: Option<&Target>, new: Option<&Target>) {
+        let old = elements_of(frontend, old);
+        let new = elements_of(frontend, new);
+        for gone in old.difference(&new) {
+            self.delete(&gone.map, gone.key.clone());
+        }
+        for added in new.difference(&old) {
+            self.add(&added.map, format!("{} : {}", added.key, added.value));
+        }
     }
+}
+
+/// An element of a map.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Element {
+    map: String,
+    key: String,
+    value: String,
+}
+
+fn elements_of(frontend: &Frontend, target: Option<&Target>) -> BTreeSet<Element> {
+    let Some(target) = target else { return BTreeSet::new() };
+    let group = Group::of(frontend, target);
+    let key = key_of(frontend);
+    let backends = target.backends.iter().enumerate().map(|(number, backend)| Element {
+        map: group.map(),
+        key: format!("{key} . {number}"),
+        value: format!("{} . {}", backend.ip(), backend.port()),
+    });
+    let chain = Element {
+        map: format!("{}_chains", family(group.has_address)),
+        key: key.clone(),
+        value: format!("goto {}", group.chain(target.backends.len())),
+    };
+    backends.chain([chain]).collect()
+}
+
+fn key_of(frontend: &Frontend) -> String {
+    let address = frontend.address.map(|address| format!("{address} . ")).unwrap_or_default();
+    format!("{address}{} . {}", frontend.protocol.name(), frontend.port)
 }
 
 fn family(has_address: bool) -> &'static str {
     if has_address { "address" } else { "node" }
 }
 
-fn chain_of(frontend: &Frontend, target: &Target) -> Chain {
-    (frontend.address.is_some(), target.is_sticky, target.backends.len())
-}
-
-fn chain_name((has_address, is_sticky, count): Chain) -> String {
-    format!("{}_{}_{count}", family(has_address), if is_sticky { "sticky" } else { "random" })
-}
-
 impl Table {
-    /// The table with these frontends, and the commands that make it from the old one.
-    pub fn after(old: Option<&Table>, place: Place, frontends: Frontends) -> (Table, String) {
-        let name = firewall::table_name(&place.bridge) + firewall::SERVICES;
-        let needed: BTreeSet<Chain> =
-            frontends.targets.iter().map(|(frontend, target)| chain_of(frontend, target)).collect();
-        let fits = |old: &&Table| {
-            old.place == place && old.frontends.is_empty() == frontends.is_empty() && old.chains.is_superset(&needed)
+    /// The table with the frontends `all`, and the commands that make it. `delta` is the way from the frontends of the
+    /// old table to `all`.
+    pub fn after(old: Option<Table>, place: &Place, all: &Frontends, delta: &Delta) -> (Table, String) {
+        let exists = !all.cluster_ips.is_empty();
+        if let Some(mut table) = old.filter(|old| old.place == *place && old.exists == exists) {
+            table.is_new = false;
+            let commands = table.change(&delta.before, &delta.after);
+            return (table, commands);
+        }
+        let mut table = Table {
+            place: place.clone(),
+            exists,
+            groups: BTreeSet::new(),
+            own_backends: BTreeMap::new(),
+            is_new: exists,
         };
-        let (none, mut commands) = (Frontends::default(), String::new());
-        let old = old.filter(fits);
-        let is_new = old.is_none() && !frontends.is_empty();
-        let (before, chains) = match old {
-            Some(old) => (&old.frontends, old.chains.clone()),
-            None => {
-                let around = |(has_address, is_sticky, count): Chain| {
-                    (count.saturating_sub(SPARE_CHAINS).max(1)..=count + SPARE_CHAINS)
-                        .map(move |count| (has_address, is_sticky, count))
-                };
-                let chains = needed.into_iter().chain([(true, false, 1), (false, false, 1)]).flat_map(around).collect();
-                commands = firewall::delete_table(&name);
-                commands.extend(is_new.then(|| rules(&name, &place, &chains)));
-                (&none, chains)
+        let mut commands = firewall::delete_table(&place.table());
+        if exists {
+            commands += &rules(place);
+            commands += &table.change(&Frontends::default(), all);
+        }
+        (table, commands)
+    }
+
+    /// The commands that replace the frontends `old` by `new`.
+    fn change(&mut self, old: &Frontends, new: &Frontends) -> String {
+        let name = self.place.table();
+        let mut commands = String::new();
+        let mut edits = Edits::default();
+        for (frontend, target) in old.targets.iter().filter(|(frontend, _)| !new.targets.contains_key(frontend)) {
+            edits.change_target(frontend, Some(target), None);
+        }
+        for (frontend, target) in &new.targets {
+            let group = Group::of(frontend, target);
+            if self.groups.insert(group) {
+                commands += &group.commands(&name);
             }
+            if old.targets.get(frontend) != Some(target) {
+                edits.change_target(frontend, old.targets.get(frontend), Some(target));
+            }
+        }
+        edits.change_set("cluster_ips", &old.cluster_ips, &new.cluster_ips, Ipv4Addr::to_string);
+        edits.change_set("left_alone", &old.left_alone, &new.left_alone, key_of);
+        self.count_own_backends(old, new, &mut edits);
+        for ((is_added, set), elements) in edits.0 {
+            let verb = if is_added { "add" } else { "delete" };
+            let _ = writeln!(commands, "{verb} element ip {name} {set} {{ {} }}", elements.join(", "));
+        }
+        commands
+    }
+
+    /// Keeps the set `to_itself`. The new backends are counted first, so that a backend that stays causes no edit.
+    fn count_own_backends(&mut self, old: &Frontends, new: &Frontends, edits: &mut Edits) {
+        let pods = self.place.pods;
+        let own = |frontends: &Frontends| -> Vec<Ipv4Addr> {
+            let backends = frontends.targets.values().flat_map(|target| &target.backends);
+            backends.map(|backend| *backend.ip()).filter(|ip| pods.contains(*ip)).collect()
         };
-        for ((is_added, set), elements) in edits(before, &frontends, &place).0 {
-            let _ = writeln!(
-                commands,
-                "{} element ip {name} {set} {{ {} }}",
-                if is_added { "add" } else { "delete" },
-                elements.join(", ")
-            );
+        for ip in own(new) {
+            let uses = self.own_backends.entry(ip).or_default();
+            *uses += 1;
+            if *uses == 1 {
+                edits.add("to_itself", format!("{ip} . {ip}"));
+            }
         }
-        (Table { place, chains, frontends, is_new }, commands)
+        for ip in own(old) {
+            let Some(uses) = self.own_backends.get_mut(&ip) else { continue };
+            *uses -= 1;
+            if *uses == 0 {
+                self.own_backends.remove(&ip);
+                edits.delete("to_itself", format!("{ip} . {ip}"));
+            }
+        }
     }
 }
 
-fn edits(old: &Frontends, new: &Frontends, place: &Place) -> Edits {
-    let mut edits = Edits::default();
-    for frontend in old.targets.keys().chain(new.targets.keys().filter(|it| !old.targets.contains_key(it))) {
-        let targets = [old, new].map(|all| all.targets.get(frontend));
-        if targets[0] == targets[1] {
-            continue;
-        }
-        let address = frontend.address.map(|address| format!("{address} . ")).unwrap_or_default();
-        let (key, family) =
-            (format!("{address}{} . {}", frontend.protocol.name(), frontend.port), family(frontend.address.is_some()));
-        let [before, after] =
-            targets.map(|target| Some(format!(" : goto {}", chain_name(chain_of(frontend, target?)))));
-        edits.change(&format!("{family}_chains"), key.clone(), before, after);
-        for number in 0..targets.iter().flatten().map(|target| target.backends.len()).max().unwrap_or(0) {
-            let [before, after] =
-                targets.map(|target| target?.backends.get(number).map(|it| format!(" : {} . {}", it.ip(), it.port())));
-            edits.change(&format!("{family}_backends"), format!("{key} . {number}"), before, after);
-        }
-    }
-    for ip in old.cluster_ips.symmetric_difference(&new.cluster_ips) {
-        let [before, after] = [old, new].map(|all| all.cluster_ips.contains(ip).then(String::new));
-        edits.change("cluster_ips", ip.to_string(), before, after);
-    }
-    let [before, after] = [old, new].map(|all| {
-        let backends = all.targets.values().flat_map(|target| &target.backends).map(|backend| *backend.ip());
-        backends.filter(|ip| place.pods.contains(*ip)).map(|ip| format!("{ip} . {ip}")).collect()
-    });
-    edits.change_set("to_itself", &before, &after);
-    edits
-}
-
-/// The table without its elements.
+/// The table without its groups and its elements.
 ///
 /// Chain `source`: the backend's answer must come back through this node, which restores the addresses. That is so if
 /// the client or the backend is a pod of this node, and then the backend sees who calls. Otherwise, and for a pod that
 /// reaches itself, the node puts its own address in the client's place.
-fn rules(name: &str, Place { bridge, pods, cluster }: &Place, chains: &BTreeSet<Chain>) -> String {
-    let mut choices = String::new();
-    for chain @ (has_address, is_sticky, count) in chains.iter().copied() {
-        let number =
-            if is_sticky { format!("jhash ip saddr mod {count} seed 1") } else { format!("numgen random mod {count}") };
-        let (name, address, family) =
-            (chain_name(chain), if has_address { "ip daddr . " } else { "" }, family(has_address));
-        let _ = writeln!(
-            choices,
-            "    chain {name} {{\n        meta mark set meta mark | {MARK} meta l4proto {{ tcp, udp, sctp }} \
-             dnat ip to {address}meta l4proto . th dport . {number} map @{family}_backends\n    }}"
-        );
-    }
+fn rules(place: &Place) -> String {
+    let name = place.table();
+    let Place { bridge, pods, cluster } = place;
     let gateway = pods.gateway();
     format!(
         r#"table ip {name} {{
     set cluster_ips {{ type ipv4_addr; }}
     set to_itself {{ type ipv4_addr . ipv4_addr; }}
+    set left_alone {{ type ipv4_addr . inet_proto . inet_service; }}
     map address_chains {{ type ipv4_addr . inet_proto . inet_service : verdict; }}
     map node_chains {{ type inet_proto . inet_service : verdict; }}
-    map address_backends {{ typeof ip daddr . meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }}
-    map node_backends {{ typeof meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }}
-{choices}    chain frontends {{
+    chain frontends {{
         ip daddr . meta l4proto . th dport vmap @address_chains
+        ip daddr . meta l4proto . th dport @left_alone return
         fib daddr type local ip daddr != 127.0.0.0/8 meta l4proto . th dport vmap @node_chains
     }}
     chain prerouting {{
@@ -202,8 +286,9 @@ fn rules(name: &str, Place { bridge, pods, cluster }: &Place, chains: &BTreeSet<
 ///
 /// The kernel forgets its choice of a backend after a second without an answer. So it chooses again when the client
 /// repeats its SYN. The client would give up at the error "host unreachable", so the node does not send that error.
-pub(super) fn failover(Place { bridge, pods, cluster }: &Place) -> String {
-    let name = firewall::table_name(bridge) + firewall::SERVICES;
+pub(super) fn failover(place: &Place) -> String {
+    let name = place.table();
+    let Place { pods, cluster, .. } = place;
     format!(
         r#"table ip {name} {{
     ct timeout unanswered {{ protocol tcp; l3proto ip; policy = {{ syn_sent: 1 }}; }}
@@ -223,29 +308,11 @@ pub(super) fn failover(Place { bridge, pods, cluster }: &Place) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Ipv4Addr, SocketAddrV4};
-
     use nix::sched::{CloneFlags, unshare};
 
+    use super::super::frontends::Routing;
+    use super::super::testing::{random_changes, random_machine};
     use super::*;
-    use crate::Protocol;
-
-    fn random_frontends(rng: &mut fastrand::Rng) -> Frontends {
-        let mut all = Frontends::default();
-        for _ in 0..rng.usize(..6) {
-            let ip = Ipv4Addr::new(10, 43, 0, rng.u8(2..5));
-            let frontend = Frontend {
-                address: rng.bool().then_some(ip),
-                protocol: [Protocol::Tcp, Protocol::Udp][rng.usize(..2)],
-                port: 80,
-            };
-            let count = if rng.u8(..8) == 0 { 40 } else { rng.u8(1..4) };
-            let backends = (0..count).map(|number| SocketAddrV4::new(Ipv4Addr::new(10, 42, rng.u8(..2), number), 8080));
-            all.targets.insert(frontend, Target { backends: backends.collect(), is_sticky: rng.u8(..8) == 0 });
-            all.cluster_ips.insert(ip);
-        }
-        all
-    }
 
     /// The words of all elements in the kernel's table, in a fixed order.
     fn elements() -> Vec<String> {
@@ -265,22 +332,27 @@ mod tests {
             unshare(CloneFlags::CLONE_NEWNET).expect("this test needs root");
             let range = |text: &str| text.parse().expect("a range");
             let place = Place { bridge: "mp0".into(), pods: range("10.42.0.0/24"), cluster: range("10.42.0.0/16") };
-            let (mut old, mut changes) = (None, 0);
+            let mut routing = Routing::new("a");
+            let mut old = None;
+            let mut changes = 0;
             for seed in 0..30 {
-                let frontends = || random_frontends(&mut fastrand::Rng::with_seed(seed));
-                let (table, commands) = Table::after(old.as_ref(), place.clone(), frontends());
+                let mut rng = fastrand::Rng::with_seed(seed);
+                let delta = routing.change(random_changes(&mut rng), Some(random_machine(&mut rng)));
+                let (table, commands) = Table::after(old, &place, routing.frontends(), &delta);
                 firewall::nft(&commands).expect(&commands);
-                let (changed, fresh) = (elements(), Table::after(None, place.clone(), frontends()));
+                let changed = elements();
                 changes += usize::from(!commands.contains("delete table"));
-                assert_eq!(Table::after(Some(&table), place.clone(), frontends()).1, "", "nothing has changed");
-                firewall::nft(&fresh.1).expect(&fresh.1);
-                if fresh.0.is_new {
+                let nothing = Delta::default();
+                assert_eq!(Table::after(Some(table), &place, routing.frontends(), &nothing).1, "");
+                let (fresh, commands) = Table::after(None, &place, routing.frontends(), &nothing);
+                firewall::nft(&commands).expect(&commands);
+                if fresh.is_new {
                     firewall::nft(&failover(&place)).expect("the rules for a dead backend");
                 }
                 assert_eq!(changed, elements(), "seed {seed}");
-                old = Some(fresh.0);
+                old = Some(fresh);
             }
-            assert!(changes > 5, "{changes}");
+            assert!(changes > 25, "only a table's first Service makes it anew: {changes}");
         };
         std::thread::spawn(test).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     }

@@ -1,0 +1,109 @@
+//! The addresses and ports that a Service may take, and the right for `externalIPs`.
+
+use minipod_apiserver::{
+    keys,
+    storage::{Storage, Write},
+};
+use minipod_client::{Client, ClientError};
+use minipod_proto::{Kind, v1::Object};
+
+use super::{binding, object, refused};
+use crate::{
+    Secure,
+    support::{Server, config, eventually},
+};
+
+fn service(name: &str, spec: &str) -> Object {
+    object("Service", &format!("name: {name}, namespace: default"), &format!("spec: {{{spec}}}"))
+}
+
+async fn patch(client: &Client, name: &str, patch: &str) -> Result<Object, ClientError> {
+    let patch = minipod_proto::manifest::parse_value(patch).expect("YAML").to_string();
+    client.patch_object(Kind::Service, "default", name, &patch).await
+}
+
+#[tokio::test]
+async fn external_ips_need_a_right_that_admin_lacks() {
+    let secure = Secure::start().await;
+    let eve = secure.client("eve", "");
+    secure.add(binding("default", "eve", "admin")).await;
+    let external = |name| service(name, "externalIPs: [203.0.113.1], ports: [{port: 80}]");
+    let denied = "spec.externalIPs: user \"eve\" cannot use externalips";
+    refused(eve.create_object(external("own"), false).await, denied);
+    secure.add(external("given")).await;
+    secure.add(service("alias", "type: ExternalName, externalName: a.example, externalIPs: [203.0.113.2]")).await;
+    refused(patch(&eve, "given", "{spec: {externalIPs: [203.0.113.1, 203.0.113.2]}}").await, denied);
+    refused(patch(&eve, "given", "{spec: {ports: [{port: 443}]}}").await, denied);
+    refused(patch(&eve, "alias", "{spec: {type: ClusterIP, externalName: null, ports: [{port: 1}]}}").await, denied);
+    patch(&eve, "given", "{spec: {selector: {app: new}}}").await.expect("this adds nothing");
+    patch(&eve, "given", "{spec: {externalIPs: null}}").await.expect("this adds nothing");
+    secure.add(binding("", "eve", "minipod:external-ips")).await;
+    eve.create_object(external("own"), false).await.expect("the role allows it");
+}
+
+#[tokio::test]
+async fn a_service_gets_no_address_or_port_that_is_known_to_be_taken() {
+    let secure = Secure::start().await;
+    let admin = secure.admin();
+    secure.add(service("plain", "ports: [{port: 80}]")).await;
+    for (address, why) in [
+        ("10.42.200.7", "found 10.42.200.7: want an address outside of 10.42.0.0/16, the range of pods"),
+        ("10.43.200.7", "found 10.43.200.7: want an address outside of 10.43.0.0/16, the range of Services"),
+        ("169.254.76.53", "no loopback, link-local or multicast address"),
+        ("224.0.0.251", "no loopback, link-local or multicast address"),
+    ] {
+        let new = service("new", &format!("externalIPs: [{address}], ports: [{{port: 80}}]"));
+        refused(admin.create_object(new.clone(), true).await, why);
+        refused(admin.create_object(new, false).await, why);
+        refused(patch(&admin, "plain", &format!("{{spec: {{externalIPs: [{address}]}}}}")).await, why);
+    }
+
+    secure.add(service("low", "type: NodePort, ports: [{port: 80, nodePort: 30001}]")).await;
+    secure.add(service("high", "type: LoadBalancer, ports: [{port: 30002, nodePort: 30002}]")).await;
+    secure.add(service("higher", "type: LoadBalancer, ports: [{port: 30003, nodePort: 30004}]")).await;
+    // A list waits until the cache has these Services.
+    admin.list_objects(Kind::Service, &minipod_client::Query::all()).await.expect("listed");
+    for (spec, why) in [
+        ("type: LoadBalancer, ports: [{port: 30001}]", "service default/low has it as its node port"),
+        ("type: NodePort, ports: [{port: 80, nodePort: 30003}]", "service default/higher has this port of the nodes"),
+    ] {
+        refused(admin.create_object(service("new", spec), false).await, why);
+    }
+
+    let switch = object("Namespace", "name: kube-system, annotations: {minipod.dev/load-balancer: 'no'}", "");
+    refused(admin.create_object(switch, true).await, "found \"no\": want on or off");
+}
+
+#[tokio::test]
+async fn only_the_api_server_says_since_when_a_service_has_a_port() {
+    const ADDED_AT: &str = "minipod.dev/ports-added-at";
+    let secure = Secure::start().await;
+    let admin = secure.admin();
+    let record = |service: Object| service.meta().annotations.get(ADDED_AT).cloned();
+    assert_eq!(record(secure.add(service("web", "type: LoadBalancer, ports: [{port: 80}]")).await), None);
+    let added = record(patch(&admin, "web", "{spec: {ports: [{port: 81}]}}").await.expect("patched"));
+    assert!(added.as_ref().is_some_and(|added| added.starts_with("TCP/81=")), "{added:?}");
+    for value in ["null", "'TCP/81=0'"] {
+        let change = format!("{{metadata: {{annotations: {{{ADDED_AT}: {value}}}}}}}");
+        assert_eq!(record(patch(&admin, "web", &change).await.expect("patched")), added);
+    }
+}
+
+#[tokio::test]
+async fn an_upgraded_cluster_keeps_external_ips_for_all() {
+    let secure = Secure::start().await;
+    let eve = secure.client("eve", "");
+    secure.add(binding("default", "eve", "edit")).await;
+    let create =
+        async || eve.create_object(service("a", "externalIPs: [203.0.113.1], ports: [{port: 80}]"), true).await;
+    let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the store");
+    let role = keys::object(Kind::ClusterRole, "system:aggregate-to-edit");
+    eventually("the default roles", || async { storage.get(role.clone()).await.expect("read").0.ok_or(String::new()) })
+        .await;
+    refused(create().await, "cannot use externalips");
+
+    // Version 0.1.1 has written the default roles, but not this key.
+    storage.txn(Vec::new(), vec![Write::Delete(keys::external_ips_decided())]).await.expect("deleted");
+    let _upgraded = Server::start(config(&secure.cluster.etcd)).await;
+    eventually("the right", || async { create().await.map_err(|error| error.to_string()) }).await;
+}

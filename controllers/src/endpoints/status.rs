@@ -1,0 +1,178 @@
+//! Writes the status of a Service: the nodes at which a LoadBalancer answers, and the ports that the Service does not
+//! get.
+//!
+//! The controller sees by itself when two Services ask for the same port in the same way. The nodes report all other
+//! conflicts, in their `status.refusedPorts`.
+
+use minipod_kube_schema::{elements, text};
+use minipod_proto::{
+    Kind, Resource, refused_ports,
+    v1::{Node, RefusedPort, Time},
+};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    Conditions, Held, Moment, Plan, Write,
+    exposure::{self, Exposure, Place},
+    owner::{Owner, is_same, letters},
+};
+
+/// Maximum number of nodes in the status of a LoadBalancer.
+const LISTED_NODES: usize = 100;
+/// The annotation with a hash of the addresses that this controller has listed. With it, the controller tells its own
+/// list from that of another controller, also when the nodes are gone.
+const LISTED: &str = "minipod.dev/listed-nodes";
+/// The type of the condition, and the reason of the event.
+const CONFLICT: &str = "PortConflict";
+/// Maximum number of conflicts that the condition names.
+const NAMED: usize = 3;
+/// The time that nodes get to refuse a port, before a LoadBalancer lists them for the first time.
+const OBJECTION_MS: i64 = 1_000;
+
+/// The address at which a node answers for LoadBalancers; `None` if the node is not ready or has no address.
+pub(super) fn public_address(node: &Node) -> Option<&str> {
+    node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| node.is_ready())
+}
+
+/// Where a Service answers.
+#[derive(Default)]
+struct Outcome<'a> {
+    /// The addresses for the status of a LoadBalancer.
+    addresses: Vec<&'a str>,
+    /// The ports that the Service gets nowhere, each as a sentence.
+    lost: Vec<String>,
+    /// The ports that it does not get on single nodes.
+    gaps: Vec<String>,
+}
+
+pub(super) fn write(service: &Owner, moment: &Moment, plan: &mut Plan) {
+    let mut exposure = Exposure::with_spec(&service.object, service.spec());
+    let is_on = exposure::is_balancer_on(moment.view);
+    let is_classless_balancer = exposure.places.contains(&Place::Nodes);
+    exposure.places.retain(|place| is_on || *place != Place::Nodes);
+    let is_exposed = !exposure.places.is_empty() || !exposure.node_ports.is_empty();
+    let held: Vec<Held> = if is_exposed { moment.view.list(Kind::Node, "") } else { Vec::new() };
+    let nodes: Vec<&Node> = held.iter().filter_map(|node| node.as_node()).collect();
+    let outcome = judge(&exposure, &exposure::rivals(moment.view, &exposure), &nodes);
+
+    let mut status = service.status().clone();
+    let mut listed = service.meta().annotations.get(LISTED).cloned();
+    let stored = elements(&service.status()["loadBalancer"]["ingress"]);
+    let may_list = match is_classless_balancer {
+        true => stored.is_empty() || listed == Some(hash(stored)) || (is_on && are_of_nodes(stored, &nodes)),
+        // The Service is no LoadBalancer, unless it has a class. Then it belongs to another controller.
+        false => service.spec()["loadBalancerClass"].is_null(),
+    };
+    if may_list {
+        let mut ingress: Vec<Json> = outcome.addresses.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"})).collect();
+        if stored.is_empty()
+            && !ingress.is_empty()
+            && let Some(end) = end_of_objections(&exposure, moment)
+        {
+            ingress.clear();
+            plan.wake_at(end);
+        }
+        listed = (!ingress.is_empty()).then(|| hash(&ingress));
+        status["loadBalancer"] = json!({"ingress": ingress});
+    }
+    status["conditions"] = conditions(service, &outcome, moment, plan);
+    if !is_same(service.status(), &status) || listed.as_ref() != service.meta().annotations.get(LISTED) {
+        let mut object = service.with(|json| json["status"] = status);
+        if let Some(meta) = object.meta_mut() {
+            meta.annotations.remove(LISTED);
+            meta.annotations.extend(listed.map(|hash| (LISTED.to_owned(), hash)));
+        }
+        plan.writes.push(Write::Status(object));
+    }
+}
+
+fn hash(ingress: &[Json]) -> String {
+    let names: Vec<&str> = ingress.iter().flat_map(|it| [text(&it["ip"]), text(&it["hostname"])]).collect();
+    letters(&names.join(","), 10)
+}
+
+/// Whether a list looks like one of version 0.1.1, which wrote no hash.
+fn are_of_nodes(ingress: &[Json], nodes: &[&Node]) -> bool {
+    let mut addresses = nodes.iter().flat_map(|node| &node.status().addresses);
+    addresses.any(|address| ingress.iter().any(|it| it["ip"] == address.address && it["ipMode"] == "VIP"))
+}
+
+/// The time until which nodes may still refuse the newest port of a LoadBalancer; `None` if that time has passed.
+fn end_of_objections(exposure: &Exposure, moment: &Moment) -> Option<Time> {
+    let asked_ms =
+        exposure.ports.iter().map(|port| exposure.since_ms(port)).max()?.max(exposure.since_ms(&Place::Nodes));
+    // The clock of another API server may be ahead.
+    let is_recent = asked_ms.abs_diff(moment.now.unix_ms()) < OBJECTION_MS.unsigned_abs();
+    is_recent.then(|| Time::from_unix_ms(asked_ms + OBJECTION_MS))
+}
+
+fn judge<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Node]) -> Outcome<'a> {
+    let mut outcome = Outcome::default();
+    let mut is_balancer = exposure.places.contains(&Place::Nodes);
+    for &place in &exposure.places {
+        for port in &exposure.ports {
+            let earlier = rivals.iter().filter(|rival| rival.precedes(exposure, place, port));
+            let Some(first) = earlier.reduce(|a, b| if b.precedes(a, place, port) { b } else { a }) else { continue };
+            let at = if place == Place::Nodes { "the nodes".to_owned() } else { place.to_string() };
+            outcome.lost.push(format!("{port} at {at}: service {} has asked for it first", first.key));
+            is_balancer &= place != Place::Nodes;
+        }
+    }
+    let mut of_balancer = Vec::new();
+    for node in nodes {
+        let Some(address) = public_address(node) else { continue };
+        let mut answers = true;
+        for refused in node.status().refused_ports.iter().filter(|it| it.service == exposure.key) {
+            let RefusedPort { port, cause, .. } = refused;
+            let is_at_node = refused.address.is_empty() || refused.address == address;
+            let on_node = || format!("{port} at node {}: {cause}", node.name());
+            match refused.request.as_str() {
+                refused_ports::EXTERNAL_IP => {
+                    let text = format!("{port} at {}: {cause}", refused.address);
+                    if !outcome.lost.contains(&text) {
+                        outcome.lost.push(text);
+                    }
+                }
+                refused_ports::LOAD_BALANCER if is_at_node && is_balancer => {
+                    answers = false;
+                    of_balancer.push(on_node());
+                }
+                refused_ports::NODE_PORT if is_at_node => outcome.gaps.push(on_node()),
+                _ => {}
+            }
+        }
+        if is_balancer && answers && outcome.addresses.len() < LISTED_NODES {
+            outcome.addresses.push(address);
+        }
+    }
+    if outcome.addresses.is_empty() {
+        outcome.lost.extend(of_balancer);
+    } else {
+        outcome.gaps.extend(of_balancer);
+    }
+    outcome
+}
+
+/// The Service's conditions. Plans an event when the conflicts have changed.
+fn conditions(service: &Owner, outcome: &Outcome, moment: &Moment, plan: &mut Plan) -> Json {
+    let mut conditions = Conditions::of(service.status(), moment.now, None);
+    let all: Vec<&str> = outcome.lost.iter().chain(&outcome.gaps).map(String::as_str).collect();
+    if all.is_empty() {
+        conditions.remove(CONFLICT);
+        return conditions.into_json();
+    }
+    let mut message = format!("the Service does not get {}", all[..all.len().min(NAMED)].join("; "));
+    if all.len() > NAMED {
+        message += "; and more";
+    }
+    let reason = if outcome.lost.is_empty() { "PortTakenOnSomeNodes" } else { "PortTaken" };
+    if conditions.get(CONFLICT)["message"] != message {
+        plan.warning = Some((CONFLICT, message.clone()));
+    }
+    conditions.set(CONFLICT, "True", reason, &message);
+    conditions.into_json()
+}
+
+#[cfg(test)]
+#[path = "status_tests.rs"]
+mod tests;

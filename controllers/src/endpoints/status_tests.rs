@@ -1,0 +1,139 @@
+use minipod_proto::{Kind, refused_ports, v1::RefusedPort};
+use serde_json::Value as Json;
+
+use crate::{Plan, Task, Write, fake::Cluster, network};
+
+const BALANCER: &str = "type: LoadBalancer, clusterIP: 10.43.0.9, ports: [{port: 80}]";
+
+/// The nodes `n1` and `n2`, with the addresses 192.0.2.1 and 192.0.2.2.
+fn cluster() -> Cluster {
+    let node = |number: u8| {
+        format!(
+            "{{kind: Node, metadata: {{name: n{number}}}, status: {{conditions: [{{type: Ready, status: 'True'}}], \
+             addresses: [{{type: InternalIP, address: 192.0.2.{number}}}]}}}}"
+        )
+    };
+    Cluster::with(&format!("{}\n---\n{}", node(1), node(2)))
+}
+
+fn create(cluster: &mut Cluster, kind: Kind, yaml: &str) {
+    let json = minipod_proto::manifest::parse_value(yaml).expect("YAML");
+    let object = minipod_proto::v1::Object::from_json(kind, json).expect("an object");
+    cluster.perform(Plan { writes: vec![Write::Create(object)], ..Plan::default() });
+}
+
+fn add(cluster: &mut Cluster, name: &str, spec: &str) {
+    create(cluster, Kind::Service, &format!("{{metadata: {{name: {name}}}, spec: {{{spec}}}}}"));
+    cluster.pass(1);
+}
+
+/// The listed addresses of a Service, and the reason and the message of its condition.
+fn status(cluster: &Cluster, name: &str) -> String {
+    let all = cluster.all("Service");
+    let status = &all.iter().find(|it| it["metadata"]["name"] == name).expect("the Service")["status"];
+    let ingress = status["loadBalancer"]["ingress"].as_array().into_iter().flatten().map(|it| &it["ip"]);
+    let words = ingress.chain([&status["conditions"][0]["reason"], &status["conditions"][0]["message"]]);
+    words.filter_map(Json::as_str).collect::<Vec<_>>().join(" ")
+}
+
+fn refuse(cluster: &mut Cluster, node: &str, request: &str, address: &str) {
+    let nodes = cluster.moment().view.list(Kind::Node, "");
+    let mut object = (**nodes.iter().find(|it| it.meta().name == node).expect("the node")).clone();
+    let refused = RefusedPort {
+        service: "default/web".into(),
+        request: request.into(),
+        address: address.into(),
+        port: "TCP/80".into(),
+        cause: "busy".into(),
+        ..RefusedPort::default()
+    };
+    let status = object.as_node_mut().expect("a node").status_mut();
+    status.refused_ports = (!request.is_empty()).then_some(refused).into_iter().collect();
+    cluster.perform(Plan { writes: vec![Write::Status(object)], ..Plan::default() });
+}
+
+#[test]
+fn the_younger_service_waits_until_the_port_is_free() {
+    for (spec, listed, place) in [
+        (BALANCER, "192.0.2.1 192.0.2.2", "the nodes"),
+        ("externalIPs: [203.0.113.1], ports: [{port: 80}]", "", "203.0.113.1"),
+    ] {
+        let mut cluster = cluster();
+        add(&mut cluster, "shop", spec);
+        add(&mut cluster, "blog", spec);
+        add(&mut cluster, "udp", &spec.replace("port: 80", "port: 80, protocol: UDP"));
+        let lost = format!("the Service does not get TCP/80 at {place}: service default/shop has asked for it first");
+        assert_eq!(status(&cluster, "blog"), format!("PortTaken {lost}"));
+        assert_eq!([status(&cluster, "shop"), status(&cluster, "udp")], [listed; 2]);
+        let plan = crate::plan(&Task::Control(Kind::Service, "default/blog".into()), &cluster.moment());
+        assert!(plan.warning.is_none(), "an event is not repeated");
+        assert_eq!(status(cluster.delete("Service shop"), "blog"), listed);
+    }
+}
+
+#[test]
+fn only_nodes_that_answer_are_listed() {
+    let mut cluster = cluster();
+    create(&mut cluster, Kind::Service, &format!("{{metadata: {{name: web}}, spec: {{{BALANCER}}}}}"));
+    assert_eq!(status(&cluster, "web"), "", "the nodes have had no time to object");
+    cluster.pass(1);
+    let some = "PortTakenOnSomeNodes the Service does not get TCP/80 at node";
+    for (node, request, address, want) in [
+        ("n1", refused_ports::LOAD_BALANCER, "192.168.122.1", "192.0.2.1 192.0.2.2".to_owned()),
+        ("n1", refused_ports::LOAD_BALANCER, "192.0.2.1", format!("192.0.2.2 {some} n1: busy")),
+        (
+            "n2",
+            refused_ports::LOAD_BALANCER,
+            "",
+            "PortTaken the Service does not get TCP/80 at node n1: busy; TCP/80 at node n2: busy".to_owned(),
+        ),
+        ("n1", "", "", format!("192.0.2.1 {some} n2: busy")),
+        ("n2", refused_ports::NODE_PORT, "", format!("192.0.2.1 192.0.2.2 {some} n2: busy")),
+        (
+            "n2",
+            refused_ports::EXTERNAL_IP,
+            "10.42.0.7",
+            "192.0.2.1 192.0.2.2 PortTaken the Service does not get TCP/80 at 10.42.0.7: busy".to_owned(),
+        ),
+    ] {
+        refuse(&mut cluster, node, request, address);
+        assert_eq!(status(&cluster, "web"), want, "{node} {request} {address}");
+    }
+}
+
+#[test]
+fn the_status_of_another_controller_stays() {
+    let foreign = "{status: {loadBalancer: {ingress: [{ip: 203.0.113.7, ipMode: VIP}]}}}";
+    let mut cluster = cluster();
+    add(&mut cluster, "web", BALANCER);
+    add(&mut cluster, "own", &BALANCER.replace("80", "81"));
+    assert_eq!(status(cluster.patch("Service web", foreign), "web"), "203.0.113.7");
+    let route = |cluster: &Cluster| {
+        let route = network::route("default/web", &[], cluster.moment().view).expect("a route");
+        (route.is_load_balancer, route.external_ips.join(" "))
+    };
+    assert_eq!(route(&cluster), (true, String::new()));
+
+    let switch = "{metadata: {name: kube-system, annotations: {minipod.dev/load-balancer: 'off'}}}";
+    create(&mut cluster, Kind::Namespace, switch);
+    assert_eq!([status(&cluster, "web"), status(&cluster, "own")], ["203.0.113.7", ""]);
+    assert_eq!(route(&cluster), (false, "203.0.113.7".to_owned()));
+}
+
+#[test]
+fn the_own_list_follows_the_nodes() {
+    let mut cluster = cluster();
+    add(&mut cluster, "web", BALANCER);
+    // The state that version 0.1.1 has left when a node was removed during the upgrade.
+    let old = "{metadata: {annotations: {minipod.dev/listed-nodes: null}}, \
+        status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ipMode: VIP}, {ip: 192.0.2.3, ipMode: VIP}]}}}";
+    assert_eq!(status(cluster.patch("Service web", old), "web"), "192.0.2.1 192.0.2.2");
+    let moved = cluster.moment().view.list(Kind::Node, "").into_iter().map(|node| {
+        let mut node = (*node).clone();
+        node.as_node_mut().expect("a node").status_mut().addresses[0].address.push('0');
+        Write::Status(node)
+    });
+    let plan = Plan { writes: moved.collect(), ..Plan::default() };
+    assert_eq!(status(cluster.perform(plan), "web"), "192.0.2.10 192.0.2.20");
+    assert_eq!(status(cluster.patch("Service web", "{spec: {type: ClusterIP}}"), "web"), "");
+}

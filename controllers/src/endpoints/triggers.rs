@@ -1,0 +1,47 @@
+//! Says which Services need a new status after a change of another object.
+
+use minipod_proto::{
+    Kind,
+    v1::{Node, Object},
+};
+
+use super::status::public_address;
+use crate::{
+    Task, View,
+    exposure::{self, Exposure},
+};
+
+/// The tasks that follow from a change of an object of this kind.
+pub(crate) fn after(view: &dyn View, kind: Kind, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
+    let states = || before.into_iter().chain(after);
+    let mut keys = Vec::new();
+    match kind {
+        Kind::Service if before.zip(after).is_none_or(|(old, new)| old.meta().generation != new.meta().generation) => {
+            for state in states().filter(|state| exposure::may_have_places(state)) {
+                keys.extend(exposure::rivals(view, &Exposure::of(state)).into_iter().map(|rival| rival.key));
+            }
+        }
+        Kind::Namespace if before.is_some_and(exposure::switches_off) != after.is_some_and(exposure::switches_off) => {
+            keys = with_places(view);
+        }
+        Kind::Node => {
+            let old = before.and_then(Object::as_node);
+            let new = after.and_then(Object::as_node);
+            let has_moved = old.and_then(public_address) != new.and_then(public_address);
+            if has_moved {
+                keys = with_places(view);
+            }
+            let [old, new] =
+                [old, new].map(|node: Option<&Node>| node.map_or(&[][..], |it| &it.status().refused_ports));
+            if has_moved || old != new {
+                keys.extend(old.iter().chain(new).map(|refused| refused.service.clone()));
+            }
+        }
+        _ => {}
+    }
+    keys.into_iter().map(|key| Task::Control(Kind::Service, key)).collect()
+}
+
+fn with_places(view: &dyn View) -> Vec<String> {
+    view.list(Kind::Service, "").iter().filter(|it| exposure::may_have_places(it)).map(|it| it.key()).collect()
+}

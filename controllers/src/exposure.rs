@@ -1,0 +1,234 @@
+//! The ports that a Service asks for outside of its cluster IP (its *exposure*), and since when. If two Services ask for
+//! the same port, the first one keeps it.
+//!
+//! A Service has asked for most of its ports since its creation. The API server records later additions in the
+//! annotation [`ADDED_AT`], so that an old Service cannot take the port of a younger one with an update.
+
+use std::{collections::BTreeMap, fmt, net::IpAddr};
+
+use minipod_kube_schema::{elements, text};
+use minipod_proto::{Kind, v1::Object};
+use serde_json::Value as Json;
+
+use crate::{Held, View, owner::created_ms};
+
+/// The annotation with the later additions: entries such as `TCP/80=TIME`, `192.0.2.1=TIME` and `LoadBalancer=TIME`,
+/// with commas between them. A time is in milliseconds since 1970.
+pub const ADDED_AT: &str = "minipod.dev/ports-added-at";
+/// The namespace with the annotation [`BALANCER_SWITCH`].
+pub const SWITCH_NAMESPACE: &str = "kube-system";
+/// With the value `off`, the nodes do not answer for LoadBalancers. The other value is `on`.
+pub const BALANCER_SWITCH: &str = "minipod.dev/load-balancer";
+const BALANCER: &str = "LoadBalancer";
+/// Nodes forward only the cluster IP of this Service.
+const API_SERVICE: &str = "default/kubernetes";
+
+/// Whether the built-in LoadBalancer is switched on.
+#[must_use]
+pub fn is_balancer_on(view: &dyn View) -> bool {
+    view.get(Kind::Namespace, SWITCH_NAMESPACE).is_none_or(|namespace| !switches_off(&namespace))
+}
+
+pub(crate) fn switches_off(namespace: &Object) -> bool {
+    let meta = namespace.meta();
+    meta.name == SWITCH_NAMESPACE && meta.annotations.get(BALANCER_SWITCH).is_some_and(|value| value == "off")
+}
+
+/// A port with its protocol. Its text is like `TCP/80`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Port {
+    /// TCP, UDP or SCTP.
+    pub protocol: String,
+    /// 1 to 65535.
+    pub number: u64,
+}
+
+impl fmt::Display for Port {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.protocol, self.number)
+    }
+}
+
+/// Where a Service wants its ports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place {
+    /// At all addresses of all nodes, as a LoadBalancer.
+    Nodes,
+    /// At one of its `externalIPs`.
+    Address(IpAddr),
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Place::Nodes => f.write_str(BALANCER),
+            Place::Address(ip) => ip.fmt(f),
+        }
+    }
+}
+
+/// The exposure of one Service. It wants each of its ports at each of its places.
+#[derive(Debug, Clone, Default)]
+pub struct Exposure {
+    /// The Service's key.
+    pub key: String,
+    /// Empty for a Service without a cluster IP. A LoadBalancer with a `loadBalancerClass` lacks [`Place::Nodes`].
+    pub places: Vec<Place>,
+    /// In the order of `spec.ports`.
+    pub ports: Vec<Port>,
+    /// Its `nodePort`s.
+    pub node_ports: Vec<Port>,
+    created_ms: i64,
+    added_ms: BTreeMap<String, i64>,
+}
+
+impl Exposure {
+    /// The exposure of a Service, which need not be valid.
+    #[must_use]
+    pub fn of(service: &Object) -> Exposure {
+        let fields = service.as_document().and_then(|document| document.fields().ok()).unwrap_or_default();
+        Exposure::with_spec(service, fields.get("spec").unwrap_or(&Json::Null))
+    }
+
+    pub(crate) fn with_spec(service: &Object, spec: &Json) -> Exposure {
+        let key = service.key();
+        let mut places = Vec::new();
+        if spec["type"] != "ExternalName" && spec["clusterIP"] != "None" && key != API_SERVICE {
+            places.extend((spec["type"] == BALANCER && spec["loadBalancerClass"].is_null()).then_some(Place::Nodes));
+            places.extend(
+                elements(&spec["externalIPs"]).iter().filter_map(|ip| text(ip).parse().ok().map(Place::Address)),
+            );
+        }
+        let ports = |field: &str| -> Vec<Port> {
+            let port = |port: &Json| {
+                Some(Port {
+                    protocol: port["protocol"].as_str().unwrap_or("TCP").to_owned(),
+                    number: port[field].as_u64()?,
+                })
+            };
+            elements(&spec["ports"]).iter().filter_map(port).collect()
+        };
+        let entries = service.meta().annotations.get(ADDED_AT).into_iter().flat_map(|entries| entries.split(','));
+        let entry = |entry: &str| {
+            let (name, time) = entry.split_once('=')?;
+            Some((name.to_owned(), time.parse().ok()?))
+        };
+        Exposure {
+            key,
+            places,
+            ports: ports("port"),
+            node_ports: ports("nodePort"),
+            created_ms: created_ms(service),
+            added_ms: entries.filter_map(entry).collect(),
+        }
+    }
+
+    /// The addresses among the places.
+    pub fn external_ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.places.iter().filter_map(|place| match place {
+            Place::Address(ip) => Some(*ip),
+            Place::Nodes => None,
+        })
+    }
+
+    /// Since when the Service has this port or this place, in milliseconds since 1970.
+    #[must_use]
+    pub fn since_ms(&self, part: &dyn fmt::Display) -> i64 {
+        self.added_ms.get(&part.to_string()).map_or(self.created_ms, |added_ms| self.created_ms.max(*added_ms))
+    }
+
+    /// Whether the Service asks for this port at this place.
+    #[must_use]
+    pub fn wants(&self, place: Place, port: &Port) -> bool {
+        self.ports.contains(port) && self.places.contains(&place)
+    }
+
+    /// Whether this Service has asked for a port before `other`. Nodes use the same order.
+    pub(crate) fn precedes(&self, other: &Exposure, place: Place, port: &Port) -> bool {
+        let since_ms = |it: &Exposure| it.since_ms(&place).max(it.since_ms(port));
+        self.wants(place, port) && (since_ms(self), &self.key) < (since_ms(other), &other.key)
+    }
+
+    /// The value of [`ADDED_AT`] when this state replaces `old`; `None`: no annotation.
+    #[must_use]
+    pub fn added_at(&self, old: &Exposure, now_ms: i64) -> Option<String> {
+        if self.places.is_empty() {
+            return None;
+        }
+        let places = self.places.iter().map(|place| (place.to_string(), old.places.contains(place)));
+        let ports = self.ports.iter().map(|port| (port.to_string(), old.ports.contains(port)));
+        let entry = |(name, is_old): (String, bool)| {
+            let added_ms = if is_old { *old.added_ms.get(&name)? } else { now_ms };
+            Some(format!("{name}={added_ms}"))
+        };
+        let entries: Vec<String> = places.chain(ports).filter_map(entry).collect();
+        (!entries.is_empty()).then(|| entries.join(","))
+    }
+}
+
+/// Whether a Service may have a place. Looking for words is much faster than parsing each Service.
+pub(crate) fn may_have_places(service: &Object) -> bool {
+    has_words(service, r#""LoadBalancer""#) || has_words(service, r#""externalIPs""#)
+}
+
+fn has_words(service: &Object, words: &str) -> bool {
+    service.as_document().is_some_and(|document| document.content.contains(words))
+}
+
+fn others(view: &dyn View, key: &str, is_candidate: impl Fn(&Held) -> bool) -> Vec<Exposure> {
+    let candidates = view.list(Kind::Service, "").into_iter().filter(is_candidate);
+    candidates.map(|service| Exposure::of(&service)).filter(|other| other.key != key).collect()
+}
+
+/// The other Services that have a place and one of the ports of `own`.
+#[must_use]
+pub fn rivals(view: &dyn View, own: &Exposure) -> Vec<Exposure> {
+    if own.places.is_empty() {
+        return Vec::new();
+    }
+    let words: Vec<String> = own.ports.iter().map(|port| format!(r#""port":{}"#, port.number)).collect();
+    let mut rivals = others(view, &own.key, |it| may_have_places(it) && words.iter().any(|words| has_words(it, words)));
+    rivals.retain(|rival| !rival.places.is_empty() && rival.ports.iter().any(|port| own.ports.contains(port)));
+    rivals
+}
+
+/// The Services other than `key` that have a place, and may have a port in the range of node ports.
+#[must_use]
+pub fn with_high_ports(view: &dyn View, key: &str) -> Vec<Exposure> {
+    others(view, key, |it| has_words(it, r#""port":3"#) && may_have_places(it))
+}
+
+/// The key of the Service other than `key` that has this node port.
+#[must_use]
+pub fn node_port_owner(view: &dyn View, key: &str, port: &Port) -> Option<String> {
+    let words = format!(r#""nodePort":{}"#, port.number);
+    others(view, key, |it| has_words(it, &words)).into_iter().find(|it| it.node_ports.contains(port)).map(|it| it.key)
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+
+    use super::*;
+
+    #[test]
+    fn additions_are_recorded_and_a_client_cannot_change_the_record() {
+        let exposure = |spec: &str, record: &str| {
+            let yaml = format!("{{metadata: {{name: a, annotations: {{{ADDED_AT}: '{record}'}}}}, spec: {{{spec}}}}}");
+            let json = manifest::parse_value(&yaml).expect("YAML");
+            Exposure::of(&Object::from_json(Kind::Service, json).expect("a Service"))
+        };
+        let balancer = "type: LoadBalancer, ports: [{port: 80}]";
+        for (old, record, new, want) in [
+            (balancer, "", balancer, None),
+            (balancer, "TCP/80=5", balancer, Some("TCP/80=5")),
+            ("ports: [{port: 80}]", "", balancer, Some("LoadBalancer=9")),
+            (balancer, "TCP/80=5", "type: LoadBalancer, ports: [{port: 80, protocol: UDP}]", Some("UDP/80=9")),
+            (balancer, "TCP/80=5", "externalIPs: [192.0.2.1], ports: [{port: 80}]", Some("192.0.2.1=9,TCP/80=5")),
+            (balancer, "TCP/80=5", "ports: [{port: 81}]", None),
+        ] {
+            let found = exposure(new, "TCP/80=1").added_at(&exposure(old, record), 9);
+            assert_eq!(found.as_deref(), want, "{old} > {new}");
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! The file in which the agent keeps the Services, for the DNS server and for its own next start.
+//!
+//! The file begins with a complete `NetworkRules` message. Each change is appended as field 15, so a change costs its
+//! own size for the writer and the reader. When the changes have outgrown the beginning, the agent replaces the file.
+//! A file of version 0.1.1 is one without changes. Nothing is flushed to the disk: after a power cut, a reader takes the
+//! changes up to the first damaged one.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read as _, Seek as _, SeekFrom, Write as _},
+    os::unix::fs::MetadataExt,
+    path::PathBuf,
+};
+
+use minipod_proto::v1::{NetworkRules, ReservedAddresses, ServiceRoute};
+use prost::{
+    Message as _,
+    encoding::{self, DecodeContext},
+};
+
+/// The number of the field `services`.
+const SERVICES: u32 = 1;
+/// The number of the field that has a change, and the byte with which such a field begins.
+const CHANGE: u32 = 15;
+const CHANGE_KEY: u8 = 15 << 3 | 2;
+/// The changes of a file may always have this size, so that a small file is not replaced all the time.
+const CHANGES_BYTES: usize = 64 << 10;
+
+/// Writes the file.
+#[derive(Debug)]
+pub struct RulesWriter {
+    path: PathBuf,
+    /// The file, and the bytes that may still be appended. `None`: the file has to be replaced.
+    open: Option<(File, usize)>,
+}
+
+impl RulesWriter {
+    /// Changes nothing yet.
+    #[must_use]
+    pub fn new(path: PathBuf) -> Self {
+        Self { path, open: None }
+    }
+
+    /// Whether the file has all that this writer has got. If not, the caller must call [`RulesWriter::replace`].
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.open.as_ref().is_some_and(|(file, _)| file.metadata().is_ok_and(|file| file.nlink() > 0))
+    }
+
+    /// Appends a change. If there is no room or the write fails, the file is not current afterwards.
+    pub fn append(&mut self, change: &NetworkRules) {
+        let Some((mut file, room)) = self.open.take() else { return };
+        let mut bytes = Vec::new();
+        encoding::message::encode(CHANGE, change, &mut bytes);
+        if let Some(room) = room.checked_sub(bytes.len())
+            && file.write_all(&bytes).is_ok()
+        {
+            self.open = Some((file, room));
+        }
+    }
+
+    /// Replaces the file by one with these Services.
+    ///
+    /// # Errors
+    /// When the file cannot be written. The old one stays.
+    pub fn replace<'a>(
+        &mut self,
+        services: impl Iterator<Item = &'a ServiceRoute>,
+        reserved: &ReservedAddresses,
+    ) -> io::Result<()> {
+        self.open = None;
+        let mut bytes =
+            NetworkRules { reserved_addresses: Some(reserved.clone()), ..Default::default() }.encode_to_vec();
+        for service in services {
+            encoding::message::encode(SERVICES, service, &mut bytes);
+        }
+        // The mark comes last, so a cut file lacks it.
+        bytes.extend(NetworkRules { is_complete: true, ..NetworkRules::default() }.encode_to_vec());
+        let draft = self.path.with_extension("draft");
+        let mut file = File::create(&draft)?;
+        file.write_all(&bytes)?;
+        fs::rename(&draft, &self.path)?;
+        self.open = Some((file, bytes.len().max(CHANGES_BYTES)));
+        Ok(())
+    }
+}
+
+/// Identifies a state of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Version {
+    inode: u64,
+    bytes: u64,
+    modified: (i64, i64),
+}
+
+impl Version {
+    fn of(file: &fs::Metadata) -> Version {
+        Version { inode: file.ino(), bytes: file.len(), modified: (file.mtime(), file.mtime_nsec()) }
+    }
+}
+
+/// Follows the file.
+#[derive(Debug)]
+pub struct RulesReader {
+    path: PathBuf,
+    seen: Option<Version>,
+    /// The file whose beginning has been read, and the position of its next change. While the file is open, no other
+    /// file gets its inode number.
+    open: Option<(File, u64)>,
+}
+
+impl RulesReader {
+    /// Reads nothing yet.
+    #[must_use]
+    pub fn new(path: PathBuf) -> Self {
+        Self { path, seen: None, open: None }
+    }
+
+    /// The messages that are new since the last call. One with `is_complete` replaces all earlier ones, and the very
+    /// first is such a message. A missing or damaged file has no news.
+    pub fn news(&mut self) -> Vec<NetworkRules> {
+        let Ok(version) = fs::metadata(&self.path).map(|file| Version::of(&file)) else { return Vec::new() };
+        if self.seen == Some(version) {
+            return Vec::new();
+        }
+        let Ok(news) = self.read(version) else { return Vec::new() };
+        self.seen = Some(version);
+        news
+    }
+
+    fn read(&mut self, version: Version) -> io::Result<Vec<NetworkRules>> {
+        let mut bytes = Vec::new();
+        if let Some((file, position)) = &mut self.open
+            && file.metadata()?.ino() == version.inode
+        {
+            file.seek(SeekFrom::Start(*position))?;
+            file.read_to_end(&mut bytes)?;
+            // The last call may have read more than the state that it has noted.
+            if bytes.first() == Some(&CHANGE_KEY) || self.seen.is_some_and(|seen| seen.bytes < *position) {
+                let (news, used) = changes(&bytes);
+                *position += used as u64;
+                return Ok(news);
+            }
+        }
+        let mut file = File::open(&self.path)?;
+        bytes.clear();
+        file.read_to_end(&mut bytes)?;
+        let (news, used) = parse(&bytes);
+        self.open = (!news.is_empty()).then_some((file, used as u64));
+        Ok(news)
+    }
+}
+
+/// The messages of a whole file, and the number of their bytes.
+fn parse(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
+    let mut rest = bytes;
+    let mut length = 0;
+    while let Ok((field, wire_type)) = encoding::decode_key(&mut rest)
+        && field != CHANGE
+        && encoding::skip_field(wire_type, field, &mut rest, DecodeContext::default()).is_ok()
+    {
+        length = bytes.len() - rest.len();
+    }
+    let Some(first) = NetworkRules::decode(&bytes[..length]).ok().filter(|first| first.is_complete) else {
+        return (Vec::new(), 0);
+    };
+    let (mut news, used) = changes(&bytes[length..]);
+    news.insert(0, first);
+    (news, length + used)
+}
+
+/// The intact changes at the start of `bytes`, and the number of their bytes.
+fn changes(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
+    let mut news = Vec::new();
+    let mut used = 0;
+    while let Some(mut rest) = bytes[used..].strip_prefix(&[CHANGE_KEY])
+        && let Ok(change) = NetworkRules::decode_length_delimited(&mut rest)
+    {
+        news.push(change);
+        used = bytes.len() - rest.len();
+    }
+    (news, used)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn service(key: &str) -> ServiceRoute {
+        ServiceRoute { key: key.into(), ..ServiceRoute::default() }
+    }
+
+    fn change(key: &str) -> NetworkRules {
+        NetworkRules { services: vec![service(key)], ..NetworkRules::default() }
+    }
+
+    /// The keys of the Services, with `!` after each complete message.
+    fn shown(news: &[NetworkRules]) -> String {
+        let mut text = String::new();
+        for message in news {
+            text.extend(message.services.iter().map(|service| service.key.as_str()));
+            text += if message.is_complete { "!" } else { "" };
+        }
+        text
+    }
+
+    #[test]
+    fn a_reader_gets_only_what_is_new() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("rules");
+        let mut reader = RulesReader::new(path.clone());
+        let mut writer = RulesWriter::new(path.clone());
+        assert_eq!((shown(&reader.news()).as_str(), writer.is_current()), ("", false));
+        fs::write(&path, NetworkRules { is_complete: true, ..change("old") }.encode_to_vec()).expect("written");
+        assert_eq!(shown(&reader.news()), "old!");
+        writer.replace([service("a"), service("b")].iter(), &ReservedAddresses::default()).expect("written");
+        writer.append(&change("c"));
+        assert_eq!(shown(&reader.news()), "ab!c");
+        writer.append(&change("d"));
+        writer.append(&change("e"));
+        assert_eq!((shown(&reader.news()).as_str(), shown(&reader.news()).as_str()), ("de", ""));
+        let by_old_program = NetworkRules::decode(&*fs::read(&path).expect("read")).expect("decoded");
+        assert_eq!(shown(&[by_old_program]), "ab!");
+        assert!(writer.is_current());
+        writer.append(&change(&"x".repeat(CHANGES_BYTES)));
+        assert_eq!((shown(&reader.news()).as_str(), writer.is_current()), ("", false));
+    }
+
+    #[test]
+    fn a_cut_file_has_its_intact_changes() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("rules");
+        let mut writer = RulesWriter::new(path.clone());
+        writer.replace([service("a")].iter(), &ReservedAddresses::default()).expect("written");
+        writer.append(&change("b"));
+        writer.append(&change("c"));
+        let bytes = fs::read(&path).expect("read");
+        let mut states: Vec<String> = (0..=bytes.len()).map(|length| shown(&parse(&bytes[..length]).0)).collect();
+        states.dedup();
+        assert_eq!(states, ["", "a!", "a!b", "a!bc"]);
+        assert_eq!(shown(&parse(&[&bytes[..], &[0; 9]].concat()).0), "a!bc");
+
+        // A reader that meets half of a change gets it when the rest has arrived.
+        let mut reader = RulesReader::new(path.clone());
+        let (start, end) = bytes.split_at(bytes.len() - 2);
+        fs::write(&path, start).expect("written");
+        assert_eq!(shown(&reader.news()), "a!b");
+        File::options().append(true).open(&path).and_then(|mut file| file.write_all(end)).expect("written");
+        assert_eq!(shown(&reader.news()), "c");
+    }
+}

@@ -1,0 +1,325 @@
+//! Decides which Service gets which port outside of the cluster IPs: node ports, the ports of LoadBalancers, and the
+//! ports at external IPs. Endpoints play no part, so a Service keeps its port while it has no pod.
+//!
+//! The machine's own programs come first, then node ports, and then the Service that has asked first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use minipod_proto::refused_ports;
+use minipod_proto::v1::ServiceRoute;
+
+use super::machine::{Holder, Machine};
+use crate::Protocol;
+
+/// An address and a port at which the node answers for a Service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Frontend {
+    /// `None`: every address of the node but 127.0.0.1.
+    pub address: Option<Ipv4Addr>,
+    pub protocol: Protocol,
+    pub port: u16,
+}
+
+impl Frontend {
+    /// `None` for the port 0, which stands for no port.
+    pub fn new(address: Option<Ipv4Addr>, protocol: &str, port: u32) -> Option<Frontend> {
+        let port = u16::try_from(port).ok().filter(|port| *port > 0)?;
+        Some(Frontend { address, protocol: Protocol::parse(protocol)?, port })
+    }
+
+    pub fn at(self, address: Option<Ipv4Addr>) -> Frontend {
+        Frontend { address, ..self }
+    }
+}
+
+/// The wish of a Service for a frontend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Request {
+    pub frontend: Frontend,
+    /// The position of the port in the Service.
+    pub index: usize,
+    is_node_port: bool,
+    since_ms: i64,
+}
+
+impl Request {
+    /// The requests of a Service that has a cluster IP.
+    pub fn all(service: &ServiceRoute) -> Vec<Request> {
+        let since = |times: &[i64], index: usize| times.get(index).copied().unwrap_or(0);
+        let mut all = Vec::new();
+        for (index, port) in service.ports.iter().enumerate() {
+            if let Some(frontend) = Frontend::new(None, &port.protocol, port.node_port) {
+                all.push(Request { frontend, index, is_node_port: true, since_ms: 0 });
+            }
+            let Some(frontend) = Frontend::new(None, &port.protocol, port.port) else { continue };
+            let request = |address: Option<Ipv4Addr>, since_ms: i64| Request {
+                frontend: frontend.at(address),
+                index,
+                is_node_port: false,
+                since_ms: since_ms.max(since(&service.ports_since_ms, index)),
+            };
+            if service.is_load_balancer {
+                all.push(request(None, service.load_balancer_since_ms));
+            }
+            for (position, ip) in service.external_ips.iter().enumerate() {
+                if let Ok(ip) = ip.parse() {
+                    all.push(request(Some(ip), since(&service.external_ips_since_ms, position)));
+                }
+            }
+        }
+        all
+    }
+
+    /// The value of `RefusedPort.request`.
+    pub fn way(&self) -> &'static str {
+        match self.frontend.address {
+            Some(_) => refused_ports::EXTERNAL_IP,
+            None if self.is_node_port => refused_ports::NODE_PORT,
+            None => refused_ports::LOAD_BALANCER,
+        }
+    }
+}
+
+/// Why a Service does not get a port.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Cause {
+    PodAddress,
+    ServiceAddress,
+    SpecialAddress,
+    Held(Holder),
+    /// The Service with this key has the port.
+    Service(String),
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Cause::PodAddress => f.write_str("the address is in the range of pods"),
+            Cause::ServiceAddress => f.write_str("the address is in the range of Services"),
+            Cause::SpecialAddress => f.write_str("the address is a loopback, link-local or multicast address"),
+            Cause::Held(Holder::Server) => f.write_str("an API server or the store has the port"),
+            Cause::Held(Holder::Tunnel) => f.write_str("the tunnel between the nodes has the port"),
+            Cause::Held(Holder::Pod(_)) => f.write_str("a pod has the port as its hostPort"),
+            Cause::Held(Holder::Program) => f.write_str("a program of the node listens on the port"),
+            Cause::Service(key) => write!(f, "service {key} has the port"),
+        }
+    }
+}
+
+/// A request that the node does not grant, or not at all of its addresses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refusal {
+    pub request: Request,
+    /// `None`: all addresses of the node.
+    pub address: Option<Ipv4Addr>,
+    pub cause: Cause,
+}
+
+/// The decision about all requests. The maps have the Services' keys.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Grants {
+    pub granted: BTreeMap<String, Vec<Request>>,
+    /// Lacks the case that two Services ask for the same frontend in the same way. The controller of Services sees that
+    /// itself, and every node would report it.
+    pub refused: BTreeMap<String, Vec<Refusal>>,
+    /// Ports at single addresses of the node, to which a frontend for all addresses does not apply.
+    pub left_alone: BTreeSet<Frontend>,
+}
+
+/// The Service that has got a frontend.
+#[derive(Clone, Copy)]
+struct Owner<'a> {
+    key: &'a str,
+    is_node_port: bool,
+}
+
+struct Judge<'a> {
+    machine: &'a Machine,
+    owners: BTreeMap<Frontend, Owner<'a>>,
+    grants: Grants,
+}
+
+impl Grants {
+    pub fn decide(
+        requests: &BTreeMap<String, Vec<Request>>,
+        machine: &Machine,
+        is_cluster_ip: impl Fn(Ipv4Addr) -> bool,
+    ) -> Grants {
+        let mut in_order: Vec<(&str, Request)> =
+            requests.iter().flat_map(|(key, all)| all.iter().map(move |request| (key.as_str(), *request))).collect();
+        in_order.sort_by_key(|&(key, request)| (!request.is_node_port, request.since_ms, key));
+        let mut judge = Judge { machine, owners: BTreeMap::new(), grants: Grants::default() };
+        for (key, request) in in_order {
+            match request.frontend.address {
+                Some(ip) if is_cluster_ip(ip) => judge.refuse(key, request, Some(ip), Cause::ServiceAddress),
+                Some(ip) => judge.one_address(key, request, ip),
+                None => judge.all_addresses(key, request),
+            }
+        }
+        judge.grants
+    }
+}
+
+impl<'a> Judge<'a> {
+    fn one_address(&mut self, key: &'a str, request: Request, ip: Ipv4Addr) {
+        let frontend = request.frontend;
+        let is_own = self.machine.addresses.contains(&ip);
+        let cause = self.forbidden(frontend, ip).or_else(|| self.taken(key, frontend).filter(|_| is_own));
+        if let Some(cause) = cause {
+            return self.refuse(key, request, Some(ip), cause);
+        }
+        // Packets to another node travel there untouched, because only that node knows its programs.
+        let is_of_other_node = !is_own && self.machine.reserved.of_nodes.contains(&ip);
+        if is_of_other_node || self.owners.contains_key(&frontend) {
+            return;
+        }
+        if is_own {
+            // Otherwise a LoadBalancer would get the port while this Service has no endpoint.
+            self.grants.left_alone.insert(frontend);
+        }
+        self.grant(key, request);
+    }
+
+    /// Why no node gives this address and port to a Service.
+    fn forbidden(&self, frontend: Frontend, ip: Ipv4Addr) -> Option<Cause> {
+        let Machine { pods, reserved, .. } = self.machine;
+        if ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast() || ip.is_unspecified() {
+            Some(Cause::SpecialAddress)
+        } else if pods.iter().any(|range| range.contains(ip)) {
+            Some(Cause::PodAddress)
+        } else if reserved.services.is_some_and(|range| range.contains(ip)) {
+            Some(Cause::ServiceAddress)
+        } else if frontend.protocol == Protocol::Tcp && reserved.servers.contains(&SocketAddrV4::new(ip, frontend.port))
+        {
+            Some(Cause::Held(Holder::Server))
+        } else {
+            None
+        }
+    }
+
+    /// Why a port at one address of this node is not free.
+    fn taken(&self, key: &str, frontend: Frontend) -> Option<Cause> {
+        let holders = self.machine.holders(frontend.protocol, frontend.port);
+        match holders.iter().find(|held| held.address.is_none() || held.address == frontend.address) {
+            Some(held) => Some(Cause::Held(held.holder)),
+            None if self.owners.contains_key(&frontend) => None,
+            None => self.other_owner(key, frontend.at(None)),
+        }
+    }
+
+    fn other_owner(&self, key: &str, frontend: Frontend) -> Option<Cause> {
+        let owner = self.owners.get(&frontend).filter(|owner| owner.key != key)?;
+        Some(Cause::Service(owner.key.to_owned()))
+    }
+
+    fn all_addresses(&mut self, key: &'a str, request: Request) {
+        let frontend = request.frontend;
+        let machine = self.machine;
+        let holders = machine.holders(frontend.protocol, frontend.port);
+        if let Some(held) = holders.iter().find(|held| held.address.is_none()) {
+            return self.refuse(key, request, None, Cause::Held(held.holder));
+        }
+        if let Some(owner) = self.owners.get(&frontend).copied() {
+            if owner.is_node_port && !request.is_node_port && owner.key != key {
+                self.refuse(key, request, None, Cause::Service(owner.key.to_owned()));
+            }
+            return;
+        }
+        for held in holders {
+            self.grants.left_alone.insert(frontend.at(held.address));
+            self.refuse(key, request, held.address, Cause::Held(held.holder));
+        }
+        for &ip in &machine.addresses {
+            if let Some(cause) = self.other_owner(key, frontend.at(Some(ip))) {
+                self.refuse(key, request, Some(ip), cause);
+            }
+        }
+        self.grant(key, request);
+    }
+
+    fn grant(&mut self, key: &'a str, request: Request) {
+        self.owners.insert(request.frontend, Owner { key, is_node_port: request.is_node_port });
+        self.grants.granted.entry(key.to_owned()).or_default().push(request);
+    }
+
+    fn refuse(&mut self, key: &str, request: Request, address: Option<Ipv4Addr>, cause: Cause) {
+        self.grants.refused.entry(key.to_owned()).or_default().push(Refusal { request, address, cause });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{machine, service, shown};
+    use super::*;
+
+    /// The node has the addresses 192.0.2.1 and 192.0.2.9. Another node has 192.0.2.2.
+    #[test]
+    fn a_service_gets_only_free_ports() {
+        // The Services in the order of their age, the ports of the machine's programs, and the decision.
+        for (services, programs, want) in [
+            ("a 80 203.0.113.1", "tcp/*:80", "a gets tcp/203.0.113.1:80"),
+            ("a 80 10.42.7.7", "", "a lacks tcp/10.42.7.7:80: the address is in the range of pods"),
+            ("a 80 10.43.7.7", "", "a lacks tcp/10.43.7.7:80: the address is in the range of Services"),
+            ("a 80 172.30.0.1", "", "a lacks tcp/172.30.0.1:80: the address is in the range of Services"),
+            (
+                "a 53 169.254.76.53",
+                "",
+                "a lacks tcp/169.254.76.53:53: the address is a loopback, link-local or multicast address",
+            ),
+            ("a 6443 192.0.2.100", "", "a lacks tcp/192.0.2.100:6443: an API server or the store has the port"),
+            ("a 443 192.0.2.100", "", "a gets tcp/192.0.2.100:443"),
+            ("a 22 192.0.2.2", "", ""),
+            ("a 22 192.0.2.1", "tcp/*:22", "a lacks tcp/192.0.2.1:22: a program of the node listens on the port"),
+            ("a 22 192.0.2.1", "udp/*:22 tcp/192.0.2.9:22", "a gets tcp/192.0.2.1:22; not tcp/192.0.2.1:22"),
+            ("a 22 balancer", "tcp/*:22", "a lacks tcp/*:22: a program of the node listens on the port"),
+            (
+                "a 22 balancer",
+                "tcp/192.0.2.9:22",
+                "a gets tcp/*:22; a lacks tcp/192.0.2.9:22: a program of the node listens on the port; \
+                 not tcp/192.0.2.9:22",
+            ),
+            ("a 80 30001", "tcp/*:30001", "a lacks tcp/*:30001: a program of the node listens on the port"),
+            ("b 80 balancer, a 80 balancer", "", "b gets tcp/*:80"),
+            ("b 80 203.0.113.1, a 80 203.0.113.1", "", "b gets tcp/203.0.113.1:80"),
+            ("b 80 balancer, a 80 192.0.2.1", "", "b gets tcp/*:80; a lacks tcp/192.0.2.1:80: service b has the port"),
+            (
+                "b 80 192.0.2.1, a 80 balancer",
+                "",
+                "a gets tcp/*:80; b gets tcp/192.0.2.1:80; a lacks tcp/192.0.2.1:80: service b has the port; \
+                 not tcp/192.0.2.1:80",
+            ),
+            ("a 30001 balancer, b 80 30001", "", "b gets tcp/*:30001; a lacks tcp/*:30001: service b has the port"),
+            (
+                "a 30001 192.0.2.1, b 80 30001",
+                "",
+                "b gets tcp/*:30001; a lacks tcp/192.0.2.1:30001: service b has the port",
+            ),
+            ("a 30001 balancer 30001", "", "a gets tcp/*:30001"),
+        ] {
+            let routes = services.split(", ").zip(1..).map(|(words, since_ms)| service(words, since_ms));
+            let requests = routes.map(|route| (route.key.clone(), Request::all(&route))).collect();
+            let grants = Grants::decide(&requests, &machine(programs), |ip| ip == Ipv4Addr::new(172, 30, 0, 1));
+            let mut found = Vec::new();
+            for (key, granted) in &grants.granted {
+                found.extend(granted.iter().map(|it| format!("{key} gets {}", shown(it.frontend))));
+            }
+            for (key, refused) in &grants.refused {
+                let lacks =
+                    |it: &Refusal| format!("{key} lacks {}: {}", shown(it.request.frontend.at(it.address)), it.cause);
+                found.extend(refused.iter().map(lacks));
+            }
+            found.extend(grants.left_alone.iter().map(|it| format!("not {}", shown(*it))));
+            assert_eq!(found.join("; "), want, "{services} | {programs}");
+        }
+    }
+
+    #[test]
+    fn an_old_service_that_asks_for_a_port_later_does_not_get_it() {
+        let old = ServiceRoute { ports_since_ms: vec![3], ..service("a 80 balancer", 1) };
+        let requests = [old, service("b 80 balancer", 2)].map(|route| (route.key.clone(), Request::all(&route)));
+        let grants = Grants::decide(&requests.into(), &machine(""), |_| false);
+        assert_eq!(grants.granted.keys().collect::<Vec<_>>(), ["b"]);
+    }
+}

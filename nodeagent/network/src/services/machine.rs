@@ -1,0 +1,92 @@
+//! The addresses and ports that are not free for Services on this machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use super::listeners;
+use crate::netlink::Netlink;
+use crate::requests::netlink_error;
+use crate::{Cidr, NetError, Network, Protocol, links};
+
+/// The addresses of the cluster that no Service may take.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reserved {
+    /// The range of the cluster IPs. API servers of version 0.1.1 do not tell it.
+    pub services: Option<Cidr>,
+    /// The TCP ports of the API servers and of the store.
+    pub servers: BTreeSet<SocketAddrV4>,
+    /// The external IPs that are addresses of nodes.
+    pub of_nodes: BTreeSet<Ipv4Addr>,
+}
+
+/// Something that has a port of the machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Holder {
+    /// An API server or a member of the store, also while it restarts.
+    Server,
+    /// The tunnel between the nodes, also while no node needs it.
+    Tunnel,
+    /// The `hostPort` of the pod with this address.
+    Pod(Ipv4Addr),
+    Program,
+}
+
+/// A holder, and the address at which it has a port; `None`: at all addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Held {
+    pub address: Option<Ipv4Addr>,
+    pub holder: Holder,
+}
+
+/// All that the decision about ports needs to know of the machine and the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Machine {
+    pub reserved: Reserved,
+    /// The ranges of pods: the node's, and the cluster's if it is known.
+    pub pods: Vec<Cidr>,
+    /// The machine's addresses, without loopback addresses.
+    pub addresses: BTreeSet<Ipv4Addr>,
+    pub ports: BTreeMap<(Protocol, u16), Vec<Held>>,
+}
+
+impl Machine {
+    pub fn read(network: &Network, reserved: &Reserved) -> Result<Machine, NetError> {
+        let answers = Netlink::open().and_then(|mut netlink| netlink.dump(links::all_addresses()));
+        let answers = answers.map_err(|error| netlink_error("list", "addresses", error))?;
+        let addresses = answers.iter().filter_map(links::own_address).map(|(ip, _)| ip);
+        let (pods, cluster) = network.ranges();
+        let mut machine = Machine {
+            reserved: reserved.clone(),
+            pods: cluster.into_iter().chain([pods]).collect(),
+            addresses: addresses.filter(|ip| !ip.is_loopback()).collect(),
+            ports: BTreeMap::new(),
+        };
+        for server in &reserved.servers {
+            // Clients may use another address of the machine than the one that the server advertises.
+            if machine.addresses.contains(server.ip()) {
+                machine.hold(Protocol::Tcp, server.port(), None, Holder::Server);
+            }
+        }
+        let (tunnel_port, forwards) = network.own_ports();
+        machine.hold(Protocol::Udp, tunnel_port, None, Holder::Tunnel);
+        for forward in forwards {
+            let mapping = forward.mapping;
+            machine.hold(mapping.protocol, mapping.host_port, mapping.host_ip, Holder::Pod(forward.pod_ip));
+        }
+        for listener in listeners::all() {
+            machine.hold(listener.protocol, listener.port, listener.address, Holder::Program);
+        }
+        Ok(machine)
+    }
+
+    pub fn hold(&mut self, protocol: Protocol, port: u16, address: Option<Ipv4Addr>, holder: Holder) {
+        if !address.is_some_and(|ip| ip.is_loopback()) {
+            let address = address.filter(|ip| !ip.is_unspecified());
+            self.ports.entry((protocol, port)).or_default().push(Held { address, holder });
+        }
+    }
+
+    pub fn holders(&self, protocol: Protocol, port: u16) -> &[Held] {
+        self.ports.get(&(protocol, port)).map_or(&[], Vec::as_slice)
+    }
+}

@@ -1,0 +1,81 @@
+//! Decides which senders of UDP and SCTP get another endpoint after a change. Their connections (*sessions*) have no
+//! end, so they would go on sending to a backend that is gone. All other sessions stay with their backend.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddrV4;
+
+use super::frontends::{Delta, Frontend, Routing};
+use crate::Protocol;
+use crate::conntrack::{self, Connection};
+
+pub(super) fn has_sessions(frontend: &Frontend) -> bool {
+    frontend.protocol != Protocol::Tcp
+}
+
+/// The frontends that have lost a backend, or have got their first one.
+pub(super) fn concerned(delta: &Delta) -> impl Iterator<Item = Frontend> {
+    let Delta { before, after } = delta;
+    let has_moved = move |frontend: &&Frontend| match (before.targets.get(*frontend), after.targets.get(*frontend)) {
+        (Some(old), Some(new)) => old.backends.iter().any(|backend| new.backends.binary_search(backend).is_err()),
+        _ => true,
+    };
+    let moved = before.targets.keys().chain(after.targets.keys()).filter(has_moved);
+    moved.chain(before.left_alone.symmetric_difference(&after.left_alone)).copied().filter(has_sessions)
+}
+
+/// Whether a session calls one of the frontends `concerned`, and goes to a place that the rules would not choose now.
+pub(super) fn must_move(connection: &Connection, concerned: &BTreeSet<Frontend>, routing: &Routing) -> bool {
+    let protocol = if connection.protocol == conntrack::UDP { Protocol::Udp } else { Protocol::Sctp };
+    let exact = Frontend { address: Some(connection.to), protocol, port: connection.port };
+    let of_node = routing.is_own_address(connection.to).then_some(exact.at(None));
+    if !concerned.contains(&exact) && !of_node.is_some_and(|frontend| concerned.contains(&frontend)) {
+        return false;
+    }
+    let all = routing.frontends();
+    let of_node = of_node.filter(|_| !all.left_alone.contains(&exact));
+    match all.targets.get(&exact).or_else(|| all.targets.get(&of_node?)) {
+        Some(target) => target.backends.binary_search(&connection.receiver).is_err(),
+        None => connection.receiver != SocketAddrV4::new(connection.to, connection.port),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::ServiceRoute;
+
+    use super::super::testing::{changes, endpoint, machine, service};
+    use super::*;
+
+    #[test]
+    fn only_the_sessions_of_a_removed_endpoint_move() {
+        // The endpoints before and after, the address that a session calls, its receiver, and whether it moves.
+        for (before, after, called, receiver, want) in [
+            ("1 2", "1", "10.43.0.1:53", "2.0.0.2:8", true),
+            ("1 2", "1", "10.43.0.1:53", "2.0.0.1:8", false),
+            ("1 2", "1", "192.0.2.1:53", "2.0.0.2:8", true),
+            ("1 2", "1", "192.0.2.1:53", "2.0.0.1:8", false),
+            ("1 2", "1", "10.43.0.9:53", "2.0.0.9:8", false),
+            ("1 2", "1", "203.0.113.1:53", "203.0.113.1:53", false),
+            ("1 2", "1", "192.0.2.9:53", "192.0.2.9:53", false),
+            ("1", "1 2", "10.43.0.1:53", "2.0.0.1:8", false),
+            ("1", "", "10.43.0.1:53", "2.0.0.1:8", true),
+            ("", "1", "192.0.2.1:53", "192.0.2.1:53", true),
+        ] {
+            for (name, protocol) in [("UDP", conntrack::UDP), ("SCTP", conntrack::SCTP)] {
+                let state = |numbers: &str| {
+                    let endpoints = numbers.split_whitespace().map(|it| endpoint(&format!("2.0.0.{it}"), "a"));
+                    let mut route = ServiceRoute { endpoints: endpoints.collect(), ..service("s 53 balancer", 1) };
+                    route.ports[0].protocol = name.into();
+                    changes([route])
+                };
+                let mut routing = Routing::new("a");
+                routing.change(state(before), Some(machine("udp/192.0.2.9:53 sctp/192.0.2.9:53")));
+                let concerned = concerned(&routing.change(state(after), None)).collect();
+                let [called, receiver]: [SocketAddrV4; 2] = [called, receiver].map(|it| it.parse().expect(it));
+                let session =
+                    Connection { from: [9; 4].into(), to: *called.ip(), protocol, port: called.port(), receiver };
+                assert_eq!(must_move(&session, &concerned, &routing), want, "{before} > {after}: {session:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Services and machines for the tests of this module.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use minipod_proto::v1::ServiceRoute;
+use minipod_proto::v1::service_route::{Endpoint, Port};
+
+use super::frontends::{Frontend, ServiceChanges};
+use super::machine::{Holder, Machine, Reserved};
+use crate::Protocol;
+
+/// A Service from words: its key, its TCP port, and then `balancer`, a node port or external IPs. `number` is the time
+/// of its creation and the end of its cluster IP.
+pub fn service(words: &str, number: u8) -> ServiceRoute {
+    let mut words = words.split_whitespace();
+    let key = words.next().expect("a key").to_owned();
+    let mut port = Port { port: words.next().and_then(|it| it.parse().ok()).expect("a port"), ..Port::default() };
+    let mut route = ServiceRoute { key, cluster_ip: format!("10.43.0.{number}"), ..ServiceRoute::default() };
+    for word in words {
+        match word.parse() {
+            Ok(node_port) => port.node_port = node_port,
+            Err(_) if word == "balancer" => route.is_load_balancer = true,
+            Err(_) => route.external_ips.push(word.to_owned()),
+        }
+    }
+    ServiceRoute { ports: vec![port], ports_since_ms: vec![number.into()], ..route }
+}
+
+/// An endpoint with the port 8.
+pub fn endpoint(ip: &str, node: &str) -> Endpoint {
+    Endpoint { ip: ip.into(), node: node.into(), ports: vec![8], ..Endpoint::default() }
+}
+
+pub fn changes(routes: impl IntoIterator<Item = ServiceRoute>) -> ServiceChanges {
+    routes.into_iter().map(|route| (route.key.clone(), Some(Arc::new(route)))).collect()
+}
+
+/// A node whose programs have these ports, in the form of [`shown`].
+pub fn machine(programs: &str) -> Machine {
+    let reserved = Reserved {
+        services: "10.43.0.0/16".parse().ok(),
+        servers: ["192.0.2.100:6443".parse().expect("an address")].into(),
+        of_nodes: [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 2)].into(),
+    };
+    let mut machine = Machine {
+        reserved,
+        pods: vec!["10.42.0.0/16".parse().expect("a range")],
+        addresses: [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 9)].into(),
+        ..Machine::default()
+    };
+    for program in programs.split_whitespace() {
+        let (protocol, rest) = program.split_once('/').expect("a protocol");
+        let (address, port) = rest.split_once(':').expect("a port");
+        let protocol = Protocol::parse(protocol).expect("a protocol");
+        machine.hold(protocol, port.parse().expect("a port"), address.parse().ok(), Holder::Program);
+    }
+    machine
+}
+
+/// Such as `tcp/192.0.2.1:80` or `udp/*:53`.
+pub fn shown(frontend: Frontend) -> String {
+    let address = frontend.address.map_or("*".to_owned(), |ip| ip.to_string());
+    format!("{}/{address}:{}", frontend.protocol.name(), frontend.port)
+}
+
+pub fn random_machine(rng: &mut fastrand::Rng) -> Machine {
+    machine(["", "tcp/*:80", "udp/192.0.2.9:80 tcp/192.0.2.1:30001"][rng.usize(..3)])
+}
+
+/// Changes of a few Services, which often want the same ports and addresses.
+pub fn random_changes(rng: &mut fastrand::Rng) -> ServiceChanges {
+    let mut all = ServiceChanges::new();
+    for _ in 0..rng.usize(1..4) {
+        let key = format!("s{}", rng.u8(..6));
+        let wishes =
+            ["balancer", "30001", "192.0.2.1", "203.0.113.1", "10.43.0.2"].map(|it| if rng.bool() { it } else { "" });
+        let port = [80, 30_001][rng.usize(..2)];
+        let mut route = service(&format!("{key} {port} {}", wishes.join(" ")), rng.u8(1..9));
+        route.ports[0].protocol = ["TCP", "UDP"][rng.usize(..2)].to_owned();
+        route.is_sticky = rng.u8(..8) == 0;
+        let count = if rng.u8(..6) == 0 { rng.u8(15..70) } else { rng.u8(..4) };
+        route.endpoints = (0..count).map(|last| endpoint(&format!("10.42.{}.{last}", rng.u8(..2)), "a")).collect();
+        all.insert(key, (rng.u8(..5) > 0).then(|| Arc::new(route)));
+    }
+    all
+}
