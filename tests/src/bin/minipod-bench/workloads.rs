@@ -1,5 +1,6 @@
 //! The benchmark `workloads`: a large Deployment beside Kubernetes, and then Services and DNS on real nodes.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::path::Path;
@@ -13,6 +14,7 @@ use minipod_tests::cluster::{Cluster, pod};
 use minipod_tests::plane::{Plane, Port};
 use minipod_tests::rest::{JSON, Rest};
 use minipod_tests::{kernel, wait};
+use nix::sched::{CloneFlags, setns};
 use serde_json::{Value as Json, json};
 
 use super::kubernetes_api::{create_all, node, until_bound};
@@ -25,6 +27,8 @@ const ROUNDS: usize = 5;
 const SERVICES: [(usize, &str); 2] = [(1_000, ""), (5_000, "_5000")];
 const ENDPOINTS_PER_SERVICE: usize = 10;
 const CHANGES: usize = 200;
+/// Number of Services that are created to measure when their names work.
+const NEW_NAMES: usize = 50;
 const NODE_PORT: u16 = 30_001;
 const NODES: [(&str, &str); 2] = [("a", "1Gi"), ("b", "1Gi")];
 /// The time in which daemons come to rest, and give back the memory of their start.
@@ -36,14 +40,21 @@ pub async fn run() -> Result<(), String> {
     tokio::time::sleep(SETTLE).await;
     memory(&mut cluster, "idle")?;
     let (backends, mut existing) = (start_backends(&cluster).await?, 1);
+    let mut medians = Vec::new();
     for (count, suffix) in SERVICES {
         create(&cluster, (existing..count).flat_map(other_service).collect()).await?;
         existing = count;
         let mut times = changes(&cluster, &backends).await?;
         figure(&format!("service_change{suffix}_p50_ms"), percentile(&mut times, 50));
         figure(&format!("service_change{suffix}_p99_ms"), percentile(&mut times, 99));
+        medians.push(percentile(&mut times, 50));
+        let mut times = new_names(&cluster, backends[0].0, count).await?;
+        figure(&format!("service_name{suffix}_p50_ms"), percentile(&mut times, 50));
+        figure(&format!("service_name{suffix}_p99_ms"), percentile(&mut times, 99));
         memory(&mut cluster, &format!("loaded{suffix}"))?;
     }
+    // 1 if the cost of a change does not depend on the number of Services.
+    figure("service_change_5000_ratio", medians[1] / medians[0]);
     dns(&cluster, backends[0].0).await?;
     cluster.local.stop().map_err(|error| error.to_string())
 }
@@ -167,16 +178,63 @@ async fn changes(cluster: &Cluster, backends: &[(&str, String)]) -> Result<Vec<f
     Ok(times)
 }
 
-/// Runs [`ask_dns`] in the network of a pod, with that pod's nameserver.
-async fn dns(cluster: &Cluster, pod: &str) -> Result<(), String> {
+/// The times from the creation of a Service until a pod gets its address from the DNS server, in ms. `round` makes the
+/// names unique.
+async fn new_names(cluster: &Cluster, pod: &str, round: usize) -> Result<Vec<f64>, String> {
+    let (pid, server) = nameserver(cluster, pod).await?;
+    // A socket stays in the network namespace in which it was made.
+    let open = move || -> io::Result<UdpSocket> {
+        setns(File::open(format!("/proc/{pid}/ns/net"))?, CloneFlags::CLONE_NEWNET)?;
+        let socket = UdpSocket::bind("0.0.0.0:0")?;
+        socket.set_read_timeout(Some(Duration::from_secs(5)))?;
+        socket.connect((server.as_str(), 53))?;
+        Ok(socket)
+    };
+    let socket = std::thread::spawn(open).join().map_err(|_| "no socket")?.map_err(|error| error.to_string())?;
+    let mut times = Vec::new();
+    for name in (0..NEW_NAMES).map(|number| format!("new-{round}-{number}")) {
+        let [new, _] = service(&name, None, &[]);
+        let start = Instant::now();
+        create(cluster, vec![new]).await?;
+        while !has_address(&socket, &name).map_err(|error| error.to_string())? {
+            if start.elapsed() > wait::PATIENCE {
+                return Err("the DNS server does not follow a change".to_owned());
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        times.push(millis(start.elapsed()));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(times)
+}
+
+/// Asks the DNS server of a connected socket whether a Service of the namespace `default` has an address.
+fn has_address(socket: &UdpSocket, name: &str) -> io::Result<bool> {
+    let length = u8::try_from(name.len()).map_err(io::Error::other)?;
+    let (header, rest) = (b"\0\x01\x01\0\0\x01\0\0\0\0\0\0", b"\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01");
+    socket.send(&[&header[..], &[length], name.as_bytes(), rest].concat())?;
+    let mut answer = [0; 512];
+    socket.recv(&mut answer)?;
+    // The number of answers in the header (RFC 1035, 4.1.1).
+    Ok(answer[6..8] != [0, 0])
+}
+
+/// The id of a pod's process, and the pod's nameserver.
+async fn nameserver(cluster: &Cluster, pod: &str) -> Result<(String, String), String> {
     let asker = cluster.until_phase(pod, "Running").await;
     let pid = kernel::containers(asker.uid()).get("c").ok_or("the pod has no process")?.pid;
     let resolver = std::fs::read_to_string(format!("/proc/{pid}/root/etc/resolv.conf")).map_err(|e| e.to_string())?;
     let server =
         resolver.lines().find_map(|line| line.strip_prefix("nameserver ")).ok_or("the pod has no nameserver")?;
+    Ok((pid.to_string(), server.to_owned()))
+}
+
+/// Runs [`ask_dns`] in the network of a pod, with that pod's nameserver.
+async fn dns(cluster: &Cluster, pod: &str) -> Result<(), String> {
+    let (pid, server) = nameserver(cluster, pod).await?;
     let mut ask = Command::new("nsenter");
     ask.arg(format!("--net=/proc/{pid}/ns/net")).arg(std::env::current_exe().map_err(|error| error.to_string())?);
-    let status = ask.args(["dns", server]).status().map_err(|error| error.to_string())?;
+    let status = ask.args(["dns", &server]).status().map_err(|error| error.to_string())?;
     status.success().then_some(()).ok_or(format!("the DNS client has ended with {status}"))
 }
 
