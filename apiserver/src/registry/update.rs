@@ -2,7 +2,7 @@
 
 use minipod_proto::{
     Kind, defaults, node_loss,
-    v1::{Object, Time, UpdateRequest, object},
+    v1::{NodeStatus, Object, Time, UpdateRequest, object},
 };
 
 use super::{Changed, MayWrite, Registry, Verdict, Written, admission, documents, owners};
@@ -228,7 +228,11 @@ fn with_new_status(old: &Object, new: Object) -> Result<Verdict, ApiError> {
         (Some(object::Kind::Pod(pod)), Some(object::Kind::Pod(new))) => {
             pod.status = Some(super::merge_status(pod, new.status.unwrap_or_default()));
         }
-        (Some(object::Kind::Node(node)), Some(object::Kind::Node(new))) => node.status = new.status,
+        (Some(object::Kind::Node(node)), Some(object::Kind::Node(new))) => {
+            // JSON lacks this field, and the agent reports it only when it changes.
+            let refused_ports = node.status().refused_ports.clone();
+            node.status = new.status.map(|status| NodeStatus { refused_ports, ..status });
+        }
         // The caller has already merged the new status into the stored content, because only the caller knows the
         // kind's definition.
         (Some(object::Kind::Document(stored)), Some(object::Kind::Document(new))) if kind == Kind::Custom => {
