@@ -17,6 +17,7 @@ mod grants;
 pub mod guard;
 mod identify;
 pub mod join_tokens;
+pub mod lingering;
 pub mod oidc;
 mod plain_http;
 mod recheck;

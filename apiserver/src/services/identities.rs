@@ -33,7 +33,7 @@ use crate::{
         Access, Caller,
         join_tokens::{Daemon, TokenRecord, USED},
         reviews::Review,
-        tokens::WantedToken,
+        tokens::{WantedToken, ends_tokens},
     },
     cache::NodeIdentity,
     entry::Entry,
@@ -176,18 +176,29 @@ impl IdentitiesApi {
         Ok(NodeClaim { guard, write: Some(Write::Put(key, record.encode_to_vec())), revoked_before })
     }
 
-    /// Looks up an object, and returns its name and uid. If `uid` is not empty, the object must have this uid.
+    /// Looks up an object for a new token, and returns its name and uid. If `uid` is not empty, the object must have
+    /// this uid.
     async fn object_id(&self, kind: Kind, namespace: &str, name: &str, uid: &str) -> Result<ObjectId, ApiError> {
         let key = keys::object_key(kind, namespace, name)?;
-        let known = match self.registry.cache.get(kind, &key) {
-            Some(entry) => Some(entry.object.meta().uid.clone()),
-            None => self.registry.read(kind, &key).await?.map(|entry| entry.object.meta().uid.clone()),
+        // The store may have a new object in the place of a deleted one that the cache still shows.
+        let entry = match self.registry.cache.get(kind, &key).filter(|entry| !entry.outline.is_terminating) {
+            Some(entry) => Some(entry),
+            None => self.registry.read(kind, &key).await?.map(Arc::new),
         };
-        match known {
-            Some(known) if uid.is_empty() || uid == known => Ok(ObjectId { name: name.to_owned(), uid: known }),
-            Some(known) => Err(ApiError::Precondition(format!("{kind} {key} has the uid {known}, not {uid}"))),
-            None => Err(ApiError::NotFound { kind, key }),
+        let Some(entry) = entry else { return Err(ApiError::NotFound { kind, key }) };
+        let known = &entry.object.meta().uid;
+        if !uid.is_empty() && uid != known {
+            return Err(ApiError::Precondition(format!("{kind} {key} has the uid {known}, not {uid}")));
         }
+        self.check_not_deleted(kind, &entry)?;
+        Ok(ObjectId { name: name.to_owned(), uid: known.clone() })
+    }
+
+    fn check_not_deleted(&self, kind: Kind, entry: &Entry) -> Result<(), ApiError> {
+        if ends_tokens(&entry.object, self.registry.now()) {
+            return Err(ApiError::Precondition(format!("{kind} {} was deleted, and gets no new tokens", entry.key)));
+        }
+        Ok(())
     }
 
     /// The name and uid of a service account. Creates the account `default` if a new namespace does not have it yet.
@@ -294,6 +305,7 @@ impl identities_server::Identities for IdentitiesApi {
                 )
             }
         };
+        self.check_not_deleted(Kind::Pod, &pod)?;
         let life_s = if expiration_seconds == 0 { DEFAULT_LIFE_S } else { expiration_seconds };
         let requested_token = TokenSpec { audience: audience.clone(), life_s };
         let spec =

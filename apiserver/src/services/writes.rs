@@ -225,6 +225,7 @@ impl Writes {
     pub async fn delete(&self, attempt: &Attempt<'_>, key: &str, how: &Deletion) -> Result<DeleteResponse, ApiError> {
         self.permit(attempt, key, || None).await?;
         let deleted = self.registry.delete_by_key(attempt.kind, key, how).await?;
+        crate::auth::lingering::warn(&deleted);
         self.take_effect(attempt.kind).await;
         if let Some(node) = deleted.object.as_ref().filter(|_| deleted.gone && !how.dry_run).and_then(Object::as_node) {
             let seconds = ORPHAN_GRACE.as_secs();
