@@ -56,15 +56,15 @@ impl Access {
             Login::None => {
                 let header = headers.get(AUTHORIZATION).ok_or_else(|| Status::unauthenticated(NO_LOGIN))?;
                 self.roles.known().await?;
-                let token = std::str::from_utf8(header.as_bytes()).ok().and_then(|text| text.strip_prefix("Bearer "));
+                let token = std::str::from_utf8(header.as_bytes()).ok().and_then(bearer_token);
                 let token = token.ok_or_else(|| Status::unauthenticated("authorization: want \"Bearer TOKEN\""))?;
                 // Only a token that is plain ASCII is tried with the OpenID Connect provider.
                 if token.is_ascii()
-                    && let Some(user) = self.user_of_provider(token.trim()).await
+                    && let Some(user) = self.user_of_provider(token).await
                 {
                     return user.map(Arc::new);
                 }
-                let claims = self.check_token(token.trim(), &[]).await.map_err(Status::unauthenticated)?;
+                let claims = self.check_token(token, &[]).await.map_err(Status::unauthenticated)?;
                 let user = tokens::user(&claims);
                 grounds.token = Some(claims.kubernetes);
                 Ok(Arc::new(user))
@@ -78,6 +78,13 @@ impl Access {
         // Boxed, because this future is large and most requests do not need it.
         Box::pin(self.provider.as_ref()?.user(token)).await
     }
+}
+
+/// The token in the value of the header `authorization`. The name of the scheme is case-insensitive (RFC 9110, section
+/// 11.1), and Kubernetes' client for Python writes it in lower case.
+fn bearer_token(header: &str) -> Option<&str> {
+    let (scheme, token) = header.trim().split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim_start())
 }
 
 /// The user that a request wants to act as, and the rights that this needs; `None` without impersonation headers.
@@ -109,4 +116,19 @@ fn texts(headers: &HeaderMap, name: &'static str) -> Result<Vec<String>, Status>
         _ => Err(Status::invalid_argument(format!("{name}: found {value:?}: want a name in UTF-8"))),
     });
     texts.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scheme_may_have_any_case() {
+        for header in ["Bearer aB", "bearer aB", "BEARER aB", " bEaReR   aB "] {
+            assert_eq!(bearer_token(header), Some("aB"), "{header:?}");
+        }
+        for header in ["", "aB", "Bearer", "Bearer  ", "BeareraB", "Basic aB"] {
+            assert_eq!(bearer_token(header), None, "{header:?}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Answers to the HTTP requests that need no role: the version, the health of the server, and the keys of tokens.
 
+use minipod_daemon::version;
 use minipod_identity::token::{API, TokenKey};
 use serde_json::json;
 
@@ -15,7 +16,7 @@ pub const KEYS: &str = "/openid/v1/jwks";
 #[must_use]
 pub fn with_login(path: &str, tokens: Option<&TokenKey>) -> Option<Answer> {
     let tokens = tokens?;
-    match path {
+    match without_final_slash(path) {
         ISSUER => Some(answer::json(
             200,
             &json!({
@@ -35,7 +36,7 @@ pub fn with_login(path: &str, tokens: Option<&TokenKey>) -> Option<Answer> {
 /// reason why the server cannot work now.
 #[must_use]
 pub fn public(path: &str, trouble: Option<String>) -> Option<Answer> {
-    match path {
+    match without_final_slash(path) {
         "/version" => Some(answer::json(200, &version())),
         "/livez" => Some(answer::text(200, "ok")),
         "/readyz" => Some(match trouble {
@@ -46,13 +47,32 @@ pub fn public(path: &str, trouble: Option<String>) -> Option<Answer> {
     }
 }
 
-/// The server's version in the form that Kubernetes' clients read. minipod follows the API of Kubernetes 1.33.
+/// Clients that are generated from Kubernetes' OpenAPI document, such as the one for Python, end some paths with a
+/// slash.
+#[must_use]
+pub fn without_final_slash(path: &str) -> &str {
+    path.strip_suffix('/').unwrap_or(path)
+}
+
+/// The server's version in the form that Kubernetes' clients read. minipod follows the API of Kubernetes 1.33. The
+/// schema requires all these fields, also those that minipod has no value for.
 fn version() -> serde_json::Value {
-    let own = env!("CARGO_PKG_VERSION");
+    let commit = version::full().split_once('+').map_or("unknown", |(_, commit)| commit);
+    let architecture = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    };
     json!({
         "major": "1",
         "minor": "33",
-        "gitVersion": format!("v1.33.0+minipod.{own}"),
-        "platform": format!("linux/{}", std::env::consts::ARCH),
+        "gitVersion": format!("v1.33.0+minipod.{}", version::VERSION),
+        "gitCommit": commit,
+        "gitTreeState": "unknown",
+        // A build records no date. Kubernetes has the same value for such builds.
+        "buildDate": "1970-01-01T00:00:00Z",
+        "goVersion": "none",
+        "compiler": "rustc",
+        "platform": format!("linux/{architecture}"),
     })
 }

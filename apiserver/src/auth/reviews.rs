@@ -16,7 +16,7 @@ use tonic::{
     codegen::http::{Method, Request},
 };
 
-use super::{Access, table::Right, tokens};
+use super::{Access, plain_http::without_final_slash, table::Right, tokens};
 use crate::rest::{Answer, Failure, answer, body};
 
 /// The kinds of reviews.
@@ -90,7 +90,7 @@ impl Review {
     }
 
     pub(super) fn at(path: &str) -> Option<Review> {
-        let wanted = path.strip_prefix("/apis/")?.split_once("/v1/")?;
+        let wanted = without_final_slash(path).strip_prefix("/apis/")?.split_once("/v1/")?;
         Review::ALL.into_iter().find(|review| (review.names().0, review.names().1) == wanted)
     }
 

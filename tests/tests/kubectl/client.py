@@ -1,10 +1,28 @@
 """Uses a cluster with Kubernetes' library for Python, which reads each answer into strict types."""
 
+import subprocess
+import urllib.parse
+
 import yaml
 from kubernetes import client, config, stream, watch
+from kubernetes.config.incluster_config import InClusterConfigLoader
 
 config.load_kube_config()
 core = client.CoreV1Api()
+
+# The library logs in as it does in a pod. It asks for these paths with a final slash.
+outside, inside = client.Configuration.get_default_copy(), client.Configuration()
+server = urllib.parse.urlsplit(outside.host)
+with open("token", "wb") as file:
+    file.write(subprocess.check_output(["minictl", "create", "token", "default"]).strip())
+variables = {"KUBERNETES_SERVICE_HOST": server.hostname, "KUBERNETES_SERVICE_PORT": str(server.port)}
+InClusterConfigLoader("token", outside.ssl_ca_cert, environ=variables).load_and_set(inside)
+in_pod = client.ApiClient(inside)
+assert client.VersionApi(in_pod).get_code().minor == "33"
+assert client.CoreApi(in_pod).get_api_versions().versions == ["v1"]
+assert client.AppsApi(in_pod).get_api_group().name == "apps"
+assert "jwks_uri" in client.WellKnownApi(in_pod).get_service_account_issuer_open_id_configuration()
+assert "keys" in client.OpenidApi(in_pod).get_service_account_issuer_open_id_keyset()
 
 assert [node.metadata.name for node in core.list_node().items] == ["a", "b"]
 with open("files/web.yaml") as file:
