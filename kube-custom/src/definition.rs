@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use minipod_kube_schema::{Trail, elements, rules::client_config, text};
+use minipod_kube_schema::{Trail, elements, review, rules::client_config, text};
 use minipod_proto::{Kind, names, problem::Problem};
 use serde_json::{Value as Json, json};
 
@@ -71,12 +71,7 @@ fn check_spec(trail: &mut Trail, spec: &Json) {
     if strategy == "Webhook" {
         trail.field("conversion.webhook.clientConfig", |trail| client_config(trail, &webhook["clientConfig"]));
         let versions = &webhook["conversionReviewVersions"];
-        trail.expect(
-            elements(versions).contains(&"v1".into()),
-            "conversion.webhook.conversionReviewVersions",
-            versions,
-            "a list with v1",
-        );
+        review::check_versions(trail, "conversion.webhook.conversionReviewVersions", versions);
     }
 }
 

@@ -14,4 +14,4 @@ mod shape;
 #[cfg(test)]
 mod tests;
 
-pub use served::{Column, Definition, Scale, Version};
+pub use served::{Column, Converter, Definition, Scale, Version};

@@ -1,7 +1,7 @@
 //! The names, versions and schemas of a custom kind, read from a valid CustomResourceDefinition.
 
 use minipod_columns::jsonpath::{self, Path};
-use minipod_kube_schema::{Trail, elements, text};
+use minipod_kube_schema::{Trail, elements, review, text};
 use minipod_proto::{problem::Problem, v1::Time};
 use serde_json::{Value as Json, json};
 
@@ -20,9 +20,17 @@ pub struct Definition {
     pub versions: Vec<Version>,
     /// The index in `versions` of the version in which objects are stored.
     pub stored: usize,
-    /// The `clientConfig` of the webhook that converts between versions. Without a webhook, a conversion changes only
-    /// `apiVersion`.
-    pub converter: Option<Json>,
+    /// The webhook that converts between versions. Without a webhook, a conversion changes only `apiVersion`.
+    pub converter: Option<Converter>,
+}
+
+/// A webhook that converts custom resources.
+#[derive(Debug)]
+pub struct Converter {
+    /// The webhook's `clientConfig`.
+    pub client_config: Json,
+    /// The version of the `ConversionReview` that the webhook gets, such as `v1`.
+    pub review_version: &'static str,
 }
 
 /// One version of a custom kind.
@@ -82,7 +90,10 @@ impl Definition {
             group: group.to_owned(),
             names: spec["names"].clone(),
             is_namespaced: spec["scope"] == "Namespaced",
-            converter: (conversion["strategy"] == "Webhook").then(|| conversion["webhook"]["clientConfig"].clone()),
+            converter: (conversion["strategy"] == "Webhook").then(|| Converter {
+                client_config: conversion["webhook"]["clientConfig"].clone(),
+                review_version: review::version(&conversion["webhook"]["conversionReviewVersions"]).unwrap_or("v1"),
+            }),
         })
     }
 

@@ -8,6 +8,7 @@
 //! - [`protobuf`] turns the protobuf body of a request into JSON.
 //! - [`defaults`] sets an object's defaults, and removes its unset fields.
 //! - [`check`] finds unknown fields and wrong values. [`rules`] finds the problems that are specific to a kind.
+//! - [`review`] chooses the version in which a webhook is asked.
 //! - [`strategic`] applies strategic merge patches.
 //! - [`owners`] carries out server-side apply. It also serves custom resources, through [`Schema`].
 //! - [`openapi`] describes objects for `kubectl explain`.
@@ -19,6 +20,7 @@ mod network;
 pub mod openapi;
 pub mod owners;
 pub mod protobuf;
+pub mod review;
 pub mod rules;
 mod schema;
 pub mod strategic;

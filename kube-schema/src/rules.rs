@@ -246,7 +246,7 @@ fn webhook(trail: &mut Trail, hook: &Json) {
     let (effects, versions, seconds) =
         (&hook["sideEffects"], &hook["admissionReviewVersions"], &hook["timeoutSeconds"]);
     trail.expect(matches!(text(effects), "None" | "NoneOnDryRun"), "sideEffects", effects, "None or NoneOnDryRun");
-    trail.expect(elements(versions).contains(&"v1".into()), "admissionReviewVersions", versions, "a list with v1");
+    crate::review::check_versions(trail, "admissionReviewVersions", versions);
     trail.expect(
         seconds.as_u64().is_some_and(|seconds| (1..=30).contains(&seconds)),
         "timeoutSeconds",

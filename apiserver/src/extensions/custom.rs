@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use minipod_kube_custom::{Definition, Version};
+use minipod_kube_custom::{Converter, Definition, Version};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind,
@@ -179,10 +179,16 @@ impl Extensions {
         Ok(())
     }
 
-    async fn ask_converter(&self, converter: &Json, wanted: &str, objects: Vec<&Json>) -> Result<Vec<Json>, String> {
+    async fn ask_converter(
+        &self,
+        converter: &Converter,
+        wanted: &str,
+        objects: Vec<&Json>,
+    ) -> Result<Vec<Json>, String> {
         let request = json!({"desiredAPIVersion": wanted, "objects": objects});
+        let api_version = format!("apiextensions.k8s.io/{}", converter.review_version);
         let response =
-            self.ask(converter, ("apiextensions.k8s.io/v1", "ConversionReview"), request, CONVERSION_TIMEOUT).await?;
+            self.ask(&converter.client_config, (&api_version, "ConversionReview"), request, CONVERSION_TIMEOUT).await?;
         if response["result"]["status"] != "Success" {
             return Err(format!("{:.1000}", text(&response["result"]["message"])));
         }

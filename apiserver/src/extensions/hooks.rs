@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_identity::User;
-use minipod_kube_schema::{elements, rules, text};
+use minipod_kube_schema::{elements, review, rules, text};
 use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
 use serde_json::Value as Json;
 
@@ -75,6 +75,8 @@ impl<'a> Attempt<'a> {
 /// One webhook of a configuration.
 pub(super) struct Hook {
     pub json: Json,
+    /// The version of the `AdmissionReview` that the webhook gets, such as `v1`.
+    pub review_version: &'static str,
     namespaces: LabelSelector,
     objects: LabelSelector,
 }
@@ -84,7 +86,8 @@ impl Hook {
         let hook = |json: &Json| {
             let [namespaces, objects] =
                 ["namespaceSelector", "objectSelector"].map(|name| rules::selector(&json[name]).ok());
-            Some(Hook { json: json.clone(), namespaces: namespaces?, objects: objects? })
+            let review_version = review::version(&json["admissionReviewVersions"]).unwrap_or("v1");
+            Some(Hook { json: json.clone(), review_version, namespaces: namespaces?, objects: objects? })
         };
         elements(&configuration["webhooks"]).iter().map(hook).collect()
     }

@@ -188,9 +188,8 @@ impl Extensions {
             }
         }
         let timeout = Duration::from_secs(hook.json["timeoutSeconds"].as_u64().unwrap_or(10));
-        self.ask(&hook.json["clientConfig"], ("admission.k8s.io/v1", "AdmissionReview"), request, timeout)
-            .await
-            .map(Some)
+        let api_version = format!("admission.k8s.io/{}", hook.review_version);
+        self.ask(&hook.json["clientConfig"], (&api_version, "AdmissionReview"), request, timeout).await.map(Some)
     }
 }
 

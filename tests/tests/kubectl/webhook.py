@@ -5,6 +5,13 @@ import http.server
 import json
 import ssl
 
+# The version of the review that each webhook understands.
+VERSIONS = {
+    "/mutate": "admission.k8s.io/v1beta1",
+    "/validate": "admission.k8s.io/v1",
+    "/convert": "apiextensions.k8s.io/v1beta1",
+}
+
 
 def mutate(request):
     patch = [{"op": "add", "path": "/metadata/labels", "value": {"by": request["operation"].lower()}}]
@@ -30,6 +37,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         request = review.pop("request")
         answer = {"/mutate": mutate, "/validate": validate, "/convert": convert}[self.path](request)
+        if review["apiVersion"] != VERSIONS[self.path]:
+            return self.send_error(400)
         body = json.dumps({**review, "response": {"uid": request["uid"], **answer}}).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))

@@ -4,7 +4,7 @@ kind: MutatingWebhookConfiguration
 metadata: {name: labeller}
 webhooks:
 - name: labeller.example.com
-  admissionReviewVersions: [v1]
+  admissionReviewVersions: [v1beta1]
   sideEffects: None
   clientConfig: {caBundle: AUTHORITY, service: {namespace: default, name: hook, path: /mutate}}
   rules: [{operations: [CREATE, UPDATE], apiGroups: [""], apiVersions: [v1], resources: [configmaps]}]
@@ -16,7 +16,7 @@ kind: ValidatingWebhookConfiguration
 metadata: {name: guard}
 webhooks:
 - name: guard.example.com
-  admissionReviewVersions: [v1]
+  admissionReviewVersions: [v1, v1beta1]
   sideEffects: None
   clientConfig: {caBundle: AUTHORITY, service: {namespace: default, name: hook, path: /validate}}
   rules:
@@ -46,5 +46,5 @@ spec:
   conversion:
     strategy: Webhook
     webhook:
-      conversionReviewVersions: [v1]
+      conversionReviewVersions: [v1alpha1, v1beta1]
       clientConfig: {caBundle: AUTHORITY, service: {namespace: default, name: hook, path: /convert}}

@@ -1,0 +1,41 @@
+//! The versions of the reviews that webhooks get: `AdmissionReview` and `ConversionReview`.
+
+use serde_json::Value as Json;
+
+use crate::{Trail, elements};
+
+/// The versions that the API server can send. Both have the same fields.
+const KNOWN: [&str; 2] = ["v1", "v1beta1"];
+
+/// The version for a webhook that lists `versions`. As in Kubernetes, it is the first one that the API server knows.
+#[must_use]
+pub fn version(versions: &Json) -> Option<&'static str> {
+    elements(versions).iter().find_map(|listed| KNOWN.into_iter().find(|known| listed == known))
+}
+
+/// Checks the field `path`, in which a webhook lists its versions.
+pub fn check_versions(trail: &mut Trail, path: &str, versions: &Json) {
+    trail.expect(version(versions).is_some(), path, versions, "a list with v1 or v1beta1");
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_first_known_version_is_sent() {
+        for (listed, want) in [
+            (json!(["v1", "v1beta1"]), Some("v1")),
+            (json!(["v1beta1", "v1"]), Some("v1beta1")),
+            (json!(["v1alpha1", "v1beta1"]), Some("v1beta1")),
+            (json!(["v2"]), None),
+            (json!(null), None),
+        ] {
+            let mut trail = Trail::default();
+            check_versions(&mut trail, "versions", &listed);
+            assert_eq!((version(&listed), trail.problems.is_empty()), (want, want.is_some()), "{listed}");
+        }
+    }
+}
