@@ -164,14 +164,14 @@ pub(super) fn container(walk: &mut Walk, context: Option<&SecurityContext>, spec
         if context.proc_mount == "Unmasked" && !spec.has_own_users() {
             walk.bad("procMount", "Unmasked", "want spec.hostUsers: false beside it, or root could change the node");
         }
-        let added = context.capabilities.iter().flat_map(|capabilities| &capabilities.add);
-        let admin =
-            added.into_iter().any(|name| matches!(name.to_ascii_uppercase().as_str(), "SYS_ADMIN" | "CAP_SYS_ADMIN"));
+        // Kubernetes refuses only this spelling, and manifests such as MetalLB's rely on that. The pair does no harm:
+        // the container gets the capability, and its programs can gain no further rights.
+        let admin = context.capabilities.iter().flat_map(|all| &all.add).any(|name| name == "CAP_SYS_ADMIN");
         if context.allow_privilege_escalation == Some(false) && (context.privileged == Some(true) || admin) {
             walk.bad(
                 "allowPrivilegeEscalation",
                 false,
-                "want true for a container that is privileged or has SYS_ADMIN",
+                "want true for a container that is privileged or has CAP_SYS_ADMIN",
             );
         }
         for (field, names) in context
