@@ -1,16 +1,32 @@
-//! Writes the reason for a denied request: who asked, what they asked for, and which roles would allow it.
+//! Writes the reason for a denied request: who asked, what they asked for, and how an administrator can allow it.
+//!
+//! A reason names only the default roles for people. Another role may belong to a program, and grant much more than its
+//! name says.
 
 use std::borrow::Cow;
 
 use super::{
     policy::{IndexedRole, PathRequest, Policy, Request},
     rule::qualified,
-    types::{ALL, PolicyRule},
+    types::RoleRef,
 };
 use crate::user::{ANONYMOUS, SERVICE_ACCOUNT, User};
 
-/// Maximum number of roles that a reason names.
-const MAX_ROLES: usize = 5;
+/// The role that allows everything. A reason names it, but never advises to bind it.
+const CLUSTER_ADMIN: &str = "cluster-admin";
+/// The default roles for people, the least powerful first.
+const FOR_PEOPLE: [&str; 4] = ["view", "edit", "admin", CLUSTER_ADMIN];
+
+/// A denied request.
+struct Denial<'a> {
+    user: &'a User,
+    /// The request in words.
+    action: String,
+    /// Empty for the whole cluster.
+    namespace: &'a str,
+    /// The flags of `minictl create role` for a role that allows the request. `None` if the request needs all rights.
+    rule_flags: Option<String>,
+}
 
 /// Why a request for objects was denied.
 pub(super) fn request(policy: &Policy, request: &Request) -> String {
@@ -20,23 +36,32 @@ pub(super) fn request(policy: &Policy, request: &Request) -> String {
         "" => "at the cluster scope".to_owned(),
         namespace => format!("in the namespace {namespace:?}"),
     };
-    let action =
-        format!("{} {} {scope}", quote_if_needed(request.verb), quote_if_needed(&qualified(request.group, &resource)));
-    let roles = policy.roles_in(request.namespace);
-    let roles = roles.filter(|role| is_for_users(role) && role.allows(request, &resource, number)).collect();
-    sentence(request.user, &action, request.namespace, roles)
+    let target = qualified(request.group, &resource);
+    let denial = Denial {
+        user: request.user,
+        action: format!("{} {} {scope}", quote_if_needed(request.verb), quote_if_needed(&target)),
+        namespace: request.namespace,
+        rule_flags: (request.resource != "*")
+            .then(|| format!("--verb={} --resource={}", shell_quote(request.verb), shell_quote(&target))),
+    };
+    denial.sentence(default_roles(policy, |role| role.allows(request, &resource, number)))
 }
 
 /// Why a request for a path was denied.
 pub(super) fn path(policy: &Policy, request: &PathRequest) -> String {
-    let action = format!("{} the path {:?}", quote_if_needed(request.verb), request.path);
-    let roles = policy.roles_in("").filter(|role| is_for_users(role) && role.allows_path(request.verb, request.path));
-    sentence(request.user, &action, "", roles.collect())
+    let PathRequest { user, verb, path } = *request;
+    let denial = Denial {
+        user,
+        action: format!("{} the path {path:?}", quote_if_needed(verb)),
+        namespace: "",
+        rule_flags: Some(format!("--verb={} --non-resource-url={}", shell_quote(verb), shell_quote(path))),
+    };
+    denial.sentence(default_roles(policy, |role| role.allows_path(verb, path)))
 }
 
-/// Whether a reason may suggest this role. The `system:` roles are meant for the cluster's components.
-fn is_for_users(role: &IndexedRole) -> bool {
-    !role.name.starts_with("system:")
+/// The roles of [`FOR_PEOPLE`] that allow a request, in their order.
+fn default_roles(policy: &Policy, allows: impl Fn(&IndexedRole) -> bool) -> Vec<&'static str> {
+    FOR_PEOPLE.into_iter().filter(|name| policy.role("", &RoleRef::cluster_role(name)).is_some_and(&allows)).collect()
 }
 
 /// Describes the caller for a message, such as `user "eve"` or `service account "web/bot"`.
@@ -47,60 +72,54 @@ pub(super) fn who(user: &User) -> String {
     }
 }
 
-fn sentence(user: &User, action: &str, namespace: &str, mut roles: Vec<&IndexedRole>) -> String {
-    let denied = format!("{} cannot {action}", who(user));
-    if user.name == ANONYMOUS {
-        return format!("{denied}: the request has no login, send a client certificate or a bearer token");
+impl Denial<'_> {
+    /// `roles` are the default roles that allow the request, the least powerful first.
+    fn sentence(&self, mut roles: Vec<&str>) -> String {
+        let denied = format!("{} cannot {}", who(self.user), self.action);
+        if self.user.name == ANONYMOUS {
+            return format!("{denied}: the request has no login, send a client certificate or a bearer token");
+        }
+        if self.user.node_name().is_some() {
+            return format!("{denied}: a node may use its own objects, its pods, and what its pods refer to");
+        }
+        let advice = match roles.first() {
+            Some(&least) if least != CLUSTER_ADMIN => format!(": {}", self.binding(&format!("--clusterrole={least}"))),
+            _ => self.own_role().map(|commands| format!("; to allow only this: {commands}")).unwrap_or_default(),
+        };
+        roles.sort_unstable();
+        let names = match roles.as_slice() {
+            [] => "no default role allows it".to_owned(),
+            [CLUSTER_ADMIN] => format!("the role {CLUSTER_ADMIN} allows it, and everything else"),
+            [name] => format!("the role {name} allows it"),
+            [first @ .., last] => format!("the roles {} and {last} allow it", first.join(", ")),
+        };
+        format!("{denied}; {names}{advice}")
     }
-    if user.node_name().is_some() {
-        return format!("{denied}: a node may use its own objects, its pods, and what its pods refer to");
-    }
-    roles.sort_by_key(|role| role.breadth);
-    let Some(smallest) = roles.first().copied() else { return format!("{denied}; no role allows it") };
-    let more = roles.len().saturating_sub(MAX_ROLES);
-    roles.truncate(MAX_ROLES);
-    let mut names: Vec<Cow<str>> = roles.iter().map(|role| quote_if_needed(&role.name)).collect();
-    names.sort_unstable();
-    if more > 0 {
-        names.push(format!("{more} more").into());
-    }
-    let names = match names.as_slice() {
-        [name] if smallest.breadth == u64::MAX => format!("the role {name} allows it, and everything else"),
-        [name] => format!("the role {name} allows it"),
-        [first @ .., last] => format!("the roles {} and {last} allow it", first.join(", ")),
-        [] => String::new(),
-    };
-    format!("{denied}; {names}: {}", command(user, namespace, smallest))
-}
 
-/// The command that gives a role to a user.
-fn command(user: &User, namespace: &str, role: &IndexedRole) -> String {
-    let subject = match user.name.strip_prefix(SERVICE_ACCOUNT) {
-        Some(account) => format!("--serviceaccount={}", shell_quote(account)),
-        None => format!("--user={}", shell_quote(&user.name)),
-    };
-    let flag = if role.namespace.is_empty() { "clusterrole" } else { "role" };
-    let (kind, scope) = match namespace {
-        "" => ("clusterrolebinding", String::new()),
-        namespace => ("rolebinding", format!(" -n {}", shell_quote(namespace))),
-    };
-    format!("minictl create {kind} NAME --{flag}={} {subject}{scope}", shell_quote(&role.name))
-}
-
-/// A measure of how much rules allow. `u64::MAX` stands for everything.
-pub(super) fn breadth(rules: &[PolicyRule]) -> u64 {
-    // A `*` counts as this many entries, which is more than a rule usually lists.
-    const WILDCARD_WEIGHT: u64 = 1000;
-    let all = |list: &[String]| list.iter().any(|word| word == ALL);
-    let count = |list: &[String]| if all(list) { WILDCARD_WEIGHT } else { list.len() as u64 };
-    if rules.iter().any(|rule| all(&rule.verbs) && all(&rule.api_groups) && all(&rule.resources)) {
-        return u64::MAX;
+    /// The commands that make a role for this request, and give it to the user.
+    fn own_role(&self) -> Option<String> {
+        let flags = self.rule_flags.as_ref()?;
+        let (kind, scope) = self.place();
+        Some(format!("minictl create {kind} NAME {flags}{scope} && {}", self.binding(&format!("--{kind}=NAME"))))
     }
-    let one = |rule: &PolicyRule| {
-        let objects = count(&rule.api_groups).saturating_mul(count(&rule.resources));
-        objects.saturating_add(count(&rule.non_resource_urls)).saturating_mul(count(&rule.verbs))
-    };
-    rules.iter().map(one).fold(0, u64::saturating_add)
+
+    /// The command that gives a role to the user. `role` is the flag that names the role.
+    fn binding(&self, role: &str) -> String {
+        let subject = match self.user.name.strip_prefix(SERVICE_ACCOUNT) {
+            Some(account) => format!("--serviceaccount={}", shell_quote(account)),
+            None => format!("--user={}", shell_quote(&self.user.name)),
+        };
+        let (kind, scope) = self.place();
+        format!("minictl create {kind}binding NAME {role} {subject}{scope}")
+    }
+
+    /// The kind of role for the request's scope, and the flag for its namespace.
+    fn place(&self) -> (&'static str, String) {
+        match self.namespace {
+            "" => ("clusterrole", String::new()),
+            namespace => ("role", format!(" -n {}", shell_quote(namespace))),
+        }
+    }
 }
 
 /// Whether a text consists only of characters that need no quotes in a message.

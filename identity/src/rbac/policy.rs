@@ -50,7 +50,7 @@ pub enum Decision {
     Allowed,
     /// No role of the user allows the request.
     Denied {
-        /// Says who asked, what they asked for, and which roles would allow it.
+        /// Says who asked, what they asked for, and which default roles would allow it.
         reason: String,
     },
 }
@@ -82,8 +82,6 @@ pub(super) struct IndexedRole {
     pub namespace: String,
     pub name: String,
     pub rules: Vec<PolicyRule>,
-    /// How much the role allows, see [`denial::breadth`].
-    pub breadth: u64,
     /// Sorted pairs: a number from `Policy::resources`, and the index of a rule that names this resource.
     by_resource: Vec<(u32, usize)>,
     /// The indices of the rules whose resources include `*` or `*/SUBRESOURCE`.
@@ -141,8 +139,7 @@ impl Policy {
         policy
     }
 
-    /// Decides on a request. A denial is slow, because the function searches all roles to say which ones would allow
-    /// the request. Use [`Policy::allows`] if you do not need the reason.
+    /// Decides on a request. Use [`Policy::allows`] if you do not need the reason for a denial.
     pub fn authorize(&self, request: &Request) -> Decision {
         if self.allows(request) {
             Decision::Allowed
@@ -196,14 +193,6 @@ impl Policy {
         self.role_index(namespace, role_ref).and_then(|index| self.roles.get(index))
     }
 
-    /// The cluster roles and the roles of this namespace.
-    pub(super) fn roles_in<'a>(&'a self, namespace: &str) -> impl Iterator<Item = &'a IndexedRole> {
-        let cluster = self.roles.partition_point(|role| role.namespace.is_empty());
-        let start = self.roles.partition_point(|role| role.namespace.as_str() < namespace).max(cluster);
-        let end = self.roles.partition_point(|role| role.namespace.as_str() <= namespace).max(cluster);
-        [0..cluster, start..end].into_iter().filter_map(|range| self.roles.get(range)).flatten()
-    }
-
     pub(super) fn resource_number(&self, resource: &str) -> Option<u32> {
         self.resources.get(resource).copied()
     }
@@ -237,7 +226,6 @@ impl Policy {
         self.roles.push(IndexedRole {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
-            breadth: denial::breadth(&rules),
             rules,
             by_resource,
             wildcards,

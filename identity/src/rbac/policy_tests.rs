@@ -123,6 +123,8 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
         Role::new("web", "pod reader", vec![rule("get - pods -")]),
         Role::new("other", "nothing-to-do-with-web", vec![rule("get - pods -")]),
     ];
+    // The role of a program. It allows the request for nodes below, and must not be advised.
+    objects.cluster.roles.push(ClusterRole::new("ingress", vec![rule("list - nodes,secrets -")]));
     let policy = Policy::new(&objects);
     let eve = user("eve", &[]);
     let bot = user("system:serviceaccount:ci:bot", &[]);
@@ -135,8 +137,8 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
         ),
         (
             request(&eve, "get", "pods", "web"),
-            "user \"eve\" cannot get pods in the namespace \"web\"; the roles \"pod reader\", admin, cluster-admin, \
-             edit and view allow it: minictl create rolebinding NAME --role='pod reader' --user=eve -n web",
+            "user \"eve\" cannot get pods in the namespace \"web\"; the roles admin, cluster-admin, edit and view \
+             allow it: minictl create rolebinding NAME --clusterrole=view --user=eve -n web",
         ),
         (
             Request { subresource: "exec", ..request(&bot, "create", "pods", "web") },
@@ -152,7 +154,12 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
         (
             request(&eve, "list", "nodes", ""),
             "user \"eve\" cannot list nodes at the cluster scope; the role cluster-admin allows it, and everything \
-             else: minictl create clusterrolebinding NAME --clusterrole=cluster-admin --user=eve",
+             else; to allow only this: minictl create clusterrole NAME --verb=list --resource=nodes && minictl create \
+             clusterrolebinding NAME --clusterrole=NAME --user=eve",
+        ),
+        (
+            request(&eve, "*", "*", ""),
+            "user \"eve\" cannot * * at the cluster scope; the role cluster-admin allows it, and everything else",
         ),
         (
             request(&User::anonymous(), "list", "pods", "web"),
@@ -167,26 +174,21 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
         (
             request(&user("it's\n", &[]), "delete", "a b", "web"),
             "user \"it's\\n\" cannot delete \"a b\" in the namespace \"web\"; the role cluster-admin allows it, and \
-             everything else: minictl create rolebinding NAME --clusterrole=cluster-admin --user=… -n web",
+             everything else; to allow only this: minictl create role NAME --verb=delete --resource='a b' -n web && \
+             minictl create rolebinding NAME --role=NAME --user=… -n web",
         ),
     ] {
         assert_eq!(policy.authorize(&request), Decision::Denied { reason: expected.to_owned() });
     }
     let path = PathRequest { user: &eve, verb: "get", path: "/metrics" };
     let expected = "user \"eve\" cannot get the path \"/metrics\"; the role cluster-admin allows it, and everything \
-                    else: minictl create clusterrolebinding NAME --clusterrole=cluster-admin --user=eve";
+                    else; to allow only this: minictl create clusterrole NAME --verb=get --non-resource-url=/metrics \
+                    && minictl create clusterrolebinding NAME --clusterrole=NAME --user=eve";
     assert_eq!(policy.authorize_path(&path), Decision::Denied { reason: expected.to_owned() });
     assert!(policy.authorize_path(&PathRequest { path: "/version", ..path }).is_allowed());
     let Decision::Denied { reason } = Policy::default().authorize(&Request::new(&eve, "get", "pods")) else { panic!() };
-    assert_eq!(reason, "user \"eve\" cannot get pods at the cluster scope; no role allows it");
-}
-
-#[test]
-fn a_reason_names_a_few_roles() {
-    let roles = (0..9).map(|n| ClusterRole::new(&format!("r{n}"), vec![rule("get - pods -")])).collect();
-    let cluster = ClusterObjects { roles, bindings: Vec::new() };
-    let policy = Policy::new(&Objects { cluster, ..Objects::default() });
-    let decision = policy.authorize(&Request::new(&user("eve", &[]), "get", "pods"));
-    let Decision::Denied { reason } = decision else { panic!("{decision:?}") };
-    assert!(reason.contains("; the roles r0, r1, r2, r3, r4 and 4 more allow it: "), "{reason}");
+    let expected = "user \"eve\" cannot get pods at the cluster scope; no default role allows it; to allow only this: \
+                    minictl create clusterrole NAME --verb=get --resource=pods && minictl create clusterrolebinding \
+                    NAME --clusterrole=NAME --user=eve";
+    assert_eq!(reason, expected);
 }
