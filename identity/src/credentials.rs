@@ -49,7 +49,7 @@ impl Credentials {
         Ok(Credentials {
             trust: login.trust.clone(),
             server_name: login.server_name.clone(),
-            own: login.certificate.as_ref().map(OwnCertificate::new).transpose()?,
+            own: login.certificate.as_ref().map(OwnCertificate::of_user).transpose()?,
             token: login.token.clone().map(Secret),
         })
     }

@@ -1,6 +1,11 @@
 //! Configures TLS for servers and clients of the API. A process can replace its certificate without a restart. An
 //! *authority* is a certificate authority (CA).
 
+mod pinned;
+#[cfg(test)]
+mod tests;
+mod version_1;
+
 use std::{
     fmt,
     sync::{Arc, PoisonError, RwLock},
@@ -14,7 +19,7 @@ use rustls::{
         ResolvesClientCert, WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::CryptoProvider,
+    crypto::{CryptoProvider, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::{
         ClientHello, ResolvesServerCert, WebPkiClientVerifier,
@@ -24,6 +29,10 @@ use rustls::{
 };
 use sha2::{Digest, Sha256};
 
+use self::{
+    pinned::WithPinned,
+    version_1::{REMEDY, Version1},
+};
 use crate::{Certificate, authority::KeyAndCertificate};
 
 /// Why certificates cannot be used for TLS.
@@ -55,6 +64,21 @@ impl OwnCertificate {
     /// When they are invalid or do not belong together.
     pub fn new(pem: &KeyAndCertificate) -> Result<Arc<OwnCertificate>, TlsError> {
         Ok(Arc::new(OwnCertificate(RwLock::new(Arc::new(certified(pem)?)))))
+    }
+
+    /// As [`OwnCertificate::new`], for a login at an API server. Such a certificate may also have X.509 version 1.
+    ///
+    /// # Errors
+    /// As [`OwnCertificate::new`].
+    pub fn of_user(pem: &KeyAndCertificate) -> Result<Arc<OwnCertificate>, TlsError> {
+        let chain = certificates("certificate", &pem.certificate)?;
+        let Some(own) = chain.first().and_then(|own| Version1::parse(own)) else { return OwnCertificate::new(pem) };
+        let key = provider().key_provider.load_private_key(private_key(pem)?);
+        let key = key.map_err(|error| TlsError::Unusable(error.to_string()))?;
+        if key.public_key().is_some_and(|public| public != own.key()) {
+            return Err(TlsError::Unusable("the key does not belong to the certificate".to_owned()));
+        }
+        Ok(Arc::new(OwnCertificate(RwLock::new(Arc::new(CertifiedKey::new(chain.clone(), key))))))
     }
 
     /// Replaces the certificate and its key.
@@ -96,9 +120,15 @@ fn provider() -> Arc<CryptoProvider> {
 
 fn certified(pem: &KeyAndCertificate) -> Result<CertifiedKey, TlsError> {
     let chain = certificates("certificate", &pem.certificate)?;
-    let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes());
-    let key = key.map_err(|error| TlsError::Pem { what: "key", why: error.to_string() })?;
-    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| TlsError::Unusable(error.to_string()))
+    if chain.first().is_some_and(|own| Version1::parse(own).is_some()) {
+        return Err(TlsError::Unusable(format!("the certificate has X.509 version 1; {REMEDY}")));
+    }
+    CertifiedKey::from_der(chain, private_key(pem)?, &provider()).map_err(|error| TlsError::Unusable(error.to_string()))
+}
+
+fn private_key(pem: &KeyAndCertificate) -> Result<PrivateKeyDer<'static>, TlsError> {
+    PrivateKeyDer::from_pem_slice(pem.key.as_bytes())
+        .map_err(|error| TlsError::Pem { what: "key", why: error.to_string() })
 }
 
 fn certificates(what: &'static str, pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
@@ -134,7 +164,12 @@ pub fn fingerprint(authority: &str) -> Result<[u8; 32], TlsError> {
 /// The server accepts a connection with an invalid certificate, and then refuses its requests. So the client gets a
 /// message with the reason, instead of only TLS's "bad certificate".
 #[derive(Debug)]
-pub struct ClientCertificates(Arc<dyn ClientCertVerifier>);
+pub struct ClientCertificates {
+    /// Checks certificates of version 3.
+    usual: Arc<dyn ClientCertVerifier>,
+    authorities: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
 
 /// Why a client's certificate is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -160,7 +195,11 @@ impl ClientCertificates {
     /// When the text has no certificate.
     pub fn of(authorities: &str) -> Result<Arc<ClientCertificates>, TlsError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(roots(authorities)?, provider()).build();
-        Ok(Arc::new(ClientCertificates(verifier.map_err(|error| TlsError::Unusable(error.to_string()))?)))
+        Ok(Arc::new(ClientCertificates {
+            usual: verifier.map_err(|error| TlsError::Unusable(error.to_string()))?,
+            authorities: certificates("CA certificate", authorities)?,
+            algorithms: provider().signature_verification_algorithms,
+        }))
     }
 
     /// Checks the certificate chain that a client has presented, and returns the client's own certificate (the first).
@@ -170,7 +209,18 @@ impl ClientCertificates {
     pub fn check(&self, shown: &[CertificateDer<'_>], now: SystemTime) -> Result<Certificate, Refusal> {
         let (own, intermediates) = shown.split_first().ok_or_else(|| Refusal::Other("there is none".to_owned()))?;
         let now = UnixTime::since_unix_epoch(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
-        self.0.verify_client_cert(own, intermediates, now).map_err(|error| match error {
+        let mut verified = self.usual.verify_client_cert(own, intermediates, now).map(drop);
+        if verified.is_err()
+            && let Some(old) = Version1::parse(own)
+        {
+            verified = old.check(&self.authorities, &self.algorithms, now);
+            if verified == Err(Reason::UnknownIssuer.into()) && !intermediates.is_empty() {
+                return Err(Refusal::Other(format!(
+                    "it has X.509 version 1, and is not signed by the CA itself; {REMEDY}"
+                )));
+            }
+        }
+        verified.map_err(|error| match error {
             Error::InvalidCertificate(Reason::Expired | Reason::ExpiredContext { .. }) => Refusal::Expired,
             Error::InvalidCertificate(Reason::NotValidYet | Reason::NotValidYetContext { .. }) => Refusal::NotYetValid,
             Error::InvalidCertificate(Reason::UnknownIssuer | Reason::BadSignature) => Refusal::OtherAuthority,
@@ -207,7 +257,9 @@ impl ClientCertVerifier for ClientCertificates {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signed)
+        self.usual
+            .verify_tls12_signature(message, certificate, signed)
+            .or_else(|error| Version1::parse(certificate).ok_or(error)?.verify_tls12(message, signed, &self.algorithms))
     }
 
     fn verify_tls13_signature(
@@ -216,11 +268,13 @@ impl ClientCertVerifier for ClientCertificates {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signed)
+        self.usual
+            .verify_tls13_signature(message, certificate, signed)
+            .or_else(|error| Version1::parse(certificate).ok_or(error)?.verify_tls13(message, signed, &self.algorithms))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        self.usual.supported_verify_schemes()
     }
 }
 
@@ -237,7 +291,7 @@ pub fn server(own: Arc<OwnCertificate>, clients: Arc<ClientCertificates>) -> Res
 /// # Errors
 /// When the PEM text has no certificate.
 pub fn strict_server(own: Arc<OwnCertificate>, authorities: &str) -> Result<Arc<ServerConfig>, TlsError> {
-    server_with(own, Arc::clone(&ClientCertificates::of(authorities)?.0))
+    server_with(own, Arc::clone(&ClientCertificates::of(authorities)?.usual))
 }
 
 fn server_with(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, TlsError> {
@@ -257,7 +311,7 @@ fn server_with(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) -
 /// The servers that a client trusts.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Trust {
-    /// Servers with a certificate of an authority in this PEM text.
+    /// Servers with a certificate of an authority in this PEM text, or with a certificate that is itself in the text.
     Authorities(String),
     /// Servers whose authority has this [`fingerprint`]. The server sends the authority's certificate.
     Fingerprint([u8; 32]),
@@ -287,7 +341,10 @@ pub fn client(trust: &Trust, own: Option<Arc<OwnCertificate>>) -> Result<Arc<Cli
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.map_err(|error| unusable(&error))?;
     let verifier: Arc<dyn ServerCertVerifier> = match trust {
-        Trust::Authorities(pem) => verifier_of(roots(pem)?).map_err(|error| unusable(&error))?,
+        Trust::Authorities(pem) => Arc::new(WithPinned {
+            authorities: verifier_of(roots(pem)?).map_err(|error| unusable(&error))?,
+            pinned: certificates("CA certificate", pem)?,
+        }),
         Trust::System => {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
