@@ -81,6 +81,7 @@ pub async fn serve(
     let server = Server::builder()
         // Requests that are not gRPC, such as /version, may use HTTP/1.
         .accept_http1(true)
+        .http2_max_header_list_size(upgrades::HEADER_LIMIT_BYTES)
         .http2_keepalive_interval(Some(PING_EVERY))
         .http2_keepalive_timeout(Some(PING_PATIENCE))
         // Many small calls share a connection. With the default window of 64 KiB they would wait for each other.

@@ -18,6 +18,10 @@ use crate::{auth::door::Connection, kubernetes::MayUpgrade, rest::Answer};
 /// Kubernetes' clients keep an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Maximum size of the headers of an HTTP/2 request. A token of OpenID Connect with 4,000 groups fits. hyper's limit
+/// for HTTP/1 is larger.
+pub const HEADER_LIMIT_BYTES: u32 = 256 << 10;
+
 /// Answers the requests of one connection, until it ends or switches to another protocol.
 pub async fn serve<S>(connection: Connection, api: S)
 where
@@ -32,6 +36,7 @@ where
     });
     let mut server = Builder::new(TokioExecutor::new());
     server.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    server.http2().max_header_list_size(HEADER_LIMIT_BYTES);
     if let Err(error) =
         server.serve_connection_with_upgrades(TokioIo::new(connection), TowerToHyperService::new(api)).await
     {

@@ -143,10 +143,14 @@ async fn the_claims_decide() {
         (json!({"email": ""}), "the user's name"),
         (json!({"email": "system:kube-scheduler"}), "does not begin with system:"),
         (json!({"teams": [1]}), "claim teams"),
+        (json!({"_claim_names": {"teams": "source"}}), "found only a reference in _claim_names"),
         (json!({"org": "y"}), "claim org"),
     ] {
         refused(secure.bearer(&provider.token("RS256", changes)).who_am_i().await, why);
     }
+    let teams: Vec<String> = (0..4_000).map(|number| format!("{number:036}")).collect();
+    let many = provider.token("RS256", json!({"teams": teams, "_claim_names": {"other": "source"}}));
+    assert_eq!(secure.bearer(&many).who_am_i().await.expect("a large token").groups.len(), 4_001);
     refused(secure.bearer(&provider.token("none", json!({}))).who_am_i().await, "no key of");
 
     // The server must refuse a token in which any character is changed. The test leaves the last character alone,

@@ -15,12 +15,29 @@ const RESERVED: &str = "system:";
 pub fn user(args: &OidcArgs, claims: &Json, now_s: i64) -> Result<User, String> {
     check(args, claims, now_s)?;
     let groups = match &args.oidc_groups_claim {
-        Some(claim) => texts(&claims[claim]).ok_or_else(|| claim_error(claims, claim, "a text or a list of texts"))?,
+        Some(claim) => groups(claims, claim)?,
         None => Vec::new(),
     };
     let prefix = args.oidc_groups_prefix.as_deref().unwrap_or_default();
     let groups = groups.into_iter().map(|group| format!("{prefix}{group}"));
     Ok(User::new(name(args, claims)?, groups.filter(|group| !group.starts_with(RESERVED))))
+}
+
+/// Whether the token names this issuer. Google also writes its address without the scheme.
+pub fn has_issuer(claims: &Json, issuer: &str) -> bool {
+    claims["iss"] == issuer || (issuer == "https://accounts.google.com" && claims["iss"] == "accounts.google.com")
+}
+
+fn groups<'a>(claims: &'a Json, claim: &str) -> Result<Vec<&'a str>, String> {
+    // A distributed claim (OpenID Connect Core, section 5.6.2) is only the address of the groups. A login without them
+    // would get denials that nobody can explain.
+    if claims[claim].is_null() && !claims["_claim_names"][claim].is_null() {
+        return Err(format!(
+            "the token's claim {claim}: found only a reference in _claim_names: want the groups in the token; let the \
+             provider send only the groups that are assigned to this client"
+        ));
+    }
+    texts(&claims[claim]).ok_or_else(|| claim_error(claims, claim, "a text or a list of texts"))
 }
 
 fn check(args: &OidcArgs, claims: &Json, now_s: i64) -> Result<(), String> {
@@ -68,5 +85,26 @@ fn texts(claim: &Json) -> Option<Vec<&str>> {
 }
 
 fn claim_error(claims: &Json, claim: &str, wanted: &str) -> String {
-    format!("the token's claim {claim}: found {}: want {wanted}", claims[claim])
+    // The value is cut, because gRPC sends errors in a header.
+    format!("the token's claim {claim}: found {:.200}: want {wanted}", claims[claim].to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_google_may_leave_out_the_scheme() {
+        for (issuer, found, want) in [
+            ("https://accounts.google.com", "https://accounts.google.com", true),
+            ("https://accounts.google.com", "accounts.google.com", true),
+            ("https://accounts.google.com", "http://accounts.google.com", false),
+            ("https://example.com", "example.com", false),
+            ("https://example.com", "accounts.google.com", false),
+        ] {
+            assert_eq!(has_issuer(&json!({"iss": found}), issuer), want, "{issuer} {found}");
+        }
+    }
 }

@@ -34,7 +34,8 @@ pub struct OidcArgs {
     #[arg(long, env = "MINIPOD_OIDC_CLIENT_ID", value_name = "ID", requires = "oidc_issuer")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub oidc_client_id: Option<String>,
-    /// The CA of the provider's certificate, PEM [default: the authorities of this machine].
+    /// The CA of the provider's certificate, or its self-signed certificate, PEM [default: the authorities of this
+    /// machine].
     #[arg(long, env = "MINIPOD_OIDC_CA_FILE", value_name = "FILE", requires = "oidc_issuer")]
     pub oidc_ca_file: Option<PathBuf>,
     /// The claim with the user's name [default: sub].
@@ -79,7 +80,7 @@ impl Provider {
 
     /// The user of a token; `None` if the token does not name this provider as its issuer.
     pub(super) async fn user(&self, token: &str) -> Option<Result<User, Status>> {
-        let token = Jwt::parse(token).filter(|token| token.claims["iss"] == self.keys.issuer)?;
+        let token = Jwt::parse(token).filter(|token| claims::has_issuer(&token.claims, &self.keys.issuer))?;
         let verified = self.keys.verify(&token).await;
         let now_s = Time::from(SystemTime::now()).seconds;
         Some(verified.and_then(|()| claims::user(&self.args, &token.claims, now_s).map_err(Status::unauthenticated)))
