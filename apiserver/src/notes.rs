@@ -2,25 +2,65 @@
 //! the middleware in `auth/guard.rs` passes them to the caller and the audit log. They are kept in a task-local
 //! variable, so the functions in between need not pass them on.
 
-use std::cell::RefCell;
+use std::{
+    cell::RefCell,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use minipod_proto::Kind;
+use serde_json::Value as Json;
 
 /// The remarks on one request.
 #[derive(Debug, Default)]
 pub struct Notes {
     /// Warnings for the caller.
     pub warnings: Vec<String>,
-    /// The pods that violate the Pod Security Standard named by their namespace's label
-    /// `pod-security.kubernetes.io/audit`.
-    pub violations: Vec<Violation>,
+    /// `None` if the audit log leaves the request out.
+    audit: Option<SharedFacts>,
 }
 
-/// A pod that violates a Pod Security Standard.
+/// The facts for the audit log that only the code of a call knows.
+#[derive(Debug, Default)]
+pub struct Facts {
+    /// The violations of the Pod Security Standard named by the label `pod-security.kubernetes.io/audit`.
+    pub violations: Vec<Violation>,
+    /// Kubernetes' HTTP API: the name of the object in the body, or the generated name. The URL of a creation has none.
+    pub name: String,
+    /// Kubernetes' HTTP API: whether the write is a dry run.
+    pub is_dry_run: bool,
+    /// Whether the log wants [`Facts::sent`].
+    pub wants_sent: bool,
+    /// Kubernetes' HTTP API: the object or patch in the request.
+    pub sent: Option<Json>,
+    /// Whether the log wants [`Facts::answered`].
+    pub wants_answered: bool,
+    /// Kubernetes' HTTP API: the object in the answer.
+    pub answered: Option<Json>,
+}
+
+/// The audit log shares the facts with the call, so that it has them even if the caller leaves before the answer.
+#[derive(Debug, Clone)]
+pub struct SharedFacts(Arc<Mutex<Facts>>);
+
+impl SharedFacts {
+    pub fn new(facts: Facts) -> SharedFacts {
+        SharedFacts(Arc::new(Mutex::new(facts)))
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, Facts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A pod, or the pod template of a workload, that violates a Pod Security Standard.
 #[derive(Debug)]
 pub struct Violation {
-    /// The namespace of the pod.
+    /// The kind of the object.
+    pub kind: Kind,
+    /// The namespace of the object.
     pub namespace: String,
-    /// The name of the pod.
-    pub pod: String,
+    /// The name of the object.
+    pub name: String,
     /// The standard and the violated rules.
     pub text: String,
 }
@@ -29,13 +69,23 @@ tokio::task_local! {
     static NOTES: RefCell<Notes>;
 }
 
-/// Runs a request. Returns its result and the remarks on it.
-pub async fn collect<T>(request: impl Future<Output = T>) -> (T, Notes) {
-    NOTES.scope(RefCell::default(), async { (request.await, NOTES.with(RefCell::take)) }).await
+/// Runs a request. Returns its result and the remarks on it. `audit` gets the facts for the audit log.
+pub async fn collect<T>(audit: Option<SharedFacts>, request: impl Future<Output = T>) -> (T, Notes) {
+    let notes = RefCell::new(Notes { audit, ..Notes::default() });
+    NOTES.scope(notes, async { (request.await, NOTES.with(RefCell::take)) }).await
 }
 
 /// Adds remarks to the request that this task runs. Does nothing outside of `collect`, as in the server's background
 /// tasks.
 pub fn add(write: impl FnOnce(&mut Notes)) {
     let _ = NOTES.try_with(|notes| write(&mut notes.borrow_mut()));
+}
+
+/// Adds facts about the request that this task runs. Does nothing if the audit log leaves the request out.
+pub fn audit(write: impl FnOnce(&mut Facts)) {
+    add(|notes| {
+        if let Some(facts) = &notes.audit {
+            write(&mut facts.lock());
+        }
+    });
 }

@@ -76,8 +76,9 @@ impl Admission {
         Ok(caller)
     }
 
-    /// The checks to repeat while an admitted call runs. `None` for a short call, and if no rights were checked, as for
-    /// an administrator or a node's session. The service itself ends the session of a deleted node.
+    /// The checks to repeat while an admitted call runs. `None` for a short call, and if neither rights nor a token
+    /// were checked, as for an administrator or a node's session. The service itself ends the session of a deleted
+    /// node.
     pub fn recheck(&mut self, access: &Arc<Access>, head: &Parts, caller: &Caller) -> Option<Recheck> {
         if !self.call.as_ref().map_or_else(|| is_long(head.uri.path()), Call::is_long) {
             return None;
@@ -86,7 +87,7 @@ impl Admission {
         if !caller.is_master() && !self.rights.is_empty() {
             grounds.rights.push((Arc::clone(&caller.user), self.rights.clone()));
         }
-        (!grounds.rights.is_empty()).then(|| Recheck(Arc::clone(access), Arc::new(grounds)))
+        (!grounds.rights.is_empty() || grounds.token.is_some()).then(|| Recheck(Arc::clone(access), Arc::new(grounds)))
     }
 
     /// The user to authorize: the impersonated user if there is one, and otherwise the user who has logged in.

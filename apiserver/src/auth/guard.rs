@@ -96,7 +96,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
         let admitted = admission.check(&shared.access, &head, &mut body).await;
         let recheck = admitted.as_ref().ok().and_then(|caller| admission.recheck(&shared.access, &head, caller));
         let call = admission.call.take();
-        let mut record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
+        let record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
         let answer = match admitted {
             Err(status) if is_grpc => status.into_http(),
             Err(status) => Failure::from(status).answer(),
@@ -117,9 +117,10 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
                     head.extensions.insert(recheck);
                 }
                 if let Some(recheck) = &recheck {
-                    body = recheck.request(body);
+                    body = recheck.breaking(body);
                 }
-                let (Ok(mut answer), notes) = notes::collect(inner.call(Request::from_parts(head, body))).await;
+                let facts = record.as_ref().map(|record| record.facts.clone());
+                let (Ok(mut answer), notes) = notes::collect(facts, inner.call(Request::from_parts(head, body))).await;
                 if let Some(recheck) = &recheck {
                     answer = answer.map(|body| recheck.answer(body));
                 }
@@ -127,9 +128,6 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
                     answer.headers_mut().insert(OPEN_PORT, address.clone());
                 }
                 add_warnings(answer.headers_mut(), notes.warnings, is_grpc);
-                if let Some(record) = &mut record {
-                    record.violations = notes.violations;
-                }
                 answer
             }
         };

@@ -10,22 +10,22 @@ use std::{
 };
 
 use bytes::Bytes;
-use http_body::Frame;
+use http_body::{Frame, SizeHint};
 use minipod_identity::{Certificate, User, token::Bound};
 use tokio::{sync::oneshot, time::MissedTickBehavior};
 use tonic::{Status, body::Body, codegen::http::HeaderMap};
 
 use super::{Access, table::Right};
 
-/// The time between two checks of a call.
-const INTERVAL: Duration = Duration::from_secs(5);
+/// The time between two checks of a call. Users can rely on 5 s, which includes the way of a change to this server.
+const INTERVAL: Duration = Duration::from_secs(4);
 
 /// The facts because of which the guard has admitted a call, and which can change during the call.
 #[derive(Default)]
 pub(super) struct Grounds {
     /// The caller's certificate. A node's certificate is revoked when its Node object is deleted.
     pub certificate: Option<Arc<Certificate>>,
-    /// The objects that the caller's token is bound to. The token is valid only while they exist.
+    /// The objects that the caller's token is bound to. The token ends when one of them is deleted.
     pub token: Option<Bound>,
     /// The checked rights, each with the user who needs them. With impersonation there are up to two users: the one who
     /// has logged in, and the impersonated one.
@@ -104,13 +104,14 @@ impl Recheck {
         receiver
     }
 
-    /// Wraps the request's body, so that reading it fails once the caller has lost the right. Ending the answer would
-    /// not be enough, because that has no effect while the caller does not read the answer.
-    pub(super) fn request(&self, body: Body) -> Body {
+    /// Wraps a body, so that reading it fails once the caller has lost the right. A request's body needs this too,
+    /// because the end of the answer has no effect while the caller does not read the answer.
+    #[must_use]
+    pub fn breaking(&self, body: Body) -> Body {
         self.follow(body, Err)
     }
 
-    /// Wraps the answer's body, so that it ends with the refusal once the caller has lost the right.
+    /// Wraps the body of a gRPC answer, so that it ends with the refusal once the caller has lost the right.
     pub(super) fn answer(&self, body: Body) -> Body {
         self.follow(body, |refusal| {
             let mut trailers = HeaderMap::new();
@@ -151,5 +152,9 @@ impl http_body::Body for CheckedBody {
 
     fn is_end_stream(&self) -> bool {
         self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }

@@ -79,7 +79,21 @@ pub const METRICS: &str = "metrics.k8s.io";
 /// Whether the call at this path can last as long as its caller likes.
 #[must_use]
 pub fn is_long(path: &str) -> bool {
-    const CALLS: [&str; 8] = ["Watch", "Logs", "Exec", "Attach", "PortForward", "Copy", "Session", "Answer"];
+    const CALLS: [&str; 13] = [
+        "Watch",
+        "Logs",
+        "Exec",
+        "Attach",
+        "PortForward",
+        "Copy",
+        "Session",
+        "Answer",
+        "Snapshot",
+        "Store",
+        "Load",
+        "Save",
+        "Pull",
+    ];
     path.rsplit('/').next().is_some_and(|name| CALLS.contains(&name))
 }
 
@@ -258,7 +272,7 @@ pub fn needs(path: &str) -> Option<Needs> {
     }
     // Any user who has logged in may read the issuer and the keys of service account tokens, the health of this server,
     // and the definition of its API.
-    if [plain_http::ISSUER, plain_http::KEYS].contains(&path) {
+    if [plain_http::ISSUER, plain_http::KEYS].contains(&plain_http::without_final_slash(path)) {
         return Some(Login);
     }
     ["/grpc.health.v1.Health/", "/grpc.reflection."].iter().any(|prefix| path.starts_with(prefix)).then_some(Login)
@@ -375,6 +389,12 @@ mod tests {
                     calls += 1;
                     let path =
                         format!("/{}.{}/{}", file.package.as_deref().unwrap_or(""), service.name(), method.name());
+                    // The services of tunnels and relays check their callers themselves.
+                    if (method.client_streaming() || method.server_streaming())
+                        && matches!(needs(&path), Some(Needs::Rights(_)))
+                    {
+                        assert!(is_long(&path), "{path} must end when its caller loses the right");
+                    }
                     if needs(&path).is_none() {
                         missing.push(path);
                     }

@@ -12,6 +12,7 @@ use super::{KubernetesApi, Request, form::Form, target::Target, user};
 use crate::{
     error::ApiError,
     extensions::{Attempt, Operation},
+    notes,
     registry::delete::Deletion,
     rest::{Answer, Call, Failure, Query, answer, body},
 };
@@ -71,11 +72,13 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<Deletion, Failure> 
         "Foreground" => Propagation::Foreground,
         other => return Err(Failure::found("propagationPolicy", other, "Background, Foreground or Orphan")),
     };
+    let dry_run = query.is_dry_run()? || !dry_run.is_empty();
+    notes::audit(|facts| facts.is_dry_run = dry_run);
     Ok(Deletion {
         grace_period_seconds: options.grace_period_seconds.or(query.number("gracePeriodSeconds")?),
         uid: uid.unwrap_or_default(),
         resource_version: resource_version.unwrap_or_default(),
-        dry_run: query.is_dry_run()? || !dry_run.is_empty(),
+        dry_run,
         propagation,
     })
 }

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     error::ApiError,
+    notes,
     registry::{Changed, owners},
     rest::{
         Call, Failure,
@@ -58,6 +59,7 @@ impl Edit {
             STRATEGIC => return Err(Failure::media_type(STRATEGIC, &format!("{MERGE} for a custom resource"))),
             other => return Err(Failure::media_type(other, &format!("{MERGE}, {STRATEGIC}, {OPERATIONS} or {APPLY}"))),
         };
+        notes::audit(|facts| facts.sent = facts.wants_sent.then(|| serde_json::from_slice(&body).ok()).flatten());
         edit.map_err(|error| Failure::bad_request(format!("body: {error}: want a patch")))
     }
 

@@ -46,6 +46,7 @@ impl Form {
 
     /// The answer with one object.
     pub fn answer(self, code: u16, target: &Target, object: Object, now: Time) -> Answer {
+        crate::notes::audit(|facts| facts.answered = facts.wants_answered.then(|| target.json(&object)));
         let mut out = Vec::new();
         self.write_one(&mut out, target, object, now);
         answer::whole(code, answer::JSON, out)

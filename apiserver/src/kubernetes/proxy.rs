@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use futures_util::StreamExt;
-use http_body_util::{BodyStream, StreamBody};
 use hyper::body::Incoming;
 use minipod_proto::{Kind, v1::Pod};
 use tonic::{
@@ -11,8 +9,9 @@ use tonic::{
     codegen::http::{HeaderValue, Method, Response, Uri, Version, header},
 };
 
-use super::{KubernetesApi, Request, until_refused, user};
+use super::{KubernetesApi, Request, user};
 use crate::{
+    auth::Recheck,
     extensions::{Attempt, Operation, aggregated::Backend, dial},
     keys,
     rest::{Answer, Call, Failure},
@@ -40,7 +39,8 @@ impl KubernetesApi {
         let mut request = for_pod(request, &path)?;
         request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
         let unreachable = |why| Failure::new(503, "ServiceUnavailable", format!("{kind} {key} does not answer: {why}"));
-        Ok(for_client(dial::send(connection, request).await.map_err(unreachable)?).map(Body::new))
+        while_allowed(request, |request| async move { dial::send(connection, request).await.map_err(unreachable) })
+            .await
     }
 
     /// The server of the APIService that a request is for, if there is one.
@@ -58,13 +58,33 @@ impl KubernetesApi {
     }
 
     pub(super) async fn aggregate(&self, backend: Arc<Backend>, request: Request) -> Result<Answer, Failure> {
-        let (user, refused, path) = (user(&request)?, until_refused(&request), request.uri().path().to_owned());
-        let answer = self.extensions.forward(&backend, &user, for_pod(request, &path)?).await.map_err(|why| {
-            let message = format!("the server of {} does not answer: {why}", backend.api_version);
-            Failure::new(503, "ServiceUnavailable", message)
-        })?;
-        Ok(for_client(answer).map(|body| Body::new(StreamBody::new(BodyStream::new(body).take_until(refused)))))
+        let user = user(&request)?;
+        let path = request.uri().path().to_owned();
+        let send = |request| async move {
+            self.extensions.forward(&backend, &user, request).await.map_err(|why| {
+                let message = format!("the server of {} does not answer: {why}", backend.api_version);
+                Failure::new(503, "ServiceUnavailable", message)
+            })
+        };
+        while_allowed(for_pod(request, &path)?, send).await
     }
+}
+
+/// Passes a request on with `send`. When the caller loses the right to the request, the wait for the answer ends, and
+/// both bodies break off.
+async fn while_allowed<F>(mut request: Request, send: impl FnOnce(Request) -> F) -> Result<Answer, Failure>
+where
+    F: Future<Output = Result<Response<Incoming>, Failure>>,
+{
+    let Some(recheck) = request.extensions_mut().remove::<Recheck>() else {
+        return Ok(for_client(send(request).await?).map(Body::new));
+    };
+    // Dropping the first arm closes the connection to the pod.
+    let answer = tokio::select! {
+        answer = send(request.map(|body| recheck.breaking(body))) => answer?,
+        refusal = recheck.clone().until_refused() => return Err(refusal.into()),
+    };
+    Ok(for_client(answer).map(|body| recheck.breaking(Body::new(body))))
 }
 
 /// The request as a pod gets it: with HTTP/1.1, with this path, and without the caller's login.

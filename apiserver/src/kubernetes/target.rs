@@ -143,6 +143,7 @@ impl Target {
     /// Describes a write for the webhooks.
     pub fn attempt<'a>(&'a self, user: &'a User, operation: Operation, call: &Call) -> Result<Attempt<'a>, Failure> {
         let (served, subresource, dry_run) = (self.served.as_ref(), call.subresource, call.query.is_dry_run()?);
+        notes::audit(|facts| facts.is_dry_run |= dry_run);
         Ok(Attempt { user, operation, kind: self.kind, served, subresource, dry_run })
     }
 

@@ -51,6 +51,7 @@ impl KubernetesApi {
         let object = manifest::for_creation(object);
         let warnings = validate::warnings(&object);
         let stored = self.writes.create(CreateRequest { object: Some(object), dry_run }, creator).await?;
+        notes::audit(|facts| stored.key.rsplit('/').next().unwrap_or_default().clone_into(&mut facts.name));
         notes::add(|notes| notes.warnings.extend(warnings.iter().map(ToString::to_string)));
         self.extensions.convert_one(creator.served.as_ref(), stored.object()?).await
     }

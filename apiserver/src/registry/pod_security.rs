@@ -1,11 +1,11 @@
-//! Checks new and changed pods against the Pod Security Standard of their namespace. Also warns about the pod templates
+//! Checks new and changed pods against the Pod Security Standard of their namespace. Also reports the pod templates
 //! of workloads, and validates the Pod Security labels of namespaces.
 
 use std::sync::Arc;
 
 use minipod_proto::{
     Kind, Resource,
-    v1::{Object, Pod},
+    v1::{Object, ObjectMeta, Pod},
 };
 
 use super::{Registry, admission};
@@ -29,17 +29,24 @@ impl Registry {
         if object.kind_of() == Some(Kind::Namespace) {
             return admission::problems(&Policy::of(&object.meta().labels, self.default_level()).1);
         }
-        self.warn_of_template(object);
-        let Some(pod) = object.as_pod() else { return Ok(()) };
+        let example = template_of(object);
+        if object.as_pod().is_none() && example.is_none() {
+            return Ok(());
+        }
         // A server that has just started must not judge by its own flags.
         self.settings.known().await?;
-        let namespace = match self.cache.get(Kind::Namespace, pod.namespace()) {
+        let name = &object.meta().namespace;
+        let namespace = match self.cache.get(Kind::Namespace, name) {
             Some(known) => Some(known),
             // Another API server may have created the namespace a moment ago.
-            None => self.read(Kind::Namespace, pod.namespace()).await?.map(Arc::new),
+            None => self.read(Kind::Namespace, name).await?.map(Arc::new),
         };
-        // A missing namespace is no error here, because the creation of the pod will report it.
-        namespace.map_or(Ok(()), |namespace| self.check_in(&namespace.object, pod))
+        // A missing namespace is no error here, because the creation of the object will report it.
+        let Some(namespace) = namespace else { return Ok(()) };
+        if let Some(example) = &example {
+            self.report_template(&namespace.object, object, example);
+        }
+        object.as_pod().map_or(Ok(()), |pod| self.check_in(&namespace.object, pod))
     }
 
     /// Checks a change of an object: a pod with a new image or a new debug container, and a namespace with new labels.
@@ -53,8 +60,11 @@ impl Registry {
             let added: Vec<String> = wrong(new).iter().map(ToString::to_string).collect();
             return admission::problems(&added.into_iter().filter(|wrong| !known.contains(wrong)).collect::<Vec<_>>());
         }
-        if old.meta().generation != new.meta().generation {
-            self.warn_of_template(new);
+        if old.meta().generation != new.meta().generation
+            && let Some(example) = template_of(new)
+            && let Some(namespace) = self.cache.get(Kind::Namespace, &new.meta().namespace)
+        {
+            self.report_template(&namespace.object, new, &example);
         }
         let (Some(old), Some(new)) = (old.as_pod(), new.as_pod()) else { return Ok(()) };
         if !is_significant(old.spec(), new.spec()) {
@@ -64,35 +74,37 @@ impl Registry {
         namespace.map_or(Ok(()), |namespace| self.check_in(&namespace.object, new))
     }
 
-    /// Warns if the pods of a workload would violate the standard. A controller creates these pods, so the workload's
-    /// author would not get their errors.
-    fn warn_of_template(&self, workload: &Object) {
-        let Some(example) = workload.as_document().and_then(minipod_kube_schema::rules::example_pod) else { return };
-        if let (Some(pod), Some(namespace)) =
-            (example.as_pod(), self.cache.get(Kind::Namespace, &workload.meta().namespace))
-        {
-            let (policy, _) = Policy::of(&namespace.object.meta().labels, self.default_level());
-            let Outcome { refuse, warnings, .. } = decide(&policy, pod);
-            notes::add(|notes| {
-                notes
-                    .warnings
-                    .extend(warnings.into_iter().chain(refuse.map(|why| format!("its pods are refused: {why}"))))
-            });
+    /// Tells the author and the audit log if the pods of a workload would violate a standard. A controller creates
+    /// these pods, so neither would learn of it otherwise.
+    fn report_template(&self, namespace: &Object, workload: &Object, example: &Pod) {
+        let (policy, _) = Policy::of(&namespace.meta().labels, self.default_level());
+        let Outcome { refuse, warnings, audit } = decide(&policy, example);
+        if let Some(kind) = workload.kind_of() {
+            note_violations(kind, workload.meta(), audit);
         }
+        let refusal = refuse.map(|why| format!("its pods are refused: {why}"));
+        notes::add(|notes| notes.warnings.extend(warnings.into_iter().chain(refusal)));
     }
 
     fn check_in(&self, namespace: &Object, pod: &Pod) -> Result<(), ApiError> {
         let (policy, _) = Policy::of(&namespace.meta().labels, self.default_level());
         let outcome = decide(&policy, pod);
-        notes::add(|notes| {
-            let violation =
-                |text| Violation { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), text };
-            notes.violations.extend(outcome.audit.into_iter().map(violation));
-            notes.warnings.extend(outcome.warnings);
-        });
+        note_violations(Kind::Pod, pod.meta(), outcome.audit);
+        notes::add(|notes| notes.warnings.extend(outcome.warnings));
         match outcome.refuse {
             Some(why) => Err(ApiError::Forbidden(format!("pods {:?} is forbidden: {why}", pod.name()))),
             None => Ok(()),
         }
     }
+}
+
+/// A pod as a workload would make it; `None` for other objects.
+fn template_of(object: &Object) -> Option<Box<Pod>> {
+    let example = minipod_kube_schema::rules::example_pod(object.as_document()?)?;
+    Pod::try_from(example).ok().map(Box::new)
+}
+
+fn note_violations(kind: Kind, meta: &ObjectMeta, texts: Vec<String>) {
+    let violation = |text| Violation { kind, namespace: meta.namespace.clone(), name: meta.name.clone(), text };
+    notes::audit(|facts| facts.violations.extend(texts.into_iter().map(violation)));
 }

@@ -12,6 +12,7 @@ use tonic::{
 };
 
 use super::{Failure, answer::JSON};
+use crate::notes;
 
 /// Time limit for a whole body.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -65,6 +66,12 @@ pub async fn object(request: Request<Body>, kind: &str) -> Result<Json, Failure>
         Some(found) if found != kind && !found.is_null() => {
             Err(wrong(format!("found the kind {:.100}", found.to_string())))
         }
-        _ => Ok(object),
+        _ => {
+            notes::audit(|facts| {
+                object["metadata"]["name"].as_str().unwrap_or_default().clone_into(&mut facts.name);
+                facts.sent = (facts.wants_sent && !body.is_empty()).then(|| object.clone());
+            });
+            Ok(object)
+        }
     }
 }

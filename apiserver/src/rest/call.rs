@@ -103,10 +103,14 @@ impl Call {
         }
     }
 
-    /// Whether the call can last as long as its caller likes.
+    /// Whether the call can last as long as its caller likes. The server of an APIService may make any call in its
+    /// group a long one.
     #[must_use]
     pub fn is_long(&self) -> bool {
-        self.verb == "watch" || self.subresource == "log" || is_stream(self.subresource)
+        self.verb == "watch"
+            || matches!(self.subresource, "log" | "proxy")
+            || is_stream(self.subresource)
+            || Kind::is_custom_group(self.group())
     }
 }
 

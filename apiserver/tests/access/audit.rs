@@ -9,7 +9,7 @@ use minipod_proto::{Kind, base64, v1::Document};
 use serde_json::{Value as Json, json};
 use tempfile::TempDir;
 
-use super::{object, reviews};
+use super::{kubernetes::User, object, reviews};
 use crate::{
     Secure,
     support::{self, eventually},
@@ -110,9 +110,23 @@ async fn no_level_shows_a_secret_or_a_token() {
     let (token, join) = (reviews::delegator(&secure).await, secure.join_token("node", 1).await);
     reviews::post(&secure, &token, &format!("{}?token={token}", reviews::TOKEN), json!({"token": token})).await;
     secure.join(&join, "a", "machine").await.expect("joined");
+    let user = User::with_role(&secure, "edit", "default").await;
+    let secret = json!({"kind": "Secret", "metadata": {"name": "t"}, "stringData": {"k": PLANTED}});
+    for (request, code) in [
+        ("POST secrets", 201),
+        ("PATCH secrets/t", 200),
+        ("PUT secrets/t", 200),
+        ("GET secrets/t", 200),
+        ("POST configmaps", 400),
+    ] {
+        let request = request.replace(' ', " /api/v1/namespaces/default/");
+        assert_eq!(user.ask(&request, secret.clone()).await.0, code, "{request}");
+    }
+    let (_, issued) = user.ask("POST /api/v1/namespaces/default/serviceaccounts/edit/token", json!({})).await;
+    let issued = issued["status"]["token"].as_str().expect("a token");
 
     let text = Json::from(log.events("log")).to_string();
-    for hidden in [PLANTED, &base64::encode(PLANTED.as_bytes()), &token, &join.bootstrap.secret] {
+    for hidden in [PLANTED, &base64::encode(PLANTED.as_bytes()), &token, issued, &join.bootstrap.secret] {
         assert!(!text.contains(hidden), "{hidden} in {text}");
     }
     for shown in ["public", "responseObject", "\"secrets\"", "tokenreviews", "Identities/Join", "RequestReceived"] {
@@ -158,6 +172,51 @@ async fn violations_of_the_audited_standard_are_noted() {
     secure.admin().create_many(vec![pod(false), pod(true)], false).await;
     let violations = log.lines("/annotations/pod-security.kubernetes.io~1audit-violations");
     assert_eq!(Vec::from_iter(violations.iter().map(|text| text.contains("hostNetwork"))), [false, true, false, true]);
+}
+
+#[tokio::test]
+async fn calls_of_kubernetes_clients_have_names_objects_and_violations() {
+    let policy =
+        "omitStages: [RequestReceived], rules: [{level: RequestResponse, userGroups: ['system:serviceaccounts']}]";
+    let (log, secure) = Log::start(policy).await;
+    let labels = "pod-security.kubernetes.io/audit: restricted, pod-security.kubernetes.io/enforce: baseline";
+    secure.add(object("Namespace", &format!("name: shop, labels: {{{labels}}}"), "")).await;
+    let user = User::with_role(&secure, "cluster-admin", "").await;
+    let spec = |on_host: bool| json!({"hostNetwork": on_host, "containers": [{"name": "c", "image": "i"}]});
+    let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": spec(false)});
+    let workload = json!({"selector": {"matchLabels": {"a": "b"}}, "template": template});
+    let pods = "POST /api/v1/namespaces/shop/pods";
+    let deployments = "/apis/apps/v1/namespaces/shop/deployments";
+    let (_, generated) = user.ask(pods, json!({"metadata": {"generateName": "p-"}, "spec": spec(false)})).await;
+    let generated = generated["metadata"]["name"].as_str().expect("a name");
+    for (request, body) in [
+        (pods.to_owned(), json!({"metadata": {"generateName": "q-"}, "spec": spec(true)})),
+        (format!("POST {deployments}"), json!({"metadata": {"name": "d"}, "spec": workload})),
+        (format!("POST {deployments}"), json!({"metadata": {"name": "d"}, "spec": workload})),
+        (format!("PATCH {deployments}/d"), json!({"spec": {"template": {"spec": {"hostname": "h"}}}})),
+        (format!("DELETE {deployments}/d"), json!({"dryRun": ["All"]})),
+        ("POST /api/v1/namespaces?dryRun=All".to_owned(), json!({"metadata": {"name": "n"}})),
+    ] {
+        user.ask(&request, body).await;
+    }
+    assert_eq!(
+        log.lines("/verb /objectRef/name /responseStatus/code /responseObject/kind /annotations/minipod.dev~1dry-run"),
+        [
+            &format!("create {generated} 201 Pod"),
+            "create 403",
+            "create d 201 Deployment",
+            "create d 409",
+            "patch d 200 Deployment",
+            "delete d 200 true",
+            "create n 201 Namespace true",
+        ]
+    );
+    let violations = log.lines("/annotations/pod-security.kubernetes.io~1audit-violations");
+    let are_noted = Vec::from_iter(violations.iter().map(|text| text.contains("runAsNonRoot")));
+    assert_eq!(are_noted, [true, true, true, true, true, false, false]);
+    let events = log.events("log");
+    assert_eq!(events[2]["requestObject"]["spec"], workload);
+    assert_eq!(events[4]["requestObject"]["spec"]["template"]["spec"]["hostname"], "h");
 }
 
 #[tokio::test]

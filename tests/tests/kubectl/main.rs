@@ -139,6 +139,11 @@ async fn webhooks_in_a_pod_change_and_refuse_writes() {
 }
 
 #[tokio::test]
+async fn a_request_through_the_proxy_ends_with_its_right() {
+    Shell::start().await.play(include_str!("proxy.txt"));
+}
+
+#[tokio::test]
 async fn a_server_in_a_pod_adds_an_api_group() {
     Shell::start().await.play(include_str!("api-services.txt"));
 }

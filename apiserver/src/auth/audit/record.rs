@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     auth::{Login, Peer, admit::Admission, body::HEAD},
-    notes::Violation,
+    notes::{Facts, SharedFacts, Violation},
     rest::answer,
 };
 
@@ -51,7 +51,7 @@ pub(in crate::auth) struct Record {
     status: Json,
     answer_type: AnswerType,
     answer: Vec<u8>,
-    pub violations: Vec<Violation>,
+    pub facts: SharedFacts,
 }
 
 /// A target that the policy wants in the log.
@@ -97,6 +97,12 @@ impl AuditLog {
         if entries.is_empty() {
             return None;
         }
+        let wants = |level| entries.iter().any(|entry| entry.level >= level && entry.target.may_show_content());
+        let facts = Facts {
+            wants_sent: wants(Level::Request),
+            wants_answered: wants(Level::RequestResponse),
+            ..Facts::default()
+        };
         let record = Box::new(Record {
             log: Arc::clone(self),
             common: common_fields(head, &user, admission.impersonated.as_deref(), refusal),
@@ -105,7 +111,7 @@ impl AuditLog {
             status: status_of(Code::Cancelled, ""),
             answer_type: AnswerType::of(call),
             answer: Vec::new(),
-            violations: Vec::new(),
+            facts: SharedFacts::new(facts),
         });
         record.write(Stage::RequestReceived);
         Some(record)
@@ -191,19 +197,20 @@ impl Record {
         event["stageTimestamp"] = json!(now());
         // Prefer the name in the answer: with `generateName`, the request has none.
         let name = answer.map(|object| &object.meta().name).or(result.map(|result| &result.name));
-        self.describe(&mut event, &entry.target, name.filter(|name| !name.is_empty()));
+        let facts = self.facts.lock();
+        self.describe(&mut event, &entry.target, name.filter(|name| !name.is_empty()), &facts);
         if stage == Stage::RequestReceived {
             return event;
         }
         event["responseStatus"] =
             result.map_or_else(|| self.status.clone(), |one| status_of(one.code.into(), &one.message));
         if entry.level >= Level::Request
-            && let Some(sent) = entry.target.sent()
+            && let Some(sent) = entry.target.sent().or_else(|| facts.sent.clone())
         {
             event["requestObject"] = sent;
         }
         if entry.level == Level::RequestResponse
-            && let Some(answer) = answer.and_then(targets::shown)
+            && let Some(answer) = answer.and_then(targets::shown).or_else(|| facts.answered.clone())
         {
             event["responseObject"] = answer;
         }
@@ -211,9 +218,10 @@ impl Record {
     }
 
     /// Adds the fields that say which object the event is about.
-    fn describe(&self, event: &mut Json, target: &Target, stored_name: Option<&String>) {
+    fn describe(&self, event: &mut Json, target: &Target, stored_name: Option<&String>, facts: &Facts) {
         let Some(right) = &target.right else { return };
-        let name = stored_name.unwrap_or(&right.name);
+        let given_name = if right.name.is_empty() && right.verb == "create" { &facts.name } else { &right.name };
+        let name = stored_name.unwrap_or(given_name);
         let fields = [
             ("apiGroup", right.group.as_str()),
             ("resource", &right.resource),
@@ -224,12 +232,16 @@ impl Record {
         event["verb"] = right.verb.into();
         event["objectRef"] =
             fields.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key, truncate(text))).collect();
-        if target.is_dry_run {
+        if target.is_dry_run || facts.is_dry_run {
             event["annotations"]["minipod.dev/dry-run"] = "true".into();
         }
-        let is_about_target =
-            |one: &&Violation| right.resource == "pods" && one.namespace == right.namespace && one.pod == *name;
-        if let Some(violation) = self.violations.iter().find(is_about_target) {
+        // Only `CreateMany` has several objects. In the other calls, a refused object with `generateName` has no name
+        // by which its violation could be found.
+        let is_about_target = |one: &&Violation| {
+            self.answer_type != AnswerType::CreateResults
+                || (one.kind.plural() == right.resource && one.namespace == right.namespace && one.name == *name)
+        };
+        if let Some(violation) = facts.violations.iter().rfind(is_about_target) {
             event["annotations"]["pod-security.kubernetes.io/audit-violations"] = violation.text.as_str().into();
         }
     }

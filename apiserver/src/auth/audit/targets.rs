@@ -1,5 +1,5 @@
-//! Finds the objects that a request is about (its *targets*), for the audit log. The content of requests and answers
-//! reaches the log only through this file, which keeps Secrets out.
+//! Finds the objects that a request is about (its *targets*), for the audit log. This file decides whether the
+//! content of a request or an answer may reach the log, and keeps Secrets out.
 
 use minipod_proto::{
     Kind,
@@ -21,6 +21,12 @@ pub struct Target {
 }
 
 impl Target {
+    /// Whether the bodies of a call of Kubernetes' HTTP API may be logged. Such a call reads its body only if the
+    /// resource exists.
+    pub fn may_show_content(&self) -> bool {
+        self.right.as_ref().is_some_and(|right| right.resource != Kind::Secret.plural())
+    }
+
     /// The object or the patch that the caller has sent, if it may be logged.
     pub fn sent(&self) -> Option<Json> {
         self.object.as_ref().and_then(shown).or_else(|| self.patch.clone())
