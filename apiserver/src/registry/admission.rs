@@ -2,7 +2,7 @@
 //! priority classes from the cache.
 
 use minipod_proto::{
-    Kind, defaults, node_loss, resources,
+    Kind, Resource as _, defaults, node_loss, resources,
     v1::{Object, PodDisruptionBudgetStatus, PodSpec, PodStatus, PriorityClass, Time, object},
     validate,
 };
@@ -11,11 +11,15 @@ use super::documents;
 use crate::{
     cache::{Cache, Filter},
     error::ApiError,
+    notes,
 };
 
 /// Priority classes that exist without an object, and their values (as in Kubernetes).
 const BUILT_IN_CLASSES: [(&str, i32); 2] =
     [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
+
+/// The `preemptionPolicy` of pods that end no others to get a node.
+const NEVER: &str = "Never";
 
 /// Reason and message of the condition PodScheduled of a pod with scheduling gates (as in Kubernetes).
 pub(super) const GATED: (&str, &str) = ("SchedulingGated", "Scheduling is blocked due to non-empty scheduling gates");
@@ -143,7 +147,7 @@ pub(crate) fn problems<P: ToString>(problems: &[P]) -> Result<(), ApiError> {
 /// Sets spec.priority and spec.preemptionPolicy by the pod's priority class. After an error the pod is unchanged.
 ///
 /// # Errors
-/// When the class does not exist, or the pod has another priority than its class.
+/// When the class does not exist, the pod has another priority than its class, or wants to preempt against its class.
 pub fn resolve_priority(object: &mut Object, cache: &Cache) -> Result<(), ApiError> {
     let (entries, _) = cache.list(Kind::PriorityClass, &Filter::everything(Kind::PriorityClass)?);
     let classes: Vec<&PriorityClass> = entries
@@ -154,12 +158,17 @@ pub fn resolve_priority(object: &mut Object, cache: &Cache) -> Result<(), ApiErr
         })
         .collect();
     match &mut object.kind {
-        Some(object::Kind::Pod(pod)) => set_priority(pod.spec_mut(), &classes),
+        Some(object::Kind::Pod(pod)) => {
+            let has_controller = pod.meta().controller().is_some();
+            set_priority(pod.spec_mut(), &classes, has_controller)
+        }
         _ => Ok(()),
     }
 }
 
-fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass]) -> Result<(), ApiError> {
+/// A pod may always give up preemption. A pod that asks for it against its class is refused, unless it has a
+/// controller: a workload must be able to replace its pods, so these get the policy of the class.
+fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass], has_controller: bool) -> Result<(), ApiError> {
     let name = |class: &PriorityClass| class.metadata.as_ref().map(|meta| meta.name.clone()).unwrap_or_default();
     let class = if spec.priority_class_name.is_empty() {
         classes.iter().filter(|class| class.global_default).min_by_key(|class| class.value)
@@ -184,6 +193,17 @@ fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass]) -> Result<(), Ap
         )));
     }
     if let Some(class) = class {
+        if policy == NEVER && spec.preemption_policy == "PreemptLowerPriority" {
+            let why = format!(
+                "spec.preemptionPolicy: PreemptLowerPriority, but the priority class {} says {NEVER}",
+                name(class)
+            );
+            if !has_controller {
+                return Err(ApiError::Forbidden(format!("{why}; leave it empty")));
+            }
+            notes::add(|notes| notes.warnings.push(format!("{why}; the pod gets {NEVER}")));
+            spec.preemption_policy.clear();
+        }
         spec.priority_class_name = name(class);
     }
     spec.priority = Some(value);
@@ -217,7 +237,7 @@ mod tests {
             ("system-node-critical", None, &all[..], Ok(2_000_001_000)),
         ] {
             let mut spec = PodSpec { priority_class_name: given.into(), priority: stated, ..PodSpec::default() };
-            let done = set_priority(&mut spec, classes);
+            let done = set_priority(&mut spec, classes, false);
             match want {
                 Ok(value) => {
                     done.expect(given);
@@ -225,6 +245,34 @@ mod tests {
                     assert_eq!(spec.preemption_policy, "PreemptLowerPriority");
                 }
                 Err(text) => assert!(done.expect_err(given).to_string().starts_with(text)),
+            }
+        }
+    }
+
+    #[test]
+    fn no_pod_preempts_against_its_class() {
+        const PREEMPT: &str = "PreemptLowerPriority";
+        let meek = PriorityClass { preemption_policy: NEVER.into(), ..class("meek", 9, true) };
+        let bold = PriorityClass { preemption_policy: PREEMPT.into(), ..class("bold", 9, false) };
+        for (class, stated, has_controller, want) in [
+            ("meek", "", false, Some(NEVER)),
+            ("meek", NEVER, false, Some(NEVER)),
+            ("meek", PREEMPT, false, None),
+            ("", PREEMPT, false, None),
+            ("meek", PREEMPT, true, Some(NEVER)),
+            ("bold", "", false, Some(PREEMPT)),
+            ("bold", PREEMPT, false, Some(PREEMPT)),
+            ("bold", NEVER, false, Some(NEVER)),
+        ] {
+            let given =
+                PodSpec { priority_class_name: class.into(), preemption_policy: stated.into(), ..PodSpec::default() };
+            let mut spec = given.clone();
+            match set_priority(&mut spec, &[&meek, &bold], has_controller) {
+                Ok(()) => assert_eq!(Some(spec.preemption_policy.as_str()), want, "{class} {stated}"),
+                Err(error) => {
+                    assert_eq!((want, spec), (None, given), "{error}");
+                    assert!(error.to_string().contains("the priority class meek says Never"), "{error}");
+                }
             }
         }
     }

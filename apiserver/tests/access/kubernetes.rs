@@ -15,20 +15,20 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const JSON: &str = "application/json";
 
 /// A user of the API.
-struct User<'a> {
+pub struct User<'a> {
     secure: &'a Secure,
     token: String,
 }
 
 impl User<'_> {
     /// A service account with a role in a namespace, or everywhere if `namespace` is empty.
-    async fn with_role<'a>(secure: &'a Secure, role: &str, namespace: &str) -> User<'a> {
+    pub async fn with_role<'a>(secure: &'a Secure, role: &str, namespace: &str) -> User<'a> {
         secure.add(binding(namespace, &format!("system:serviceaccount:default:{role}"), role)).await;
         User { secure, token: secure.account(role).await }
     }
 
     /// `request` is a method and a path. The body of a PATCH is a merge patch unless `media_type` names another kind.
-    async fn send(&self, request: &str, media_type: &str, body: String) -> http::Response<Body> {
+    pub async fn send(&self, request: &str, media_type: &str, body: String) -> http::Response<Body> {
         self.send_body(request, media_type, Body::new(body)).await
     }
 
@@ -49,7 +49,7 @@ impl User<'_> {
         (code, serde_json::Deserializer::from_slice(&body).into_iter().map(|line| line.expect("JSON")).collect())
     }
 
-    async fn ask(&self, request: &str, body: Json) -> (u16, Json) {
+    pub async fn ask(&self, request: &str, body: Json) -> (u16, Json) {
         let (code, mut lines) = self.lines(request, JSON, body.to_string()).await;
         (code, lines.pop().unwrap_or_default())
     }
@@ -120,6 +120,44 @@ async fn every_call_needs_its_right() {
         String::from_utf8_lossy(&events).lines().last().is_some_and(|last| last.contains(r#""code":403"#)),
         "{events:?}"
     );
+}
+
+#[tokio::test]
+async fn a_final_slash_changes_nothing() {
+    let secure = Secure::start().await;
+    let user = User { secure: &secure, token: secure.account("nobody").await };
+    for request in [
+        "GET /version",
+        "GET /api",
+        "GET /api/v1",
+        "GET /apis",
+        "GET /apis/apps",
+        "GET /apis/apps/v1",
+        "GET /.well-known/openid-configuration",
+        "GET /openid/v1/jwks",
+        "POST /apis/authentication.k8s.io/v1/selfsubjectreviews",
+    ] {
+        let answer = user.ask(request, json!({})).await;
+        assert!(answer.0 < 300, "{request}: {answer:?}");
+        assert_eq!(user.ask(&format!("{request}/"), json!({})).await, answer, "{request}/");
+    }
+}
+
+#[tokio::test]
+async fn a_pod_cannot_preempt_against_its_class() {
+    let secure = Secure::start().await;
+    let user = User::with_role(&secure, "edit", "default").await;
+    secure.add(object("PriorityClass", "name: meek", "value: 9, preemptionPolicy: Never")).await;
+    let containers = json!([{"name": "c", "image": "i"}]);
+    let spec =
+        json!({"priorityClassName": "meek", "preemptionPolicy": "PreemptLowerPriority", "containers": containers});
+    let pods = "POST /api/v1/namespaces/default/pods";
+    let (code, answer) = user.ask(pods, json!({"metadata": {"name": "a"}, "spec": spec})).await;
+    assert_eq!(code, 403, "{answer}");
+    let owner = json!({"apiVersion": "example.com/v1", "kind": "Set", "name": "s", "uid": "1", "controller": true});
+    let (code, pod) =
+        user.ask(pods, json!({"metadata": {"name": "b", "ownerReferences": [owner]}, "spec": spec})).await;
+    assert_eq!((code, &pod["spec"]["preemptionPolicy"]), (201, &json!("Never")), "{pod}");
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 mod audit;
 mod daemons;
+mod deletions;
 mod kubernetes;
 mod oidc;
 mod reviews;
