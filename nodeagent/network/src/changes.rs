@@ -14,6 +14,7 @@ use tokio::io::unix::AsyncFd;
 
 use super::links::ROUTE_PROTOCOL;
 use super::netlink::messages;
+use super::network::is_veth_name;
 
 /// The multicast groups RTMGRP_LINK, RTMGRP_IPV4_IFADDR and RTMGRP_IPV4_ROUTE.
 const GROUPS: u32 = 0x1 | 0x10 | 0x40;
@@ -96,7 +97,7 @@ fn receive(socket: &OwnedFd, datagram: &mut [u8]) -> nix::Result<usize> {
 fn concerns_routes(message: &RouteNetlinkMessage) -> bool {
     let is_ours = |route: &RouteMessage| route.header.protocol == ROUTE_PROTOCOL;
     match message {
-        RouteNetlinkMessage::NewLink(link) | RouteNetlinkMessage::DelLink(link) => !is_on_a_bridge(link),
+        RouteNetlinkMessage::NewLink(link) | RouteNetlinkMessage::DelLink(link) => !is_bridge_port(link),
         RouteNetlinkMessage::NewRoute(route) => !is_ours(route),
         RouteNetlinkMessage::DelRoute(_) | RouteNetlinkMessage::NewAddress(_) | RouteNetlinkMessage::DelAddress(_) => {
             true
@@ -105,7 +106,12 @@ fn concerns_routes(message: &RouteNetlinkMessage) -> bool {
     }
 }
 
-/// Whether a link is a port of a bridge, as the links of pods are. Routes use the bridge, never its ports.
-fn is_on_a_bridge(link: &LinkMessage) -> bool {
-    link.attributes.iter().any(|attribute| matches!(attribute, LinkAttribute::Controller(bridge) if *bridge != 0))
+/// Whether a link is a port of a bridge, as the links of pods are. Routes use the bridge, never its ports. The last
+/// messages about a pod's link name no bridge, because the link has left it already.
+fn is_bridge_port(link: &LinkMessage) -> bool {
+    link.attributes.iter().any(|attribute| match attribute {
+        LinkAttribute::Controller(bridge) => *bridge != 0,
+        LinkAttribute::IfName(name) => is_veth_name(name),
+        _ => false,
+    })
 }

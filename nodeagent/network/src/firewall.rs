@@ -1,21 +1,27 @@
-//! Makes the packet rules of the pod network with `nft`, and lets the kernel forward packets of pods. If this fails
-//! when the agent starts, the agent only logs a warning, because many pods never connect to another machine. But a pod
-//! that requests a `hostPort` does not start without the rule for it.
+//! Makes the packet rules of the pod network with `nft`, and lets the kernel forward packets of pods.
 
 use std::fs;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
-use std::process::{Command, Stdio};
 
+use super::machine_rules::{self, SERVICE_MARK};
 use super::ports::PortForward;
-use super::{Cidr, NetConfig};
+use super::programs::{find_program, run};
+use super::{Cidr, NetConfig, sysctls};
 
-const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
+/// The oldest version of nft that is known to take all rules of the agent.
+const TESTED_NFT: [u32; 3] = [1, 0, 6];
+/// A map of the sort that Services need. nft 1.0.2 refuses it, because the drawn number has no size there.
+const SAMPLE_RULES: &str = "table ip minipod_sample {
+    map backends { typeof meta l4proto . th dport . numgen random mod 1 : ip daddr . th dport; }
+    chain choice {
+        meta l4proto { tcp, udp } dnat ip to meta l4proto . th dport . numgen random mod 2 map @backends
+    }
+}
+";
 /// This file exists only if the kernel has IPv6.
 const IPV6: &str = "/proc/net/if_inet6";
-/// The directories of `nft` and `iptables`. The `PATH` that a minimal init process sets may lack them.
-const PROGRAM_DIRS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 
 /// The nameserver in the pods' resolv.conf. No interface has this link-local address: a NAT rule redirects its queries
 /// to [`DNS_PORT`].
@@ -50,21 +56,45 @@ pub(super) struct RuleInputs {
 }
 
 /// Turns on forwarding and masquerade for the pods of this node.
-pub(super) fn enable(config: &NetConfig, wanted: &RuleInputs) {
-    enable_forwarding(config);
-    if let Err(error) = apply(config, wanted) {
-        tracing::warn!(%error, "no masquerade: other hosts must know the way to the pod network");
-    }
+///
+/// # Errors
+/// As [`prepare_machine`] and [`apply`]. The other one is still done.
+pub(super) fn enable(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
+    let applied = apply(config, wanted);
+    prepare_machine(config).and(applied)
 }
 
-/// Makes the machine forward packets of pods.
-pub(super) fn enable_forwarding(config: &NetConfig) {
-    if let Err(error) = enable_ip_forward() {
-        tracing::warn!(%error, "no IPv4 forwarding: pods reach only this node");
+/// Makes the machine forward the packets of pods and Services, and checks that its nft is new enough.
+///
+/// # Errors
+/// The first thing that the machine lacks. The other steps are still done.
+pub(super) fn prepare_machine(config: &NetConfig) -> io::Result<()> {
+    if let Err(error) = sysctls::tune_conntrack() {
+        tracing::warn!(%error, "connections through Services may break under load");
     }
-    if let Err(error) = accept_in_forward_chain(&config.bridge).and_then(|()| accept_dns(&config.bridge, true)) {
-        tracing::warn!(%error, "the machine's own rules may drop what pods send beyond their node");
+    let forwarding = sysctls::enable_forwarding();
+    let accepted = machine_rules::add(&config.bridge, DNS_PORT);
+    let usable = check_nft(run_nft(&["--version"], ""), try_sample);
+    usable.and(forwarding).and(accepted)
+}
+
+/// Lets nft and the kernel check [`SAMPLE_RULES`]. That changes nothing.
+fn try_sample() -> io::Result<()> {
+    run_nft(&["--check", "-f", "-"], SAMPLE_RULES).map(drop)
+}
+
+/// Judges nft by the output of `nft --version`. An older version must pass `try_sample`, because distributions add
+/// changes of newer versions to theirs. So the node does not wait for its first Service to find out.
+fn check_nft(version: io::Result<String>, try_sample: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let [major, minor, patch] = TESTED_NFT;
+    let lacks = |what: String| io::Error::other(format!("install nftables {major}.{minor}.{patch} or newer: {what}"));
+    let version = version.map_err(|error| lacks(error.to_string()))?;
+    let number = version.split_whitespace().find_map(|word| word.strip_prefix('v')).unwrap_or("unknown");
+    let parts: Vec<u32> = number.split('.').map_while(|part| part.parse().ok()).collect();
+    if parts.as_slice() >= TESTED_NFT.as_slice() {
+        return Ok(());
     }
+    try_sample().map_err(|error| lacks(format!("version {number} refuses the rules of Services: {error}")))
 }
 
 /// Replaces the agent's packet rules by those for `wanted`.
@@ -106,83 +136,12 @@ fn route_localnet(bridge: &str, is_needed: bool) {
     }
 }
 
-/// Accepts packets of pods in the machine's own FORWARD chain, if that chain drops packets by default. Docker and ufw
-/// set this policy. An accepting rule in the agent's own table would not help, because a packet must pass all tables.
-/// The agent's rules come last, after those of the machine's administrator.
-fn accept_in_forward_chain(bridge: &str) -> io::Result<()> {
-    edit_forward_chain("-A", bridge, |chain| if chain.drops_by_default() { chain.missing(bridge) } else { Vec::new() })
-}
-
-/// Lets the DNS queries of pods through the machine's own INPUT chain if that chain drops packets by default, as with
-/// ufw. If `is_wanted` is false, removes these rules instead.
-fn accept_dns(bridge: &str, is_wanted: bool) -> io::Result<()> {
-    let Some(iptables) = find_program("iptables") else { return Ok(()) };
-    let iptables = |words: &str| run(&iptables, &format!("-w 5 {words}").split(' ').collect::<Vec<_>>(), "");
-    let chain = iptables("-S INPUT")?;
-    let has = |wanted: &str| chain.lines().any(|line| line == wanted);
-    for protocol in ["udp", "tcp"] {
-        let rule = format!("INPUT -i {bridge} -p {protocol} -m {protocol} --dport {DNS_PORT} -j ACCEPT");
-        match (is_wanted, has(&format!("-A {rule}"))) {
-            (true, false) if has("-P INPUT DROP") => iptables(&format!("-A {rule}"))?,
-            (false, true) => iptables(&format!("-D {rule}"))?,
-            _ => continue,
-        };
-    }
-    Ok(())
-}
-
-/// Removes the rules that [`accept_in_forward_chain`] has made.
-fn remove_from_forward_chain(bridge: &str) -> io::Result<()> {
-    edit_forward_chain("-D", bridge, |chain| chain.present(bridge))
-}
-
-/// Adds (`-A`) or deletes (`-D`) rules in the machine's FORWARD chain. `choose` gets the present chain and returns the
-/// options (see [`ForwardChain::DIRECTIONS`]) of the rules to add or delete.
-fn edit_forward_chain(
-    action: &str,
-    bridge: &str,
-    choose: impl Fn(&ForwardChain) -> Vec<&'static str>,
-) -> io::Result<()> {
-    let Some(iptables) = find_program("iptables") else { return Ok(()) };
-    let iptables = |rule: &[&str]| run(&iptables, &[&["-w", "5"], rule].concat(), "");
-    for side in choose(&ForwardChain(iptables(&["-S", "FORWARD"])?)) {
-        iptables(&[action, "FORWARD", side, bridge, "-j", "ACCEPT"])?;
-    }
-    Ok(())
-}
-
-/// The machine's own FORWARD chain, as iptables prints it.
-struct ForwardChain(String);
-
-impl ForwardChain {
-    /// The options of iptables that match packets from the bridge and packets to the bridge.
-    const DIRECTIONS: [&str; 2] = ["-i", "-o"];
-
-    fn drops_by_default(&self) -> bool {
-        self.0.lines().any(|line| line == "-P FORWARD DROP")
-    }
-
-    fn accepts(&self, side: &str, bridge: &str) -> bool {
-        self.0.lines().any(|line| line == format!("-A FORWARD {side} {bridge} -j ACCEPT"))
-    }
-
-    fn present(&self, bridge: &str) -> Vec<&'static str> {
-        Self::DIRECTIONS.into_iter().filter(|side| self.accepts(side, bridge)).collect()
-    }
-
-    fn missing(&self, bridge: &str) -> Vec<&'static str> {
-        Self::DIRECTIONS.into_iter().filter(|side| !self.accepts(side, bridge)).collect()
-    }
-}
-
 /// Removes the agent's rules.
 pub(super) fn disable(bridge: &str) {
     let name = table_name(bridge);
     let tables = ["", SERVICES, POLICIES].map(|end| delete_table(&format!("{name}{end}")));
     let removed = nft(&(tables.concat() + &delete_ipv6_table(&name, Path::new(IPV6).exists())));
-    if let Err(error) =
-        removed.and_then(|()| remove_from_forward_chain(bridge)).and_then(|()| accept_dns(bridge, false))
-    {
+    if let Err(error) = removed.and(machine_rules::remove(bridge, DNS_PORT)) {
         tracing::debug!(%error, "packet rules are not removed");
     }
 }
@@ -209,6 +168,9 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// Chain `segments`: lowers the segment size that a pod announces in TCP's first packet. A pod knows only the MTU of
 /// its own link, and the machine's link may have a smaller one, as in many clouds. Larger packets would be lost without
 /// notice (RFC 2923).
+///
+/// Chain `to_backends`: marks the connections of Services, so that the machine's own rules can accept them
+/// ([`machine_rules`]).
 ///
 /// Chain `neighbours`: drops the ICMP redirects with which the kernel would tell a pod to reach another pod of the node
 /// directly. Answers would then bypass the rules of Services.
@@ -281,6 +243,10 @@ table ip {table} {{
         type filter hook forward priority mangle; policy accept;
         iifname "{bridge}" tcp flags syn tcp option maxseg size set rt mtu
     }}
+    chain to_backends {{
+        type filter hook forward priority mangle; policy accept;
+        meta mark & {SERVICE_MARK} != 0 ct status dnat ct mark set ct mark | {SERVICE_MARK}
+    }}
     chain neighbours {{
         type filter hook output priority filter; policy accept;
         oifname "{bridge}" icmp type redirect drop
@@ -343,44 +309,12 @@ pub(super) fn table_name(bridge: &str) -> String {
     format!("minipod_{}", bridge.chars().map(plain).collect::<String>())
 }
 
-fn enable_ip_forward() -> io::Result<()> {
-    if fs::read_to_string(IP_FORWARD)?.trim() == "1" {
-        return Ok(());
-    }
-    fs::write(IP_FORWARD, "1")
-}
-
 pub(super) fn nft(rules: &str) -> io::Result<()> {
     run_nft(&["-f", "-"], rules).map(drop)
 }
 
 fn run_nft(arguments: &[&str], input: &str) -> io::Result<String> {
     run(&find_program("nft").unwrap_or_else(|| "nft".to_owned()), arguments, input)
-}
-
-fn find_program(name: &str) -> Option<String> {
-    PROGRAM_DIRS.into_iter().map(|dir| format!("{dir}/{name}")).find(|path| fs::metadata(path).is_ok())
-}
-
-/// Runs a program and returns its output. An error has the first line that the program wrote to stderr.
-fn run(program: &str, arguments: &[&str], input: &str) -> io::Result<String> {
-    let mut child = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|e| io::Error::new(e.kind(), format!("run {program}: {e}")))?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // If the program ends early, its own error message says more than the broken pipe here.
-        let _ = stdin.write_all(input.as_bytes());
-    }
-    let output = child.wait_with_output()?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("{program}: {}", complaint.lines().next().unwrap_or("failed without a word"))))
 }
 
 #[cfg(test)]
@@ -439,12 +373,29 @@ mod tests {
     }
 
     #[test]
-    fn the_machines_own_rules_are_read() {
-        let chain = |text: &str| ForwardChain(text.to_owned());
-        assert!(!chain("-P FORWARD ACCEPT\n").drops_by_default());
-        let closed = chain("-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i mp0 -j ACCEPT\n");
-        assert!(closed.drops_by_default());
-        assert_eq!((closed.present("mp0"), closed.missing("mp0")), (vec!["-i"], vec!["-o"]));
-        assert_eq!((closed.present("mp"), closed.missing("mp")), (vec![], vec!["-i", "-o"]), "another bridge");
+    fn an_old_nft_is_judged_by_what_it_takes() {
+        let judge = |version: &str, takes_sample: bool| {
+            let sample = || if takes_sample { Ok(()) } else { Err(io::Error::other("no")) };
+            check_nft(Ok(format!("nftables {version} (Name)\n")), sample).map_err(|error| error.to_string())
+        };
+        for (version, takes_sample) in [("v1.0.6", false), ("v1.0.10", false), ("v1.1.0", false), ("v1.0.4", true)] {
+            assert_eq!(judge(version, takes_sample), Ok(()), "{version}");
+        }
+        let old = "install nftables 1.0.6 or newer: version 1.0.2 refuses the rules of Services: no";
+        assert_eq!(judge("v1.0.2", false), Err(old.to_owned()));
+        assert!(judge("v0.9.8", false).is_err() && judge("", false).is_err());
+        let missing = check_nft(Err(io::Error::other("run nft: not found")), || Ok(())).expect_err("no nft");
+        assert_eq!(missing.to_string(), "install nftables 1.0.6 or newer: run nft: not found");
+    }
+
+    /// Needs root. The network namespace ends with the test's thread.
+    #[test]
+    fn this_nft_takes_the_sample_and_keeps_nothing_of_it() {
+        let test = || {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).expect("this test needs root");
+            try_sample().expect("the sample");
+            assert_eq!(run_nft(&["list", "tables"], "").expect("the tables"), "");
+        };
+        std::thread::spawn(test).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     }
 }

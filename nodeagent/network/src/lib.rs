@@ -33,15 +33,18 @@ mod firewall;
 mod inspect;
 mod ipam;
 mod links;
+mod machine_rules;
 mod netlink;
 mod netns;
 mod network;
 mod policies;
 mod ports;
+mod programs;
 mod reachability;
 mod requests;
 mod routes;
 mod services;
+mod sysctls;
 
 pub use changes::Changes;
 pub use cidr::{Cidr, mac_of};

@@ -146,12 +146,14 @@ struct State {
     tunnelled_before: BTreeSet<Ipv4Addr>,
     /// Detached pods whose veth may still exist, by uid, each with the time of its detach.
     detached: BTreeMap<String, Instant>,
+    /// The result of the last attempt to set up forwarding and the packet rules.
+    rules_outcome: Result<(), String>,
     closed: bool,
 }
 
 impl Network {
     /// Makes the bridge with its address, turns on forwarding and masquerade, and reads the records of addresses and
-    /// ports. If forwarding or masquerade cannot be turned on, it only logs a warning, because many pods need neither.
+    /// ports. If forwarding or masquerade cannot be turned on, [`Network::rules_outcome`] says why.
     ///
     /// # Errors
     /// When the bridge cannot be made or the records cannot be read.
@@ -165,7 +167,7 @@ impl Network {
         routes::find_tunnel(&mut netlink, &config)?;
         let peers = routes::peers(&mut netlink, &config)?;
         let tunnelled_before = routes::tunnelled(&mut netlink)?;
-        let state = State {
+        let mut state = State {
             netlink,
             ipam,
             ports,
@@ -177,9 +179,10 @@ impl Network {
             probed_nodes: ProbedNodes::default(),
             tunnelled_before,
             detached: BTreeMap::new(),
+            rules_outcome: Ok(()),
             closed: false,
         };
-        firewall::enable(&config, &state.rules());
+        state.rules_outcome = firewall::enable(&config, &state.rules()).map_err(|error| error.to_string());
         let state = Mutex::new(state);
         let shared = Arc::new(Shared { config, bridge_index, state, changed: Condvar::new() });
         let reaper = thread::Builder::new().name("veth-reaper".to_owned()).spawn({
@@ -406,17 +409,29 @@ impl Network {
         }
     }
 
+    /// Whether [`Network::open`] or the last [`Network::repair`] has set up forwarding and the packet rules.
+    ///
+    /// # Errors
+    /// What the machine lacks.
+    pub fn rules_outcome(&self) -> Result<(), String> {
+        self.shared.lock().rules_outcome.clone()
+    }
+
     /// Restores forwarding, packet rules and routes, which other programs may have changed.
     ///
     /// # Errors
     /// As [`Network::set_routes`].
     pub fn repair(&self) -> Result<(), NetError> {
         // The next two calls run without the lock, because iptables waits while another program changes the rules.
-        firewall::enable_forwarding(&self.shared.config);
+        let prepared = firewall::prepare_machine(&self.shared.config);
         let were_gone =
             firewall::table_exists(&firewall::table_name(&self.shared.config.bridge)).is_ok_and(|there| !there);
         let mut state = self.shared.lock();
         let repaired = self.shared.update_routes(&mut state, true);
+        state.rules_outcome = match (&prepared, &repaired) {
+            (Err(error), _) | (_, Err(NetError::Rules(error))) => Err(error.to_string()),
+            _ => Ok(()),
+        };
         if were_gone {
             // Connections that began while the rules were missing have no address translation. The kernel does not add
             // it later, so the agent deletes the kernel's entries for these connections.
@@ -645,6 +660,11 @@ fn veth_name(uid: &str, n: u32) -> String {
         let _ = write!(name, "{byte:02x}");
         name
     })
+}
+
+/// Whether [`veth_name`] can make this name.
+pub(super) fn is_veth_name(name: &str) -> bool {
+    name.strip_prefix(VETH).is_some_and(|hash| hash.len() == 12 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 fn remove_veths(netlink: &mut Netlink, uid: &str) -> Result<(), NetError> {

@@ -267,12 +267,12 @@ fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<
         None => {
             let result = netlink.call(links::create_tunnel(&name, config.tunnel_port), NLM_F_CREATE | NLM_F_EXCL);
             result.map_err(|e| netlink_error("create the VXLAN device", &name, e))?;
-            if let Err(error) = disable_reverse_path_filter(&name) {
-                tracing::debug!(%error, name, "its reverse path filter stays as it is");
-            }
             find_link(netlink, &name)?.ok_or_else(|| netlink_error("find link", &name, Errno::ENODEV.into()))?
         }
     };
+    if let Err(error) = disable_reverse_path_filter(&name) {
+        tracing::debug!(%error, name, "its reverse path filter stays as it is");
+    }
     if link.mtu != mtu {
         netlink.call(links::set_mtu(link.index, mtu), 0).map_err(|e| netlink_error("set the MTU of", &name, e))?;
     }
@@ -281,9 +281,11 @@ fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<
 
 /// Turns off the reverse path filter of the tunnel device. Packets from a node on the same link may come through the
 /// tunnel although the answers go directly. On a device without an address, the filter drops such packets even in loose
-/// mode (`rp_filter=2`), which systemd sets for new links.
+/// mode (`rp_filter=2`). udev sets that mode shortly after a link appears, so the agent checks it with each update of
+/// the routes.
 fn disable_reverse_path_filter(tunnel: &str) -> std::io::Result<()> {
-    std::fs::write(format!("/proc/sys/net/ipv4/conf/{tunnel}/rp_filter"), "0")
+    let file = format!("/proc/sys/net/ipv4/conf/{tunnel}/rp_filter");
+    if std::fs::read_to_string(&file)?.trim() == "0" { Ok(()) } else { std::fs::write(file, "0") }
 }
 
 /// The tunnel device, if it has the configured port. The port of a device cannot change, so this function removes a

@@ -566,6 +566,11 @@ fn the_tunnel_follows_its_port() {
             assert!(device.contains(&format!("dstport {port}")), "{device}");
             let routes = ip_says(&here, &["route", "show", "10.99.1.0/24"]);
             assert!(routes.contains("dst 192.168.2.2") && routes.contains("dev mptest0-t"), "{routes}");
+            // udev does this to each new link.
+            let filter = "/proc/sys/net/ipv4/conf/mptest0-t/rp_filter";
+            std::fs::write(filter, "2").expect("sysctl");
+            network.repair().expect("repair");
+            assert_eq!(std::fs::read_to_string(filter).expect("sysctl"), "0\n");
         }
     });
 }
@@ -590,9 +595,61 @@ fn pods_get_through_the_machines_own_rules() {
             let rules = Command::new("iptables").args(["-S", "FORWARD"]).output().expect("run iptables; install it");
             String::from_utf8_lossy(&rules.stdout).into_owned()
         };
-        assert_eq!(rules(), "-P FORWARD DROP\n-A FORWARD -i mptest0 -j ACCEPT\n-A FORWARD -o mptest0 -j ACCEPT\n");
+        let of_pods = "-P FORWARD DROP\n-A FORWARD -i mptest0 -j ACCEPT\n-A FORWARD -o mptest0 -j ACCEPT\n";
+        assert_eq!(rules(), format!("{of_pods}-A FORWARD -m connmark --mark 0x4000/0x4000 -j ACCEPT\n"));
         network.shutdown().expect("shutdown");
         assert_eq!(rules(), "-P FORWARD DROP\n");
+    });
+}
+
+/// The node has the rules that version 0.1.1 has left beside Docker. The backend stands for a pod of another node.
+#[test]
+fn node_ports_get_through_the_machines_own_rules_to_other_nodes() {
+    use minipod_proto::v1::ServiceRoute;
+    use minipod_proto::v1::service_route::{Endpoint, Port};
+
+    on_a_node(|dir| {
+        let (client, backend) = (netns(), netns());
+        wire(("up0", "192.168.77.1/24"), ("up0", "192.168.77.2/24"), &client);
+        wire(("up1", "192.168.78.1/24"), ("up0", "192.168.78.2/24"), &backend);
+        client.run(|| ip(&["route", "add", "default", "via", "192.168.77.1"])).expect("enter");
+        let way_back = || {
+            ip(&["addr", "add", "10.99.1.2/32", "dev", "up0"]);
+            ip(&["route", "add", "default", "via", "192.168.78.1"]);
+        };
+        backend.run(way_back).expect("enter");
+        for rule in ["-P FORWARD DROP", "-A FORWARD -i mptest0 -j ACCEPT", "-A FORWARD -o mptest0 -j ACCEPT"] {
+            assert!(Command::new("iptables").args(rule.split(' ')).status().expect("run iptables").success());
+        }
+        let cluster_cidr = Some("10.99.0.0/16".parse().expect("a range"));
+        let network = Network::open(NetConfig { cluster_cidr, ..config(dir, "10.99.0.0/24") }).expect("a network");
+        assert_eq!(network.rules_outcome(), Ok(()));
+        let other = NodeRoute { pod_cidr: "10.99.1.0/24".parse().expect("a range"), via: [192, 168, 78, 2].into() };
+        network.set_routes(&[other]).expect("routes");
+        let service = ServiceRoute {
+            key: "n/web".into(),
+            cluster_ip: "10.43.0.9".into(),
+            ports: vec![Port { protocol: "TCP".into(), port: 80, node_port: 30080, ..Port::default() }],
+            endpoints: vec![Endpoint { ip: "10.99.1.2".into(), ports: vec![8080], ..Endpoint::default() }],
+            ..ServiceRoute::default()
+        };
+        ServiceRules::new(BRIDGE, "a").apply(&network, [&service].into_iter(), [].into_iter()).expect("rules");
+
+        let listener = backend.run(|| TcpListener::bind("10.99.1.2:8080")).expect("enter").expect("listen");
+        let connect = |address: &str, patience_ms| {
+            let address = address.parse().expect("an address");
+            client.run(|| TcpStream::connect_timeout(&address, Duration::from_millis(patience_ms))).expect("enter")
+        };
+        let mut stream = connect("192.168.77.1:30080", 10_000).expect("the node port");
+        stream.write_all(b"hello").expect("write");
+        let (mut accepted, _) = listener.accept().expect("accept");
+        let mut word = [0; 5];
+        accepted.read_exact(&mut word).expect("read");
+        assert_eq!(&word, b"hello");
+        assert!(connect("10.99.1.2:8080", 700).is_err(), "the machine still forwards nothing else");
+        let liberal = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal");
+        assert_eq!(liberal.expect("sysctl"), "1\n");
+        assert!(!Path::new("/proc/sys/net/nf_conntrack_max").exists(), "the machine's limit is out of reach here");
     });
 }
 
