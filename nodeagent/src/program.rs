@@ -95,7 +95,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         tokio::spawn(async move { login.keep_renewed_at(|| agent.known_servers()).await });
     }
     serve_metrics(&agent, &config, shutdown.clone()).await.map_err(|error| report::chain(&error))?;
-    agent.enforce_allocatable(&config);
+    agent.prepare_machine(&config);
     agent.network.open_saved().await;
     agent.policies.apply().await;
     agent.reserve_servers();
@@ -123,6 +123,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = housekeeper.run() => {}
         // Never returns.
         () = agent.keep_spare() => {}
+        // Never returns.
+        () = agent.keep_machine_prepared(&config) => {}
         // Never returns.
         () = agent.network.keep_repaired() => {}
         // Never returns.

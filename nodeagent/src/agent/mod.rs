@@ -41,6 +41,8 @@ use crate::node::local::{LocalNode, NodeSettings, StatusInputs};
 use crate::node::machine::Machine;
 use crate::node::network::NodeNetwork;
 use crate::node::policies::NodePolicies;
+use crate::node::problems::Part;
+use crate::node::requirements;
 use crate::node::services::NodeServices;
 use crate::paths::Paths;
 use crate::pod::execute::make_mount_points;
@@ -122,6 +124,9 @@ pub struct Agent {
 /// Maximum length of the run directory's path. The path of a unix socket has at most 107 bytes (sun_path without the
 /// final zero), and the supervisors' sockets are `<run-dir>/pods/<uid>/shim.sock`. A uid has 36 bytes.
 const MAX_RUN_DIR_BYTES: usize = 107 - "/pods/".len() - 36 - "/shim.sock".len();
+
+/// How often the agent checks a machine again that lacks what containers need.
+const CHECK_MACHINE_EVERY: Duration = Duration::from_secs(10);
 
 impl Agent {
     /// Creates the agent's directories, locks the run directory, reads the properties of the machine, and builds all
@@ -245,10 +250,31 @@ impl Agent {
         Housekeeper::new(self.housekeeping.clone(), self.pods.clone(), &self.host)
     }
 
+    /// Checks that the machine has what containers need, and limits the resources of all pods. A node that lacks
+    /// something is not ready.
+    pub fn prepare_machine(&self, config: &Config) {
+        let problems = &self.network.problems;
+        problems.note(Part::Kernel, requirements::check_kernel(&self.node.machine.info.kernel_version));
+        let cgroups = requirements::check_cgroups(&config.cgroup_root);
+        if cgroups.is_ok() {
+            self.enforce_allocatable(config);
+        }
+        problems.note(Part::Cgroups, cgroups);
+    }
+
+    /// Repeats [`Self::prepare_machine`] while the machine lacks something. Never returns.
+    pub async fn keep_machine_prepared(&self, config: &Config) {
+        while [Part::Kernel, Part::Cgroups].into_iter().any(|part| self.network.problems.fails(part)) {
+            tokio::time::sleep(CHECK_MACHINE_EVERY).await;
+            self.prepare_machine(config);
+        }
+        std::future::pending::<()>().await;
+    }
+
     /// Limits the resources of all pods together to the node's allocatable resources, or removes that limit, as the
     /// flags say. If this fails, the agent only logs a warning, because a node without the limit is better than no
     /// node.
-    pub fn enforce_allocatable(&self, config: &Config) {
+    fn enforce_allocatable(&self, config: &Config) {
         let is_enforced = config.enforce_node_allocatable == "pods";
         let limits = is_enforced.then_some(&self.node.machine.allocatable);
         if let Err(error) = allocatable::set(&config.cgroup_root, limits) {
@@ -298,7 +324,7 @@ impl Agent {
         if self.sessions.cluster.is_connected_to_other_cluster() {
             return Err(of_other_cluster(&self.node.name));
         }
-        Ok(())
+        self.network.problems.lack().map_or(Ok(()), |lack| Err(lack.message))
     }
 }
 

@@ -205,7 +205,8 @@ impl LocalNode {
         let measured = Measured::now(&self.settings.data_dir, (network.now().is_some(), &reach), self.conditions());
         let mut last = lock(&self.last_status);
         let is_shutting_down = self.is_shutting_down.load(Ordering::Relaxed);
-        let measured = Measured { other_cluster: &other_cluster, is_shutting_down, ..measured };
+        let lack = network.problems.lack();
+        let measured = Measured { other_cluster: &other_cluster, lack: lack.as_ref(), is_shutting_down, ..measured };
         let previous = last.as_ref().map(|(_, status)| status);
         let status = status::node_status(&self.machine, self.ip(), measured, &images.list(), (previous, wall_ms()));
         let status = NodeStatus { declared_features: self.settings.features.clone(), ..status };

@@ -11,6 +11,7 @@ pub mod policies;
 pub mod pressure;
 pub mod problems;
 mod server_addresses;
+pub mod requirements;
 pub mod services;
 pub mod status;
 

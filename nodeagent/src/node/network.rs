@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::lock;
-use super::problems::Problems;
+use super::problems::{Part, Problems};
 use crate::net::{ApiForward, Changes, Cidr, NetConfig, NetError, Network, NodeRoute, Reachability};
 use crate::report::chain;
 
@@ -23,6 +23,8 @@ const POD_CIDR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the agent repairs routes and packet rules. A firewall service that reloads its rules deletes the agent's
 /// rules, and a node that could not be reached may be reachable now.
 const REPAIR_EVERY: Duration = Duration::from_secs(30);
+/// How often the agent repairs them while the packet rules fail.
+const RETRY_EVERY: Duration = Duration::from_secs(5);
 /// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
 /// interface that comes up gets its address and its routes.
 const SETTLE: Duration = Duration::from_millis(200);
@@ -224,6 +226,7 @@ impl NodeNetwork {
             let network = opened
                 .map_err(|error| error.to_string())?
                 .map_err(|error| format!("set up the pod network: {}", chain(&error)))?;
+            self.problems.note(Part::Firewall, network.rules_outcome());
             self.now.send_replace(Some((ranges.node, Arc::new(network))));
             let nodes = lock(&self.nodes).clone();
             if let Some(nodes) = nodes {
@@ -308,6 +311,11 @@ impl NodeNetwork {
     /// together with their link, so the agent restores routes at once. The agent checks everything else at regular
     /// intervals.
     pub async fn keep_repaired(&self) {
+        self.keep_repaired_every(REPAIR_EVERY).await;
+    }
+
+    async fn keep_repaired_every(&self, interval: Duration) {
+        let mut repaired = Instant::now();
         let mut changes = Changes::listen().map_err(|error| {
             tracing::warn!(%error, "changes of links and routes are seen late");
         });
@@ -318,25 +326,33 @@ impl NodeNetwork {
                     Err(()) => std::future::pending().await,
                 }
             };
-            let is_routine = match timeout(REPAIR_EVERY, change).await {
-                Err(_) => true,
-                Ok(Ok(())) => false,
-                Ok(Err(error)) => {
+            // The deadline is fixed, so that changes of links cannot postpone the repair.
+            let due = repaired + if self.problems.fails(Part::Firewall) { RETRY_EVERY } else { interval };
+            if let Ok(outcome) = timeout_at(due, change).await {
+                if let Err(error) = outcome {
                     tracing::warn!(%error, "changes of links and routes are seen late");
                     changes = Err(());
-                    false
                 }
-            };
-            if !is_routine {
                 sleep(SETTLE).await;
                 if let Ok(changes) = &mut changes {
                     changes.skip();
                 }
             }
-            if let Some(network) = self.now() {
-                let repair = if is_routine { Network::repair } else { Network::restore_routes };
-                self.perform(network, repair).await;
+            if Instant::now() >= due {
+                self.repair().await;
+                repaired = Instant::now();
+            } else if let Some(network) = self.now() {
+                self.perform(network, Network::restore_routes).await;
             }
+        }
+    }
+
+    async fn repair(&self) {
+        let Some(network) = self.now() else { return };
+        self.perform(Arc::clone(&network), Network::repair).await;
+        // The network's lock may be held while nft runs. An error means that the agent is ending.
+        if let Ok(outcome) = tokio::task::spawn_blocking(move || network.rules_outcome()).await {
+            self.problems.note(Part::Firewall, outcome);
         }
     }
 
@@ -372,9 +388,14 @@ impl NodeNetwork {
         }
     }
 
-    /// Waits until the state of the network has changed, so that the node needs a new status. Cancel safe.
+    /// Waits until the state of the network or the node's problems have changed, so that the node needs a new status.
+    /// Cancel safe.
     pub async fn changed(&self) {
-        self.changed.notified().await;
+        // Both arms are cancel safe: `Notify` keeps a wake-up.
+        tokio::select! {
+            () = self.changed.notified() => {}
+            () = self.problems.changed() => {}
+        }
     }
 
     /// Records the result of a change of routes. Logs a problem once when it begins, and once when it is over.
@@ -522,6 +543,34 @@ mod tests {
                     biased;
                     () = network.keep_repaired() => {}
                     () = flap => {}
+                }
+            });
+        });
+        node.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    }
+
+    #[test]
+    fn changes_of_links_do_not_postpone_the_repair() {
+        let node = std::thread::spawn(|| {
+            unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace; this test needs root");
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+            runtime.block_on(async {
+                ip(&["link", "add", "up0", "type", "veth", "peer", "name", "wire"]);
+                let dir = tempfile::tempdir().expect("a directory");
+                let network = NodeNetwork::new(config_of_test(dir.path()), dir.path().join("pod-cidr"));
+                let ranges = Ranges::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges");
+                network.use_ranges(ranges).await.expect("taken");
+                let nft = |command| std::process::Command::new("nft").arg(command).output().expect("run nft").status;
+                assert!(nft("delete table ip minipod_mptest0").success());
+                let is_back = || {
+                    ip(&["link", "set", "up0", "up"]);
+                    ip(&["link", "set", "up0", "down"]);
+                    nft("list table ip minipod_mptest0").success()
+                };
+                tokio::select! {
+                    biased;
+                    () = network.keep_repaired_every(Duration::from_secs(1)) => {}
+                    () = until("the table is back", is_back) => {}
                 }
             });
         });

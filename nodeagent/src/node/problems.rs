@@ -20,7 +20,7 @@ const MAX_CAUSE_CHARS: usize = 300;
 /// A part of the node that pods need. The order is that of the node's message: causes come before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// The system calls that containers need.
+    /// The system calls and the file system that containers need.
     Kernel,
     /// The cgroups of pods.
     Cgroups,
@@ -114,6 +114,12 @@ impl Problems {
         if before.is_broken() || now.is_broken() {
             self.changed.notify_one();
         }
+    }
+
+    /// Whether the last attempt of a part has failed.
+    #[must_use]
+    pub fn fails(&self, part: Part) -> bool {
+        lock(&self.parts).get(&part).is_some_and(|state| *state != State::Works)
     }
 
     /// Why the node is not ready; `None` if it has no problem.

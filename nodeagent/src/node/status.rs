@@ -11,6 +11,7 @@ use minipod_proto::v1::{ContainerImage, Node, NodeAddress, NodeCondition, NodeSp
 
 use super::machine::{Machine, disk, memory, tasks};
 use super::pressure::eviction::Conditions;
+use super::problems::Lack;
 use crate::api::time;
 use crate::image::ImageRecord;
 use crate::net::Reachability;
@@ -36,12 +37,14 @@ pub struct Measured<'a> {
     /// If the node's pods belong to another cluster than the API server, the message that explains why the node is not
     /// ready. Otherwise empty.
     pub other_cluster: &'a str,
+    /// What keeps the node from doing its work, if anything does.
+    pub lack: Option<&'a Lack>,
     /// Whether the machine is shutting down.
     pub is_shutting_down: bool,
 }
 
 impl<'a> Measured<'a> {
-    /// Measures the current values. Leaves `other_cluster` empty and `is_shutting_down` false.
+    /// Measures the current values. Leaves `other_cluster` and `lack` empty, and `is_shutting_down` false.
     #[must_use]
     pub fn now(data_dir: &Path, (network_ready, reach): (bool, &'a Reachability), short: Conditions) -> Self {
         let disk = disk(data_dir).unwrap_or_default();
@@ -54,6 +57,7 @@ impl<'a> Measured<'a> {
             reach,
             short,
             other_cluster: "",
+            lack: None,
             is_shutting_down: false,
         }
     }
@@ -93,15 +97,16 @@ fn conditions(measured: Measured<'_>, previous: Option<&NodeStatus>, now_wall_ms
     let Conditions { memory: low_memory, disk: low_disk, pids: low_pids } = measured.short;
     let memory = format!("{} MiB of memory available", measured.memory_available_bytes >> 20);
     let disk = format!("{} % of the disk free", measured.disk_free_percent);
-    let is_ready = measured.network_ready && measured.other_cluster.is_empty() && !measured.is_shutting_down;
-    let ready = match (measured.network_ready, measured.reach) {
+    let not_ready = match (measured.network_ready, measured.reach) {
         // The Node object keeps this message while the machine is off, so the text covers both states.
-        _ if measured.is_shutting_down => (SHUTDOWN, "the machine is shutting down or has shut down".to_owned()),
-        _ if !measured.other_cluster.is_empty() => (OTHER_CLUSTER, measured.other_cluster.to_owned()),
-        (true, _) => ("AgentReady", "the agent is posting ready status".to_owned()),
-        (false, Reachability::Broken(why)) => ("NetworkNotReady", why.clone()),
-        (false, _) => ("NetworkNotReady", "the pod network is not set up".to_owned()),
+        _ if measured.is_shutting_down => Some((SHUTDOWN, "the machine is shutting down or has shut down".to_owned())),
+        _ if !measured.other_cluster.is_empty() => Some((OTHER_CLUSTER, measured.other_cluster.to_owned())),
+        (true, _) => measured.lack.map(|lack| (lack.reason, lack.message.clone())),
+        (false, Reachability::Broken(why)) => Some(("NetworkNotReady", why.clone())),
+        (false, _) => Some(("NetworkNotReady", "the pod network is not set up".to_owned())),
     };
+    let is_ready = not_ready.is_none();
+    let ready = not_ready.unwrap_or_else(|| ("AgentReady", "the agent is posting ready status".to_owned()));
     let status_text = |is_true: bool| if is_true { "True" } else { "False" };
     let entries = [
         (
@@ -177,9 +182,9 @@ pub fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
         let mut status = status.clone();
         for condition in &mut status.conditions {
             condition.last_heartbeat_time = None;
-            // The messages of the other conditions contain measured values, which change all the time. The message of
-            // NetworkUnavailable names the nodes that cannot be reached, so the agent sends a change of that message.
-            if condition.r#type != "NetworkUnavailable" {
+            // The messages of the other conditions contain measured values, which change all the time. These two name
+            // the nodes that cannot be reached and what the node lacks, so the agent sends a change of them.
+            if !["NetworkUnavailable", "Ready"].contains(&condition.r#type.as_str()) {
                 condition.message.clear();
             }
         }
@@ -243,6 +248,14 @@ mod tests {
             assert_eq!((condition[0].0, condition[1].0), (network, is_ready), "{reach:?} {other_cluster}");
             assert!(condition[1].1.contains(other_cluster), "{condition:?}");
         }
+        let lacking = ["no nft", "no nft; no names"].map(|message| {
+            let lack = Lack { reason: "PacketRulesFailed", message: message.to_owned() };
+            let now = Measured { lack: Some(&lack), ..measured };
+            node_status(&machine, "192.0.2.1".parse().expect("ip"), now, &[], (Some(&later), 9_000))
+        });
+        let ready = lacking[0].conditions.iter().find(|condition| condition.r#type == "Ready").expect("Ready");
+        assert_eq!([&ready.status, &ready.reason, &ready.message], ["False", "PacketRulesFailed", "no nft"]);
+        assert!(differs(&lacking[0], &lacking[1]));
         let short = Measured { short: Conditions { memory: true, ..Conditions::default() }, ..measured };
         let short = node_status(&machine, "192.0.2.1".parse().expect("ip"), short, &[], (Some(&later), 9_000));
         let condition = short.conditions.iter().find(|condition| condition.r#type == "MemoryPressure").expect("told");
