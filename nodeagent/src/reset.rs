@@ -32,7 +32,7 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     // Taking the lock fails if an agent is running.
     let _lock = config.run_dir.is_dir().then(|| lock_dir(&config.run_dir)).transpose()?;
     kill_pods(&paths, &config.cgroup_root)?;
-    paths.dns_lock().exists().then(|| dns::stop(&paths.dns_lock())).transpose()?;
+    dns::stop(&paths.dns_lock())?;
     net::remove_from_machine(&config.bridge)?;
     apparmor::unload_default();
     unmount_below(&paths.pods_data())?;

@@ -5,7 +5,7 @@ use std::{
     collections::HashMap,
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
@@ -13,10 +13,15 @@ use hickory_proto::op::{Message, ResponseCode};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
+    sync::Semaphore,
 };
+
+use crate::{lock, upstream::Upstream};
 
 /// How long to wait for one nameserver. The resolver of the client's C library gives up after 5 s.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// The limit for queries that wait for a nameserver. Each needs a file descriptor.
+const AT_ONCE: usize = 256;
 /// The longest time for which an answer is cached, in seconds. The time is so short that the TTLs in a cached answer
 /// need no adjustment.
 const KEPT_S: u32 = 5;
@@ -24,18 +29,28 @@ const KEPT_S: u32 = 5;
 const KEPT_ANSWERS: usize = 1_000;
 /// The maximum size of a message over UDP.
 pub(crate) const DATAGRAM_BYTES: usize = 4_096;
+/// The bit TC in the third byte of a message. Some servers cut within a record, so that the message cannot be parsed.
+const TRUNCATED: u8 = 0x02;
 
 /// An answer, and when it expires.
 type Kept = (Vec<u8>, Instant);
 
-/// Forwards queries, and caches the answers that came over UDP. The cache key is the query without its id (the first
-/// two bytes).
-#[derive(Default)]
-pub(crate) struct Forwarder(Mutex<HashMap<Vec<u8>, Kept>>);
+/// Forwards queries, and caches the answers.
+pub(crate) struct Forwarder {
+    /// The key is the query without its id (the first two bytes).
+    kept: Mutex<HashMap<Vec<u8>, Kept>>,
+    upstream: Arc<Mutex<Upstream>>,
+    waiting: Semaphore,
+}
 
 impl Forwarder {
-    /// Returns a cached answer, or asks the nameservers in order until one answers with `NoError` or `NXDomain`. `None`
-    /// if none does. `question` must be a valid DNS message.
+    pub fn new() -> Self {
+        Self { kept: Mutex::default(), upstream: Arc::default(), waiting: Semaphore::new(AT_ONCE) }
+    }
+
+    /// Returns a cached answer, or asks the nameservers until one answers with `NoError` or `NXDomain`. `None` if none
+    /// does. The answer may be larger than a datagram. It is cut only if no nameserver gives all of it, and then it has
+    /// some records. `question` must be a valid DNS message.
     pub async fn ask(
         &self,
         question: &[u8],
@@ -43,29 +58,62 @@ impl Forwarder {
         servers: impl FnOnce() -> Vec<SocketAddr>,
     ) -> Option<Vec<u8>> {
         let (id, key) = question.split_at_checked(2)?;
-        let kept = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((answer, _)) = kept().get(key).filter(|(_, expires)| !is_tcp && Instant::now() < *expires) {
+        if let Some((answer, _)) = lock(&self.kept).get(key).filter(|(_, expires)| Instant::now() < *expires) {
             return Some([id, &answer[2..]].concat());
         }
-        for server in servers() {
-            let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, exchange(server, question, is_tcp)).await else {
-                continue;
-            };
+        let _permit = self.waiting.try_acquire().ok()?;
+        let servers = servers();
+        let plan = lock(&self.upstream).plan(&servers, Instant::now());
+        for server in plan.probes {
+            let upstream = Arc::clone(&self.upstream);
+            let question = question.to_vec();
+            tokio::spawn(async move { ask_one(&upstream, server, &question, is_tcp).await });
+        }
+        let mut partial = None;
+        for server in plan.order {
+            let Some(answer) = ask_one(&self.upstream, server, question, is_tcp).await else { continue };
             let is_final =
                 |it: &Message| matches!(it.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
             let Some(message) = Message::from_vec(&answer).ok().filter(is_final) else { continue };
-            let seconds = message.all_sections().map(|record| record.ttl).min().unwrap_or(0).min(KEPT_S);
-            if !is_tcp {
-                let mut kept = kept();
-                if kept.len() >= KEPT_ANSWERS {
-                    kept.clear();
-                }
-                kept.insert(key.to_vec(), (answer.clone(), Instant::now() + Duration::from_secs(seconds.into())));
+            if !message.metadata.truncation {
+                self.keep(key, &answer, &message);
+                return Some(answer);
             }
-            return Some(answer);
+            if !message.answers.is_empty() {
+                partial = Some(answer);
+            }
         }
-        None
+        partial
     }
+
+    fn keep(&self, key: &[u8], answer: &[u8], message: &Message) {
+        let seconds = message.all_sections().map(|record| record.ttl).min().unwrap_or(0).min(KEPT_S);
+        if key.len().max(answer.len()) > DATAGRAM_BYTES {
+            return;
+        }
+        let mut kept = lock(&self.kept);
+        if kept.len() >= KEPT_ANSWERS {
+            kept.clear();
+        }
+        kept.insert(key.to_vec(), (answer.to_vec(), Instant::now() + Duration::from_secs(seconds.into())));
+    }
+}
+
+/// Asks one nameserver. If its datagram is cut, asks again over TCP, because some clients never do that themselves.
+async fn ask_one(upstream: &Mutex<Upstream>, server: SocketAddr, question: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
+    let in_time = |is_tcp| tokio::time::timeout(PATIENCE, exchange(server, question, is_tcp));
+    lock(upstream).asked(server, Instant::now());
+    let answer = in_time(is_tcp).await.ok()?.ok()?;
+    lock(upstream).answered(server);
+    // A datagram that fills the buffer may have been longer.
+    let is_cut = || answer.len() >= DATAGRAM_BYTES || answer.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
+    if !is_tcp
+        && is_cut()
+        && let Ok(Ok(whole)) = in_time(true).await
+    {
+        return Some(whole);
+    }
+    Some(answer)
 }
 
 async fn exchange(server: SocketAddr, question: &[u8], is_tcp: bool) -> io::Result<Vec<u8>> {

@@ -5,13 +5,25 @@
 //! the Services in a file, and replaces that file as a whole.
 #![forbid(unsafe_code)]
 
+mod answer;
 mod forward;
 mod rules_file;
 mod server;
+mod source;
+mod upstream;
 mod zone;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use rules_file::{RulesReader, RulesWriter};
-pub use server::{Server, Settings};
+pub use server::{Server, Settings, Sockets};
 
 /// The DNS domain of all names in the cluster.
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;

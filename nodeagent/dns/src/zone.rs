@@ -8,19 +8,39 @@
 //! | `10-42-0-5.NAMESPACE.pod` | that address |
 //!
 //! Cluster IPs and the endpoints of headless Services also have PTR records for reverse lookups.
+//!
+//! Each name above such a name exists too, without records. A resolver that is told that a name does not exist may
+//! conclude that no name below it does (RFC 8020).
 
 use std::{collections::HashMap, net::Ipv4Addr};
 
 use hickory_proto::rr::{
     Name, RData,
-    rdata::{CNAME, PTR, SRV},
+    rdata::{CNAME, PTR, SOA, SRV},
 };
 use minipod_proto::v1::ServiceRoute;
 
 use crate::CLUSTER_DOMAIN;
 
-/// The records, by their name in lower case without the last dot.
-pub(crate) struct Zone(HashMap<String, Vec<RData>>);
+/// How long a client may cache a record, or that there is none, in seconds.
+pub(crate) const TTL_S: u32 = 5;
+
+/// The records of the cluster. All names are in lower case and lack the last dot.
+#[derive(Default)]
+pub(crate) struct Zone {
+    /// The Services that have a name, by namespace and name.
+    namespaces: HashMap<String, HashMap<String, ServiceNames>>,
+    /// The hosts of each reverse name. Several headless Services may have the same endpoint.
+    hosts: HashMap<String, Vec<Name>>,
+}
+
+/// The names of one Service.
+#[derive(Default)]
+struct ServiceNames {
+    records: HashMap<String, Vec<RData>>,
+    /// Each reverse name with its host.
+    pointers: Vec<(String, Name)>,
+}
 
 fn full(name: &str) -> Option<Name> {
     Name::from_ascii(format!("{}.", name.trim_end_matches('.'))).ok()
@@ -31,67 +51,149 @@ pub(crate) fn is_ours(name: &str) -> bool {
     name.strip_suffix(CLUSTER_DOMAIN).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
+/// The name and the SOA record of the zone that has `name`. The record's last number says how long a negative answer
+/// holds (RFC 2308). The other numbers are for secondary servers, and there are none.
+pub(crate) fn authority(name: &str) -> Option<(Name, RData)> {
+    let zone = full(if is_ours(name) { CLUSTER_DOMAIN } else { "in-addr.arpa" })?;
+    let server = full(&format!("ns.dns.{CLUSTER_DOMAIN}"))?;
+    let contact = full(&format!("hostmaster.{CLUSTER_DOMAIN}"))?;
+    Some((zone, RData::SOA(SOA::new(server, contact, 1, 7_200, 1_800, 86_400, TTL_S))))
+}
+
 impl Zone {
-    pub fn of(services: &[ServiceRoute]) -> Zone {
-        let mut zone = Zone(HashMap::new());
-        for service in services {
-            let Some((namespace, name)) = service.key.split_once('/') else { continue };
-            let own = format!("{name}.{namespace}.svc.{CLUSTER_DOMAIN}");
-            if let Ok(ip) = service.cluster_ip.parse() {
-                zone.add_host(&own, ip);
-                zone.add_ports(service, &own, &own, service.ports.iter().map(|port| port.port));
-            } else if service.cluster_ip.is_empty() {
-                zone.add(own, full(&service.external_name).map(|name| RData::CNAME(CNAME(name))));
-            } else {
-                for endpoint in service.endpoints.iter().filter(|endpoint| !endpoint.is_ending) {
-                    let Ok(ip) = endpoint.ip.parse::<Ipv4Addr>() else { continue };
-                    let host = if endpoint.hostname.is_empty() {
-                        endpoint.ip.replace('.', "-")
-                    } else {
-                        endpoint.hostname.clone()
-                    };
-                    let host = format!("{host}.{own}");
-                    zone.add(own.clone(), Some(RData::A(ip.into())));
-                    zone.add_host(&host, ip);
-                    zone.add_ports(service, &own, &host, endpoint.ports.iter().copied());
-                }
-            }
+    /// Adds a Service, or replaces the one with its key. The cost follows the size of this Service alone.
+    pub fn set(&mut self, service: &ServiceRoute) {
+        self.remove(&service.key);
+        let Some((namespace, name)) = service.key.split_once('/') else { return };
+        let names = ServiceNames::of(service, &format!("{name}.{namespace}.svc.{CLUSTER_DOMAIN}"));
+        if names.records.is_empty() {
+            return;
         }
-        zone
+        for (reverse, host) in &names.pointers {
+            self.hosts.entry(reverse.clone()).or_default().push(host.clone());
+        }
+        self.namespaces.entry(namespace.to_owned()).or_default().insert(name.to_owned(), names);
     }
 
-    fn add(&mut self, name: String, record: Option<RData>) {
-        record.into_iter().for_each(|record| self.0.entry(name.clone()).or_default().push(record));
-    }
-
-    fn add_host(&mut self, name: &str, ip: Ipv4Addr) {
-        let [a, b, c, d] = ip.octets();
-        self.add(name.to_owned(), Some(RData::A(ip.into())));
-        self.add(format!("{d}.{c}.{b}.{a}.in-addr.arpa"), full(name).map(|name| RData::PTR(PTR(name))));
-    }
-
-    /// Adds the SRV records that point to `host`. `own` is the Service's DNS name. `numbers` has the port number on
-    /// `host` for each of the Service's ports, in order.
-    fn add_ports(&mut self, service: &ServiceRoute, own: &str, host: &str, numbers: impl Iterator<Item = u32>) {
-        for (port, number) in service.ports.iter().zip(numbers).filter(|(_, number)| *number > 0) {
-            let record = full(host)
-                .zip(u16::try_from(number).ok())
-                .map(|(host, number)| RData::SRV(SRV::new(0, 100, number, host)));
-            self.add(own.to_owned(), record.clone());
-            self.add(
-                format!("_{}._{}.{own}", port.name, port.protocol.to_ascii_lowercase()),
-                record.filter(|_| !port.name.is_empty()),
-            );
+    /// Removes the Service with the key `NAMESPACE/NAME`, if the zone has it.
+    pub fn remove(&mut self, key: &str) {
+        let Some((namespace, name)) = key.split_once('/') else { return };
+        let Some(services) = self.namespaces.get_mut(namespace) else { return };
+        let Some(names) = services.remove(name) else { return };
+        if services.is_empty() {
+            self.namespaces.remove(namespace);
+        }
+        for (reverse, host) in names.pointers {
+            let Some(hosts) = self.hosts.get_mut(&reverse) else { continue };
+            hosts.retain(|other| *other != host);
+            if hosts.is_empty() {
+                self.hosts.remove(&reverse);
+            }
         }
     }
 
     /// All records of a name; `None` if the zone has no such name.
     pub fn find(&self, name: &str) -> Option<Vec<RData>> {
-        let of_pod = || {
-            let (address, namespace) = name.strip_suffix(CLUSTER_DOMAIN)?.strip_suffix(".pod.")?.split_once('.')?;
-            let ip = address.replace('-', ".").parse::<Ipv4Addr>().ok().filter(|_| !namespace.contains('.'))?;
-            Some(vec![RData::A(ip.into())])
+        if !is_ours(name) {
+            return Some(self.hosts.get(name)?.iter().map(|host| RData::PTR(PTR(host.clone()))).collect());
+        }
+        let labels: Vec<&str> = name.strip_suffix(CLUSTER_DOMAIN)?.split_terminator('.').collect();
+        match labels[..] {
+            [] => Some(vec![authority(name)?.1]),
+            ["svc" | "pod"] | [_, "pod"] => Some(Vec::new()),
+            [address, _, "pod"] => Some(vec![RData::A(address.replace('-', ".").parse::<Ipv4Addr>().ok()?.into())]),
+            [namespace, "svc"] => self.namespaces.contains_key(namespace).then(Vec::new),
+            [.., service, namespace, "svc"] => self.namespaces.get(namespace)?.get(service)?.records.get(name).cloned(),
+            _ => None,
+        }
+    }
+}
+
+impl ServiceNames {
+    /// `own` is the Service's DNS name.
+    fn of(service: &ServiceRoute, own: &str) -> Self {
+        let mut names = Self::default();
+        if let Ok(ip) = service.cluster_ip.parse() {
+            names.add_host(own, ip);
+            names.add_ports(service, own, own, service.ports.iter().map(|port| port.port));
+        } else if service.cluster_ip.is_empty() {
+            // An address is no name that a resolver could find, so it becomes the record itself, as with CoreDNS.
+            if let Ok(ip) = service.external_name.parse::<Ipv4Addr>() {
+                names.add(own, RData::A(ip.into()));
+            } else if let Some(target) = full(&service.external_name) {
+                names.add(own, RData::CNAME(CNAME(target)));
+            }
+        } else {
+            for endpoint in service.endpoints.iter().filter(|endpoint| !endpoint.is_ending) {
+                let Ok(ip) = endpoint.ip.parse::<Ipv4Addr>() else { continue };
+                let label = match endpoint.hostname.as_str() {
+                    "" => endpoint.ip.replace('.', "-"),
+                    hostname => hostname.to_owned(),
+                };
+                let host = format!("{label}.{own}");
+                names.add(own, RData::A(ip.into()));
+                names.add_host(&host, ip);
+                names.add_ports(service, own, &host, endpoint.ports.iter().copied());
+            }
+        }
+        names
+    }
+
+    fn add(&mut self, name: &str, record: RData) {
+        self.records.entry(name.to_owned()).or_default().push(record);
+    }
+
+    fn add_host(&mut self, name: &str, ip: Ipv4Addr) {
+        let [a, b, c, d] = ip.octets();
+        self.add(name, RData::A(ip.into()));
+        if let Some(host) = full(name) {
+            self.pointers.push((format!("{d}.{c}.{b}.{a}.in-addr.arpa"), host));
+        }
+    }
+
+    /// Adds the SRV records that point to `host`. `own` is the Service's DNS name. `numbers` has the port number on
+    /// `host` for each of the Service's ports, in order.
+    fn add_ports(&mut self, service: &ServiceRoute, own: &str, host: &str, numbers: impl Iterator<Item = u32>) {
+        let Some(host) = full(host) else { return };
+        for (port, number) in service.ports.iter().zip(numbers) {
+            let Ok(number @ 1..) = u16::try_from(number) else { continue };
+            let record = RData::SRV(SRV::new(0, 100, number, host.clone()));
+            self.add(own, record.clone());
+            if !port.name.is_empty() {
+                let protocol = format!("_{}.{own}", port.protocol.to_ascii_lowercase());
+                self.add(&format!("_{}.{protocol}", port.name), record);
+                self.records.entry(protocol).or_default();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::service_route::Endpoint;
+
+    use super::*;
+
+    #[test]
+    fn a_change_leaves_nothing_of_the_former_service() {
+        let headless = |key: &str, ip: &str| ServiceRoute {
+            key: key.into(),
+            cluster_ip: "None".into(),
+            endpoints: vec![Endpoint { ip: ip.into(), ..Endpoint::default() }],
+            ..ServiceRoute::default()
         };
-        self.0.get(name).cloned().or_else(of_pod)
+        let count = |zone: &Zone, name: &str| zone.find(name).map(|records| records.len());
+        let mut zone = Zone::default();
+        zone.set(&headless("n/a", "10.42.0.1"));
+        zone.set(&headless("n/b", "10.42.0.1"));
+        assert_eq!(count(&zone, "1.0.42.10.in-addr.arpa"), Some(2));
+        zone.set(&headless("n/a", "10.42.0.2"));
+        assert_eq!(count(&zone, "1.0.42.10.in-addr.arpa"), Some(1));
+        assert_eq!(count(&zone, "10-42-0-1.a.n.svc.cluster.local"), None);
+        assert_eq!(count(&zone, "10-42-0-2.a.n.svc.cluster.local"), Some(1));
+        zone.remove("n/a");
+        assert_eq!(count(&zone, "n.svc.cluster.local"), Some(0));
+        zone.remove("n/b");
+        assert!(zone.namespaces.is_empty() && zone.hosts.is_empty());
     }
 }

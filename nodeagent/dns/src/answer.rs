@@ -1,0 +1,184 @@
+//! Finds the answer to a query: in the cluster's zone, at the machine's nameservers, or in both.
+
+use std::{
+    hash::{BuildHasher, RandomState},
+    net::SocketAddr,
+    sync::Mutex,
+};
+
+use hickory_proto::{
+    op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode},
+    rr::{Name, RData, Record, RecordType},
+    serialize::binary::{BinEncodable, BinEncoder},
+};
+
+use crate::{
+    forward::{DATAGRAM_BYTES, Forwarder},
+    lock,
+    source::Source,
+    zone::{self, TTL_S},
+};
+
+/// The most Services of the type ExternalName that one answer follows. They may point to each other in a circle.
+const MAX_ALIASES: usize = 8;
+/// [`DATAGRAM_BYTES`], as EDNS states it.
+const PAYLOAD_BYTES: u16 = DATAGRAM_BYTES as u16;
+
+/// Returns the machine's nameservers.
+pub(crate) type Nameservers = Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>;
+
+/// Answers queries.
+pub(crate) struct Resolver {
+    source: Mutex<Source>,
+    forwarder: Forwarder,
+    nameservers: Nameservers,
+}
+
+/// What the server itself knows about a name.
+enum Found {
+    /// The name exists, and has these records of all types.
+    Records(Vec<RData>),
+    /// The name is in the cluster's domain, and does not exist.
+    Missing,
+    /// The name is in the cluster's domain, and the Services are not loaded yet.
+    NotLoaded,
+    /// The machine's nameservers know the name.
+    Outside,
+}
+
+impl Resolver {
+    /// Loads the Services, so that the first query does not wait for that.
+    pub fn new(mut source: Source, nameservers: Nameservers) -> Self {
+        source.zone();
+        Self { source: Mutex::new(source), forwarder: Forwarder::new(), nameservers }
+    }
+
+    /// The answer to a message; `None` if the message is not a query, or if the answer cannot be encoded.
+    pub async fn answer(&self, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
+        let request = Message::from_vec(bytes).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
+        let limit_bytes = if is_tcp { u16::MAX } else { request.max_payload().min(PAYLOAD_BYTES) };
+        let mut answer = empty_answer(&request);
+        answer.metadata.response_code = match &request.queries[..] {
+            _ if request.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
+            _ if request.version() > 0 => ResponseCode::BADVERS,
+            [query] => match self.find(&query.name) {
+                Found::Outside => match self.forwarder.ask(bytes, is_tcp, &self.nameservers).await {
+                    Some(whole) if whole.len() <= limit_bytes.into() => return Some(whole),
+                    Some(whole) => return encode(&Message::from_vec(&whole).ok()?, limit_bytes),
+                    None => ResponseCode::ServFail,
+                },
+                found => self.resolve(query, found, &mut answer).await,
+            },
+            _ => ResponseCode::FormErr,
+        };
+        if answer.metadata.response_code == ResponseCode::ServFail {
+            // A client must not take half of an answer for all of it.
+            answer.answers.clear();
+        }
+        encode(&answer, limit_bytes)
+    }
+
+    fn find(&self, name: &Name) -> Found {
+        let name = plain(name);
+        match lock(&self.source).zone().map(|zone| zone.find(&name)) {
+            Some(Some(records)) => Found::Records(records),
+            _ if !zone::is_ours(&name) => Found::Outside,
+            Some(None) => Found::Missing,
+            None => Found::NotLoaded,
+        }
+    }
+
+    /// Puts the records for a name of the cluster into `answer`. It follows each CNAME (a Service of the type
+    /// ExternalName), because clients do not. The code describes the last name (RFC 6604).
+    async fn resolve(&self, query: &Query, mut found: Found, answer: &mut Message) -> ResponseCode {
+        let mut name = query.name.clone();
+        answer.metadata.authoritative = true;
+        for _ in 0..=MAX_ALIASES {
+            let mut records = match found {
+                Found::Records(records) => records,
+                Found::Missing => {
+                    answer.authorities.extend(authority(&name));
+                    return ResponseCode::NXDomain;
+                }
+                // With `NXDomain`, a client would cache that the name does not exist.
+                Found::NotLoaded => return ResponseCode::ServFail,
+                Found::Outside => {
+                    let code = self.resolve_outside(Query::query(name, query.query_type), answer).await;
+                    return code.unwrap_or(ResponseCode::ServFail);
+                }
+            };
+            let is_asked = |data: &RData| [data.record_type(), RecordType::ANY].contains(&query.query_type);
+            if let [alias @ RData::CNAME(target)] = &records[..]
+                && !is_asked(alias)
+            {
+                answer.answers.push(Record::from_rdata(name, TTL_S, alias.clone()));
+                name = target.0.clone();
+                found = self.find(&name);
+                continue;
+            }
+            records.retain(is_asked);
+            if records.is_empty() {
+                answer.authorities.extend(authority(&name));
+            }
+            answer.answers.extend(shuffled(records).map(|data| Record::from_rdata(name.clone(), TTL_S, data)));
+            return ResponseCode::NoError;
+        }
+        ResponseCode::ServFail
+    }
+
+    /// Adds what the machine's nameservers say about the target of a CNAME, and returns their code.
+    async fn resolve_outside(&self, query: Query, answer: &mut Message) -> Option<ResponseCode> {
+        let mut question = Message::query();
+        question.metadata.recursion_desired = true;
+        question.edns.clone_from(&answer.edns);
+        question.add_query(query);
+        let bytes = self.forwarder.ask(&question.to_vec().ok()?, false, &self.nameservers).await?;
+        let outside = Message::from_vec(&bytes).ok()?;
+        answer.metadata.truncation = outside.metadata.truncation;
+        answer.answers.extend(outside.answers);
+        answer.authorities.extend(outside.authorities.into_iter().filter(|it| it.record_type() == RecordType::SOA));
+        Some(outside.metadata.response_code)
+    }
+}
+
+/// The answer to `request` without records. It has an OPT record if the request has one (RFC 6891).
+fn empty_answer(request: &Message) -> Message {
+    let mut answer = Message::response(request.metadata.id, request.metadata.op_code);
+    answer.metadata = Metadata::response_from_request(&request.metadata);
+    answer.metadata.recursion_available = true;
+    answer.queries.extend(request.queries.first().cloned());
+    if let Some(asked) = &request.edns {
+        let mut edns = Edns::new();
+        edns.set_max_payload(PAYLOAD_BYTES).set_dnssec_ok(asked.flags().dnssec_ok);
+        answer.set_edns(edns);
+    }
+    answer
+}
+
+/// The SOA record that goes with a negative answer about this name.
+fn authority(name: &Name) -> Option<Record> {
+    let (zone, data) = zone::authority(&plain(name))?;
+    Some(Record::from_rdata(zone, TTL_S, data))
+}
+
+/// Many clients take the first record, and a cut answer lacks the last ones. So each answer has an order of its own.
+fn shuffled(records: Vec<RData>) -> impl Iterator<Item = RData> {
+    let random = RandomState::new();
+    let mut numbered: Vec<(usize, RData)> = records.into_iter().enumerate().collect();
+    numbered.sort_by_cached_key(|(number, _)| random.hash_one(number));
+    numbered.into_iter().map(|(_, record)| record)
+}
+
+/// Encodes the records that fit, and marks the message as cut if some do not. musl before 1.2.4 and busybox never ask
+/// again over TCP, and use these records.
+fn encode(message: &Message, limit_bytes: u16) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut encoder = BinEncoder::new(&mut bytes);
+    encoder.set_max_size(limit_bytes);
+    message.emit(&mut encoder).ok()?;
+    Some(bytes)
+}
+
+fn plain(name: &Name) -> String {
+    name.to_ascii().trim_end_matches('.').to_ascii_lowercase()
+}

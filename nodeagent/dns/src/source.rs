@@ -1,0 +1,34 @@
+//! Keeps the zone equal to the file in which the agent stores the Services.
+
+use std::path::PathBuf;
+
+use crate::{rules_file::RulesReader, zone::Zone};
+
+/// The file of Services, and the zone that was made from it.
+pub(crate) struct Source {
+    reader: RulesReader,
+    zone: Option<Zone>,
+}
+
+impl Source {
+    pub fn new(path: PathBuf) -> Self {
+        Self { reader: RulesReader::new(path), zone: None }
+    }
+
+    /// The zone, after the file's latest changes. `None` until the file has been complete once.
+    pub fn zone(&mut self) -> Option<&Zone> {
+        for message in self.reader.news() {
+            if message.is_complete {
+                self.zone = None;
+            }
+            let zone = self.zone.get_or_insert_default();
+            for key in &message.removed_services {
+                zone.remove(key);
+            }
+            for service in &message.services {
+                zone.set(service);
+            }
+        }
+        self.zone.as_ref()
+    }
+}

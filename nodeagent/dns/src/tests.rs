@@ -1,0 +1,334 @@
+//! Tests of the whole server. All nameservers are mocks on loopback.
+
+use std::{collections::BTreeSet, net::SocketAddr, path::Path, time::Duration};
+
+use hickory_proto::{
+    op::{Edns, Message, OpCode, Query, ResponseCode},
+    rr::{Name, RData, Record, RecordType},
+};
+use minipod_proto::v1::{
+    NetworkRules, ServiceRoute,
+    service_route::{Endpoint, Port},
+};
+use prost::Message as _;
+use tokio::{
+    net::{TcpListener, TcpStream, UdpSocket},
+    sync::oneshot,
+};
+
+use crate::{Server, Settings, Sockets, forward, zone};
+
+/// The system chooses the port for TCP, and another program may have it for UDP.
+fn sockets() -> Sockets {
+    (0..100).find_map(|_| Sockets::bind(([127, 0, 0, 1], 0).into()).ok()).expect("a free port")
+}
+
+fn start(file: &Path, upstream: Vec<SocketAddr>, end: impl Future<Output = ()> + Send + 'static) -> SocketAddr {
+    let sockets = sockets();
+    let address = sockets.udp.local_addr().expect("an address");
+    let settings = Settings { services: file.to_owned(), upstream: Box::new(move || upstream.clone()) };
+    tokio::spawn(Server::new(settings, sockets).expect("a server").run(end));
+    address
+}
+
+/// The answer of the mock of the machine's nameserver. The first label of the name chooses it.
+fn outside_answer(question: &[u8], is_tcp: bool) -> Vec<u8> {
+    let request = Message::from_vec(question).expect("a query");
+    let name = request.queries[0].name.clone();
+    let mut answer = Message::response(request.metadata.id, OpCode::Query);
+    answer.queries = request.queries;
+    let (count, is_cut, code) = match (name.to_ascii().split('.').next().unwrap_or_default(), is_tcp) {
+        ("large" | "neverwhole", false) => (0, true, ResponseCode::NoError),
+        ("large", true) => (60, false, ResponseCode::NoError),
+        ("partly", _) => (20, true, ResponseCode::NoError),
+        ("broken" | "neverwhole", _) => (0, false, ResponseCode::ServFail),
+        ("missing", _) => (0, false, ResponseCode::NXDomain),
+        _ => (1, false, ResponseCode::NoError),
+    };
+    answer.metadata.truncation = is_cut;
+    answer.metadata.response_code = code;
+    let address = |last| RData::A(std::net::Ipv4Addr::new(192, 0, 2, last).into());
+    answer.answers = (1..=count).map(|last| Record::from_rdata(name.clone(), 60, address(last))).collect();
+    if code == ResponseCode::NXDomain {
+        let (_, soa) = zone::authority("").expect("a record");
+        answer.authorities.push(Record::from_rdata(Name::from_ascii("test.").expect("a name"), 60, soa));
+    }
+    answer.to_vec().expect("encoded")
+}
+
+fn start_outside() -> SocketAddr {
+    let Sockets { udp, tcp } = sockets();
+    let address = udp.local_addr().expect("an address");
+    udp.set_nonblocking(true).and(tcp.set_nonblocking(true)).expect("nonblocking");
+    let udp = UdpSocket::from_std(udp).expect("a socket");
+    let tcp = TcpListener::from_std(tcp).expect("a socket");
+    tokio::spawn(async move {
+        loop {
+            let (question, client) = receive(&udp).await;
+            udp.send_to(&outside_answer(&question, false), client).await.expect("sent");
+        }
+    });
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = tcp.accept().await {
+            let question = forward::receive(&mut stream).await.expect("a query");
+            forward::send(&mut stream, &outside_answer(&question, true)).await.expect("sent");
+        }
+    });
+    address
+}
+
+async fn receive(socket: &UdpSocket) -> (Vec<u8>, SocketAddr) {
+    let mut bytes = Vec::with_capacity(1 << 16);
+    let (_, sender) = socket.recv_buf_from(&mut bytes).await.expect("a datagram");
+    (bytes, sender)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Udp,
+    Edns,
+    Tcp,
+}
+
+fn question(name: &str, kind: RecordType, way: Way) -> Message {
+    let mut question = Message::query();
+    question.add_query(Query::query(Name::from_ascii(name).expect("a name"), kind));
+    if way == Way::Edns {
+        question.edns.insert(Edns::new()).set_max_payload(1_232);
+    }
+    question
+}
+
+async fn exchange(server: SocketAddr, question: &Message, way: Way) -> Message {
+    let bytes = question.to_vec().expect("encoded");
+    let answer = async {
+        if way == Way::Tcp {
+            let mut stream = TcpStream::connect(server).await.expect("connected");
+            forward::send(&mut stream, &bytes).await.expect("sent");
+            return forward::receive(&mut stream).await.expect("an answer");
+        }
+        let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
+        socket.send_to(&bytes, server).await.expect("sent");
+        let (answer, _) = receive(&socket).await;
+        assert!(answer.len() <= question.max_payload().into(), "{} bytes", answer.len());
+        answer
+    };
+    let answer = tokio::time::timeout(Duration::from_secs(30), answer).await.expect("an answer in time");
+    Message::from_vec(&answer).expect("a message")
+}
+
+/// The code, the records or their number if they are many, the zone of an SOA record, and whether the answer is cut.
+async fn ask(server: SocketAddr, name: &str, kind: RecordType, way: Way) -> String {
+    let answer = exchange(server, &question(name, kind, way), way).await;
+    let mut words = vec![format!("{:?}", answer.metadata.response_code)];
+    let (aliases, others): (Vec<_>, Vec<_>) =
+        answer.answers.iter().partition(|record| record.record_type() == RecordType::CNAME);
+    words.extend(aliases.iter().map(|record| record.data.to_string()));
+    match others.len() {
+        ..5 => words.extend(others.iter().map(|record| record.data.to_string()).collect::<BTreeSet<_>>()),
+        many => words.push(format!("{many} records")),
+    }
+    words.extend(answer.authorities.iter().map(|record| format!("{} of {}", record.record_type(), record.name)));
+    words.extend(answer.metadata.truncation.then(|| "cut".into()));
+    words.join(" ")
+}
+
+fn write_services(file: &Path) {
+    let endpoint = |number: u8| Endpoint {
+        ip: format!("10.42.0.{number}"),
+        hostname: format!("db-{number}"),
+        ports: vec![8],
+        ..Default::default()
+    };
+    let service = |name: &str, ip: &str, endpoints: u8| ServiceRoute {
+        key: format!("n/{name}"),
+        cluster_ip: ip.into(),
+        ports: vec![Port { name: "http".into(), protocol: "TCP".into(), port: 80, ..Port::default() }],
+        endpoints: (1..=endpoints).map(endpoint).collect(),
+        ..ServiceRoute::default()
+    };
+    let alias = |name: &str, target: &str| ServiceRoute { external_name: target.into(), ..service(name, "", 0) };
+    let mut services = vec![
+        service("web", "10.43.0.9", 1),
+        service("db", "None", 2),
+        service("many", "None", 99),
+        service("empty", "None", 0),
+        alias("alias", "web.n.svc.cluster.local"),
+        alias("twice", "small.n.svc.cluster.local."),
+        alias("circle", "circle.n.svc.cluster.local"),
+        alias("dangling", "no.n.svc.cluster.local"),
+        alias("address", "192.0.2.7"),
+    ];
+    for name in ["small", "large", "partly", "neverwhole", "broken", "missing"] {
+        services.push(alias(name, &format!("{name}.test")));
+    }
+    let rules = NetworkRules { services, is_complete: true, ..NetworkRules::default() };
+    std::fs::write(file, rules.encode_to_vec()).expect("written");
+}
+
+fn start_with_services(dir: &Path) -> SocketAddr {
+    write_services(&dir.join("services"));
+    start(&dir.join("services"), vec![start_outside()], std::future::pending())
+}
+
+#[tokio::test]
+async fn names_get_their_records() {
+    use RecordType::{A, AAAA, ANY, CNAME, PTR, SOA, SRV};
+    const NO_DATA: &str = "NoError SOA of cluster.local.";
+    const NO_NAME: &str = "NXDomain SOA of cluster.local.";
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("services");
+    let server = start(&file, vec![start_outside()], std::future::pending());
+    assert_eq!(ask(server, "web.n.svc.cluster.local", A, Way::Udp).await, "ServFail");
+    write_services(&file);
+    for (name, kind, want) in [
+        ("WEB.n.svc.cluster.local", A, "NoError 10.43.0.9"),
+        ("web.n.svc.cluster.local", ANY, "NoError 0 100 80 web.n.svc.cluster.local. 10.43.0.9"),
+        ("db.n.svc.cluster.local", A, "NoError 10.42.0.1 10.42.0.2"),
+        ("db-2.db.n.svc.cluster.local", A, "NoError 10.42.0.2"),
+        ("_http._tcp.web.n.svc.cluster.local", SRV, "NoError 0 100 80 web.n.svc.cluster.local."),
+        ("10-1-2-3.n.pod.cluster.local", A, "NoError 10.1.2.3"),
+        ("9.0.43.10.in-addr.arpa", PTR, "NoError web.n.svc.cluster.local."),
+        ("cluster.local", SOA, "NoError ns.dns.cluster.local. hostmaster.cluster.local. 1 7200 1800 86400 5"),
+        // Names that exist, without records of the type.
+        ("web.n.svc.cluster.local", AAAA, NO_DATA),
+        ("_tcp.web.n.svc.cluster.local", A, NO_DATA),
+        ("n.svc.cluster.local", A, NO_DATA),
+        ("svc.cluster.local", A, NO_DATA),
+        ("n.pod.cluster.local", A, NO_DATA),
+        ("pod.cluster.local", A, NO_DATA),
+        ("cluster.local", A, NO_DATA),
+        ("9.0.43.10.in-addr.arpa", A, "NoError SOA of in-addr.arpa."),
+        // Names that do not exist. Clients go on with their search domains only after these.
+        ("web.other.svc.cluster.local", A, NO_NAME),
+        ("other.svc.cluster.local", A, NO_NAME),
+        ("example.com.n.svc.cluster.local", A, NO_NAME),
+        ("_udp.web.n.svc.cluster.local", A, NO_NAME),
+        ("empty.n.svc.cluster.local", A, NO_NAME),
+        ("web.n.pod.cluster.local", A, NO_NAME),
+        ("n.cluster.local", A, NO_NAME),
+        // External names.
+        ("alias.n.svc.cluster.local", A, "NoError web.n.svc.cluster.local. 10.43.0.9"),
+        ("alias.n.svc.cluster.local", AAAA, "NoError web.n.svc.cluster.local. SOA of cluster.local."),
+        ("broken.n.svc.cluster.local", CNAME, "NoError broken.test."),
+        ("twice.n.svc.cluster.local", A, "NoError small.n.svc.cluster.local. small.test. 192.0.2.1"),
+        ("address.n.svc.cluster.local", A, "NoError 192.0.2.7"),
+        ("dangling.n.svc.cluster.local", A, "NXDomain no.n.svc.cluster.local. SOA of cluster.local."),
+        ("missing.n.svc.cluster.local", A, "NXDomain missing.test. SOA of test."),
+        ("circle.n.svc.cluster.local", A, "ServFail"),
+        ("broken.n.svc.cluster.local", A, "ServFail"),
+        ("neverwhole.n.svc.cluster.local", A, "ServFail"),
+        // Names of the machine's nameserver.
+        ("1.2.0.192.in-addr.arpa", PTR, "NoError 192.0.2.1"),
+        ("notcluster.local", A, "NoError 192.0.2.1"),
+        ("broken.test", A, "ServFail"),
+    ] {
+        for way in [Way::Udp, Way::Edns, Way::Tcp] {
+            assert_eq!(ask(server, name, kind, way).await, want, "{name} {kind} {way:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_cut_answer_has_the_records_that_fit() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = start_with_services(dir.path());
+    for (name, way, want) in [
+        ("many.n.svc.cluster.local", Way::Udp, "NoError 29 records cut"),
+        ("many.n.svc.cluster.local", Way::Edns, "NoError 73 records cut"),
+        ("many.n.svc.cluster.local", Way::Tcp, "NoError 99 records"),
+        ("large.test", Way::Udp, "NoError 30 records cut"),
+        ("large.test", Way::Edns, "NoError 60 records"),
+        ("large.test", Way::Tcp, "NoError 60 records"),
+        ("partly.test", Way::Udp, "NoError 20 records cut"),
+        ("large.n.svc.cluster.local", Way::Udp, "NoError large.test. 27 records cut"),
+        ("large.n.svc.cluster.local", Way::Edns, "NoError large.test. 60 records"),
+        ("large.n.svc.cluster.local", Way::Tcp, "NoError large.test. 60 records"),
+        ("partly.n.svc.cluster.local", Way::Udp, "NoError partly.test. 20 records cut"),
+    ] {
+        assert_eq!(ask(server, name, RecordType::A, way).await, want, "{name} {way:?}");
+    }
+}
+
+#[tokio::test]
+async fn each_endpoint_comes_first_at_times() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = start_with_services(dir.path());
+    for kind in [RecordType::A, RecordType::SRV] {
+        let mut firsts = BTreeSet::new();
+        for _ in 0..64 {
+            let answer = exchange(server, &question("db.n.svc.cluster.local", kind, Way::Udp), Way::Udp).await;
+            firsts.insert(answer.answers[0].data.to_string());
+        }
+        assert_eq!(firsts.len(), 2, "{firsts:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_form_of_the_answer_follows_the_query() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = start_with_services(dir.path());
+    for name in ["web.n.svc.cluster.local", "no.n.svc.cluster.local", "many.n.svc.cluster.local"] {
+        for way in [Way::Udp, Way::Edns] {
+            let answer = exchange(server, &question(name, RecordType::A, way), way).await;
+            assert_eq!(answer.edns.is_some(), way == Way::Edns, "{name}");
+            assert!(answer.metadata.authoritative, "{name}");
+        }
+    }
+    let usual = question("web.n.svc.cluster.local", RecordType::A, Way::Edns);
+    let [mut newer, mut notify, mut double] = [usual.clone(), usual.clone(), usual.clone()];
+    newer.edns.as_mut().expect("EDNS").set_version(1);
+    notify.metadata.op_code = OpCode::Notify;
+    double.queries.extend(usual.queries);
+    for (odd, code) in [(newer, ResponseCode::BADVERS), (notify, ResponseCode::NotImp), (double, ResponseCode::FormErr)]
+    {
+        // BADVERS has the same number as another code.
+        assert_eq!(u16::from(exchange(server, &odd, Way::Edns).await.metadata.response_code), u16::from(code));
+    }
+}
+
+#[tokio::test]
+async fn a_silent_nameserver_is_asked_first_only_after_it_has_answered_again() {
+    let first = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
+    let upstream = vec![first.local_addr().expect("an address"), start_outside()];
+    let server = start(Path::new("/nowhere"), upstream, std::future::pending());
+    assert_eq!(ask(server, "a.test", RecordType::A, Way::Udp).await, "NoError 192.0.2.1");
+    receive(&first).await;
+    // From now on the first nameserver answers, and says that no name exists.
+    tokio::spawn(async move {
+        loop {
+            let (question, client) = receive(&first).await;
+            let id = Message::from_vec(&question).expect("a query").metadata.id;
+            let answer = Message::error_msg(id, OpCode::Query, ResponseCode::NXDomain);
+            first.send_to(&answer.to_vec().expect("encoded"), client).await.expect("sent");
+        }
+    });
+    assert_eq!(ask(server, "b.test", RecordType::A, Way::Udp).await, "NoError 192.0.2.1", "from the second one");
+    for number in 0..300 {
+        if ask(server, &format!("c{number}.test"), RecordType::A, Way::Udp).await == "NXDomain" {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    panic!("the first nameserver does not get its place back");
+}
+
+#[tokio::test]
+async fn an_ending_server_answers_the_queries_that_it_has_taken() {
+    let slow = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
+    let (end, ended) = oneshot::channel::<()>();
+    let (seen, has_seen) = oneshot::channel::<()>();
+    let until = async move {
+        let _ = ended.await;
+        drop(seen);
+    };
+    let server = start(Path::new("/nowhere"), vec![slow.local_addr().expect("an address")], until);
+    let answer_late = async {
+        let (question, client) = receive(&slow).await;
+        drop(end);
+        let _ = has_seen.await;
+        slow.send_to(&outside_answer(&question, false), client).await.expect("sent");
+    };
+    let (answer, ()) = tokio::join!(ask(server, "a.test", RecordType::A, Way::Udp), answer_late);
+    assert_eq!(answer, "NoError 192.0.2.1");
+}

@@ -1,0 +1,81 @@
+//! Remembers which of the machine's nameservers do not answer, so that queries go to the others first.
+
+use std::{
+    cmp::Reverse,
+    collections::HashMap,
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+/// A nameserver is *silent* when it has got a query this long ago, and has answered none since. That is well before the
+/// query times out, because all queries until then wait too.
+const SILENT_AFTER: Duration = Duration::from_millis(500);
+/// A silent nameserver gets a copy of a query at most this often. Its answer gives it its place back.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+
+/// The queries that a nameserver has got since its last answer.
+#[derive(Debug, Clone, Copy)]
+struct Unanswered {
+    first: Instant,
+    last: Instant,
+}
+
+/// The nameservers that owe an answer.
+#[derive(Debug, Default)]
+pub(crate) struct Upstream(HashMap<SocketAddr, Unanswered>);
+
+/// Where a query goes.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Plan {
+    /// The nameservers to ask, one after the other.
+    pub order: Vec<SocketAddr>,
+    /// The silent nameservers that get a copy, for whose answer nobody waits.
+    pub probes: Vec<SocketAddr>,
+}
+
+impl Upstream {
+    /// `servers` has the machine's order. Silent ones come last, and the longest silent one at the very end.
+    pub fn plan(&mut self, servers: &[SocketAddr], now: Instant) -> Plan {
+        self.0.retain(|server, _| servers.contains(server));
+        let silent = |server: &SocketAddr| self.0.get(server).filter(|owed| now >= owed.first + SILENT_AFTER).copied();
+        let mut order = servers.to_vec();
+        order.sort_by_key(|server| silent(server).map(|owed| Reverse(owed.first)));
+        let is_due = |server: &SocketAddr| silent(server).is_some_and(|owed| now >= owed.last + PROBE_EVERY);
+        let probes: Vec<SocketAddr> = order.iter().skip(1).copied().filter(is_due).collect();
+        for server in &probes {
+            self.asked(*server, now);
+        }
+        Plan { order, probes }
+    }
+
+    pub fn asked(&mut self, server: SocketAddr, now: Instant) {
+        self.0.entry(server).or_insert(Unanswered { first: now, last: now }).last = now;
+    }
+
+    pub fn answered(&mut self, server: SocketAddr) {
+        self.0.remove(&server);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_nameserver_comes_last_until_it_answers() {
+        let [a, b] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let plan = |order: [SocketAddr; 2], probes: &[SocketAddr]| Plan { order: order.into(), probes: probes.into() };
+        let mut upstream = Upstream::default();
+        upstream.asked(a, at(0));
+        assert_eq!(upstream.plan(&[a, b], at(400)), plan([a, b], &[]));
+        assert_eq!(upstream.plan(&[a, b], at(500)), plan([b, a], &[]));
+        assert_eq!(upstream.plan(&[a, b], at(2_000)), plan([b, a], &[a]));
+        assert_eq!(upstream.plan(&[a, b], at(2_001)), plan([b, a], &[]), "one copy is enough");
+        upstream.asked(b, at(2_001));
+        assert_eq!(upstream.plan(&[a, b], at(3_000)), plan([b, a], &[]), "both are silent, and b has answered later");
+        upstream.answered(a);
+        assert_eq!(upstream.plan(&[a, b], at(3_001)), plan([a, b], &[]));
+    }
+}
