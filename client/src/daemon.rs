@@ -26,6 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const JOIN_BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 /// Pause after a failed renewal. There is no hurry: renewal begins ten days or more before the certificate expires.
 const RENEW_RETRY_PAUSE: Duration = Duration::from_secs(600);
+/// How often a daemon compares the time of its renewal with the wall clock. One long sleep would miss a step of that
+/// clock, and the time in which the machine is suspended.
+const CHECK_CLOCK_EVERY: Duration = Duration::from_secs(60);
 
 /// The login of a daemon.
 #[derive(Debug, Clone)]
@@ -123,9 +126,13 @@ impl DaemonLogin {
                 tracing::warn!(file = %self.path.display(), "the daemon's certificate is not renewed: the file has none");
                 return;
             };
-            tokio::time::sleep(renew_at.duration_since(SystemTime::now()).unwrap_or_default()).await;
+            wait_until(renew_at, SystemTime::now, CHECK_CLOCK_EVERY).await;
             match self.renew(&more_servers()).await {
-                Ok(()) => tracing::info!("the daemon's certificate is renewed"),
+                Ok(()) => {
+                    tracing::info!("the daemon's certificate is renewed");
+                    // By a clock that is far ahead of the API server's, the new certificate is due at once.
+                    tokio::time::sleep(CHECK_CLOCK_EVERY).await;
+                }
                 Err(error) => {
                     tracing::warn!(%error, "the daemon's certificate is not renewed yet");
                     tokio::time::sleep(RENEW_RETRY_PAUSE).await;
@@ -154,6 +161,13 @@ impl DaemonLogin {
             }
         }
         Err(JoinError::Refused(last_error.message().to_owned()))
+    }
+}
+
+/// Waits until `clock` shows `time`, and reads it again after each `interval`.
+async fn wait_until(time: SystemTime, clock: impl Fn() -> SystemTime, interval: Duration) {
+    while let Ok(left) = time.duration_since(clock()) {
+        tokio::time::sleep(left.min(interval)).await;
     }
 }
 
@@ -290,4 +304,21 @@ fn machine_id(path: &Path) -> Result<String, JoinError> {
 fn write(path: &Path, text: &str) -> Result<(), JoinError> {
     private_file::replace(path, &path.with_extension("new"), text.as_bytes())
         .map_err(|source| JoinError::Write { path: path.to_owned(), source })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_step_of_the_clock_ends_the_wait() {
+        let day = |number: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(number * 86_400);
+        let readings = Cell::new(0);
+        let clock = || if readings.replace(readings.get() + 1) < 3 { day(1) } else { day(25) };
+        let waiting = wait_until(day(20), clock, Duration::from_millis(1));
+        tokio::time::timeout(Duration::from_secs(30), waiting).await.expect("the step is seen");
+        assert_eq!(readings.get(), 4);
+    }
 }

@@ -25,6 +25,7 @@ const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
 /// port.
 pub async fn run(keeper: Arc<Keeper>, hosts: impl Fn() -> Vec<String> + Send, url: Option<String>) {
     let mut certified_hosts = hosts();
+    let mut issued = SystemTime::now();
     let get = || async { Ok(Pki::new(keeper.agree().await?, certified_hosts.clone())?) };
     let pki = retry("the secure port and the tokens of pods wait for the cluster's CA", get).await;
     let renew_logins = |pki: &Pki| {
@@ -35,18 +36,25 @@ pub async fn run(keeper: Arc<Keeper>, hosts: impl Fn() -> Vec<String> + Send, ur
     };
     renew_logins(&pki);
     keeper.slot.set(pki);
-    let (pki, mut renewed) = (keeper.slot.wait().await, Instant::now());
+    let pki = keeper.slot.wait().await;
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         renew_logins(&pki);
-        let now = hosts();
-        if now != certified_hosts || renewed.elapsed() > RENEW_AFTER {
-            match pki.renew(now.clone()) {
-                Ok(()) => (certified_hosts, renewed) = (now, Instant::now()),
+        let present_hosts = hosts();
+        let now = SystemTime::now();
+        if present_hosts != certified_hosts || is_due(issued, now) {
+            match pki.renew(present_hosts.clone()) {
+                Ok(()) => (certified_hosts, issued) = (present_hosts, now),
                 Err(error) => tracing::warn!(%error, "this server's certificate is not renewed"),
             }
         }
     }
+}
+
+/// Whether a certificate must be renewed. Clients judge it by the wall clock, which may have been wrong at its issue. If
+/// that clock has gone back, the certificate may not be valid yet.
+fn is_due(issued: SystemTime, now: SystemTime) -> bool {
+    !now.duration_since(issued).is_ok_and(|age| age <= RENEW_AFTER)
 }
 
 /// Fetches the keys for Secrets that this server lacks, and takes part in rotations.
@@ -72,5 +80,16 @@ async fn retry<T, F: Future<Output = Result<T, ApiError>>>(warning: &str, attemp
             Err(_) => {}
         }
         tokio::time::sleep(backoff.next_wait()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wall_clock_decides_on_the_renewal() {
+        let day = |number: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(number * 86_400);
+        assert_eq!([1_000, 1_240, 1_241, 999].map(|now| is_due(day(1_000), day(now))), [false, false, true, true]);
     }
 }
