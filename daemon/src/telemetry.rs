@@ -32,6 +32,9 @@ const DEFAULT_ENDPOINT: &str = "http://localhost:4317";
 /// The service name of the spans that the agent sends for the supervisors of its pods.
 const SUPERVISOR: &str = "minipod-podshim";
 
+/// See [`set_program_name`].
+static PROGRAM_NAME: OnceLock<&str> = OnceLock::new();
+
 /// Settings for traces, from the variables of the OpenTelemetry specification. An empty variable counts as unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Collector {
@@ -170,6 +173,7 @@ pub fn init() -> Result<(), TelemetryError> {
     let lines = log_lines(&std::env::var("MINIPOD_LOG_FORMAT").unwrap_or_default())?;
     let mut layers = vec![lines.with_filter(filter).boxed()];
     let collector = Collector::from_variables(|name| std::env::var(name).ok());
+    let own_name = collector.as_ref().filter(|collector| !collector.names_service).map(|_| program_name());
     let mut problem = None;
     match collector.map(|collector| Traces::new(collector, None)) {
         Some(Ok(traces)) => {
@@ -184,6 +188,8 @@ pub fn init() -> Result<(), TelemetryError> {
     if let Some(problem) = problem {
         let reason = problem.source().map(ToString::to_string).unwrap_or_default();
         tracing::warn!(reason, "traces are not sent: {problem}");
+    } else if let Some(service) = own_name {
+        tracing::info!("traces are sent as the service {service}");
     }
     Ok(())
 }
@@ -281,8 +287,18 @@ fn tls_config(collector: &Collector) -> Result<ClientTlsConfig, TelemetryError> 
     Ok(config.trust_anchors(roots.roots))
 }
 
-/// The name of the executable.
+/// Names the part of the program `minipod` that runs. Call it before [`init`]. Traces get this name as their service,
+/// because the executable has the same name for all parts.
+pub fn set_program_name(name: &'static str) {
+    // A second name is ignored.
+    let _ = PROGRAM_NAME.set(name);
+}
+
+/// The name from [`set_program_name`], or else that of the executable.
 fn program_name() -> String {
+    if let Some(name) = PROGRAM_NAME.get() {
+        return (*name).to_owned();
+    }
     let exe = std::env::current_exe().ok();
     exe.and_then(|exe| Some(exe.file_name()?.to_string_lossy().into_owned())).unwrap_or_else(|| "minipod".to_owned())
 }

@@ -22,6 +22,13 @@ struct Part {
     command: fn() -> clap::Command,
 }
 
+impl Part {
+    fn run(&self, words: Vec<OsString>) -> ExitCode {
+        minipod_daemon::telemetry::set_program_name(self.name);
+        (self.main)(words)
+    }
+}
+
 const MINICTL: Part = Part {
     name: "minictl",
     word: "ctl",
@@ -67,7 +74,7 @@ fn main() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().collect();
     let called = words.first().and_then(|word| Path::new(word).file_name());
     if let Some(part) = PARTS.iter().find(|part| called.is_some_and(|name| name == part.name)) {
-        return (part.main)(words);
+        return part.run(words);
     }
     let first = words.get(1).map_or("--help".into(), |word| word.to_string_lossy());
     if let Some(part) = PARTS.iter().find(|part| first == part.word || first == part.name) {
@@ -84,7 +91,7 @@ fn start(part: &Part, arguments: &[OsString]) -> ExitCode {
     // Sets the process name, so that `ps` and `pkill` see the same name as after a start through a symbolic link. An
     // error is ignored, because the part also works without that name.
     let _ = CString::new(part.name).map(|name| nix::sys::prctl::set_name(&name));
-    (part.main)(std::iter::once(part.name.into()).chain(arguments.iter().cloned()).collect())
+    part.run(std::iter::once(part.name.into()).chain(arguments.iter().cloned()).collect())
 }
 
 /// The command line of `minipod` itself.

@@ -28,6 +28,22 @@ fn the_name_or_the_first_argument_chooses_the_part() {
 }
 
 #[test]
+fn traces_name_the_part() {
+    // The collector is this socket, which nobody serves. The scheduler ends at once, because its login is no kubeconfig.
+    let collector = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let endpoint = format!("http://{}", collector.local_addr().expect("an address"));
+    let login = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(login.path(), "[").expect("written");
+    for (name, first) in [("minipod-scheduler", &[][..]), ("minipod", &["scheduler"])] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_minipod"));
+        command.arg0(name).args(first).arg("--kubeconfig").arg(login.path());
+        let output = command.env_clear().env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint).output().expect("it starts");
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert!(log.contains("traces are sent as the service minipod-scheduler"), "{log}");
+    }
+}
+
+#[test]
 fn other_commands_are_those_of_minictl() {
     assert_eq!(run("minipod", &["version", "--client"]), run("minictl", &["version", "--client"]));
     let (code, help) = run("minipod", &[]);
