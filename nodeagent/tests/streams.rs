@@ -329,6 +329,8 @@ fn many_programs_at_once_and_a_container_that_dies_under_them() {
         }
         let (_, _, end) = output(&mut node.api.open(uid, exec_request("app", &["true"], false)).await).await;
         assert!(end.as_ref().is_err_and(|error| error.contains("64 streams already")), "{end:?}");
+        let mut of_another = node.api.open_for("user ann", uid, exec_request("app", &["true"], false)).await;
+        assert_eq!(output(&mut of_another).await.2, Ok(0), "another party has places of its own");
         // When the container dies, each stream must report it. New requests must fail for this container and work for
         // the other one.
         kill_9(node.pid(uid, "app"));

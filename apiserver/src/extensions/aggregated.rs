@@ -20,6 +20,7 @@ use tonic::{
 };
 
 use super::{Extensions, dial};
+use crate::tunnels::Party;
 
 /// The header with the caller's name.
 pub const USER_HEADER: &str = "x-remote-user";
@@ -126,7 +127,8 @@ impl Extensions {
         }
         let pki = self.pki.get().ok_or("this API server does not have the cluster's CA yet")?;
         let own = pki.front_proxy(SystemTime::now()).map_err(|error| error.to_string())?;
-        let connection = self.to_service(namespace, service, port).await.map_err(|error| error.to_string())?;
+        let connection =
+            self.to_service(Party::user(user), namespace, service, port).await.map_err(|error| error.to_string())?;
         dial::send(dial::secure(connection, &host, trust, Some(own)).await?, request).await
     }
 }

@@ -35,7 +35,10 @@ use crate::{
     cache::Filter,
     error::ApiError,
     rest::answer::JSON,
-    tunnels::streams::{Output, connect},
+    tunnels::{
+        Party,
+        streams::{Output, connect},
+    },
 };
 
 /// Maximum size of a piece of data on its way to a pod.
@@ -83,7 +86,7 @@ impl Extensions {
             )
         } else {
             Box::new(
-                self.to_service(namespace, name, &service["port"].to_string())
+                self.to_service(Party::webhook(namespace, name), namespace, name, &service["port"].to_string())
                     .await
                     .map_err(|error| error.to_string())?,
             )
@@ -99,7 +102,13 @@ impl Extensions {
     ///
     /// # Errors
     /// When the Service lacks the port or a ready pod, or the pod's node cannot be reached.
-    pub async fn to_service(&self, namespace: &str, name: &str, port: &str) -> Result<DuplexStream, ApiError> {
+    pub async fn to_service(
+        &self,
+        party: Party,
+        namespace: &str,
+        name: &str,
+        port: &str,
+    ) -> Result<DuplexStream, ApiError> {
         let key = crate::keys::object_key(Kind::Service, namespace, name)?;
         let spec = self.registry.get_by_key(Kind::Service, &key).await?.to_json()["spec"].take();
         let lacks = |what: &str| ApiError::Unavailable(format!("service {key} has no {what}"));
@@ -118,14 +127,14 @@ impl Extensions {
         let chosen = usize::from(uuid::Uuid::new_v4().as_bytes()[0])
             .checked_rem(ready.len())
             .ok_or_else(|| lacks("ready pod"))?;
-        self.to_pod(ready[chosen], &target.as_str().map_or_else(|| target.to_string(), str::to_owned)).await
+        self.to_pod(party, ready[chosen], &target.as_str().map_or_else(|| target.to_string(), str::to_owned)).await
     }
 
     /// Connects to a pod. `port` is a number, or the name of a container's port; empty: its first port, or 80.
     ///
     /// # Errors
     /// When the pod lacks the port, or its node cannot be reached.
-    pub async fn to_pod(&self, pod: &Pod, port: &str) -> Result<DuplexStream, ApiError> {
+    pub async fn to_pod(&self, party: Party, pod: &Pod, port: &str) -> Result<DuplexStream, ApiError> {
         let mut ports = pod.spec().all_containers().flat_map(|container| &container.ports);
         let declared = ports
             .find(|one| port.is_empty() || one.name == port)
@@ -137,7 +146,7 @@ impl Extensions {
             pod.node_name().ok_or_else(|| ApiError::Unavailable(format!("pod {} has no node yet", pod.key())))?;
         let start =
             PortStart { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), port: number.into() };
-        let tunnel = self.tunnels.open(node, Opening::Port(start), pod.uid()).await?;
+        let tunnel = self.tunnels.open_for(party, node, Opening::Port(start), pod.uid()).await?;
         let (near, far) = tokio::io::duplex(2 * PIECE_BYTES);
         let (from_near, to_near) = tokio::io::split(far);
         // The sender lives as long as the near end sends. Its end also ends a pod's answer that nobody reads any more.

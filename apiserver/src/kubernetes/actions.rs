@@ -35,7 +35,10 @@ impl KubernetesApi {
             since_seconds: query.number("sinceSeconds")?,
             since_time: query.parsed("sinceTime", "a time such as 2030-01-31T12:00:00Z")?,
         };
-        let mut chunks = self.pods.logs(tonic::Request::new(wanted)).await?.into_inner();
+        let mut wanted = tonic::Request::new(wanted);
+        // The stream counts for the caller, who is among the extensions.
+        *wanted.extensions_mut() = request.into_parts().0.extensions;
+        let mut chunks = self.pods.logs(wanted).await?.into_inner();
         // If the node has no such log, it reports that at once. Wait briefly for that error, because the HTTP status
         // cannot change after the answer has begun.
         let first = tokio::time::timeout(FIRST_CHUNK, chunks.try_next()).await.unwrap_or(Ok(None))?;

@@ -15,6 +15,7 @@ use crate::{
     extensions::{Attempt, Operation, aggregated::Backend, dial},
     keys,
     rest::{Answer, Call, Failure},
+    tunnels::Party,
 };
 
 impl KubernetesApi {
@@ -32,8 +33,8 @@ impl KubernetesApi {
             .permit(&Attempt { subresource: "proxy", ..Attempt::new(&user, Operation::Connect, kind) }, &key, options)
             .await?;
         let connection = match Pod::try_from(self.registry.get_by_key(kind, &key).await?) {
-            Ok(pod) => self.extensions.to_pod(&pod, port).await?,
-            Err(_) => self.extensions.to_service(&call.namespace, name, port).await?,
+            Ok(pod) => self.extensions.to_pod(Party::user(&user), &pod, port).await?,
+            Err(_) => self.extensions.to_service(Party::user(&user), &call.namespace, name, port).await?,
         };
         let path = format!("/{}", call.rest.strip_prefix('/').unwrap_or_default());
         let mut request = for_pod(request, &path)?;

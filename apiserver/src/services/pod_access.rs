@@ -25,7 +25,7 @@ use crate::{
     error::ApiError,
     extensions::{Attempt, Operation},
     keys,
-    tunnels::{Tunnel, Tunnels},
+    tunnels::{Party, Tunnel, Tunnels},
 };
 
 /// The service PodAccess.
@@ -92,7 +92,7 @@ impl PodAccessApi {
         options["apiVersion"] = "v1".into();
         let attempt = Attempt { subresource, ..Attempt::new(user, Operation::Connect, Kind::Pod) };
         self.writes.permit(&attempt, &pod.key(), || Some(options)).await?;
-        self.tunnels.open(node, request, pod.uid()).await
+        self.tunnels.open_for(Party::user(user), node, request, pod.uid()).await
     }
 
     /// Finds a pod, and returns it with the names of its node and of the container. `container` may be empty if the pod
@@ -154,11 +154,12 @@ impl pod_access_server::PodAccess for PodAccessApi {
     type PortForwardStream = ReceiverStream<Result<PortFrame, Status>>;
 
     async fn logs(&self, request: Request<LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
+        let party = Party::user(&Caller::of(&request).user);
         let mut request = request.into_inner();
         let (pod, node, container) = self.find(&request.namespace, &request.pod, &request.container).await?;
         request.container = container;
         let uid = &pod.metadata.unwrap_or_default().uid;
-        let tunnel = self.tunnels.open(&node, RequestKind::Logs(request), uid).await?;
+        let tunnel = self.tunnels.open_for(party, &node, RequestKind::Logs(request), uid).await?;
         let (out, receiver) = mpsc::channel(READY);
         tokio::spawn(pump_data(tunnel, out, |frame| match frame {
             Frame::Data(data) => Some(LogChunk { data, missed_lines: 0 }),

@@ -5,6 +5,7 @@
 //! Frames flow through small bounded queues, so that a slow side slows down the other. If another API server holds the
 //! node's session, this server relays the request to that server ([`relay`]).
 
+mod party;
 pub mod relay;
 pub mod streams;
 
@@ -27,6 +28,7 @@ use crate::{
     error::ApiError,
     nodes::{Identity, SessionLocation, Sessions},
 };
+pub use party::Party;
 use relay::{Dialer, RelayError};
 
 /// Time limit for an agent to open its stream.
@@ -42,6 +44,9 @@ const CACHE_DELAY: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of requests that wait for agents at the same time.
 const WAITING: usize = 1_024;
+/// So many requests of each party may wait even beyond [`WAITING`]. One party's requests to a node that hangs then
+/// lock nobody else out.
+const WAITING_FOR_EACH: usize = 128;
 
 /// A stream from an agent, with both directions.
 #[derive(Debug)]
@@ -58,9 +63,16 @@ pub struct Tunnels {
     sessions: Arc<Sessions>,
     cache: Arc<Cache>,
     dialer: Dialer,
-    /// The requests that wait for an agent's stream, by the id with which the stream begins. Each value has the node's
-    /// name and the channel that passes the stream to the request.
-    waiting: Mutex<HashMap<String, (String, oneshot::Sender<Ends>)>>,
+    /// The requests that wait for an agent's stream, by the id with which the stream begins.
+    waiting: Mutex<HashMap<String, Expected>>,
+}
+
+/// A stream that an agent is about to open.
+struct Expected {
+    node: String,
+    party: String,
+    /// Passes the stream to the request.
+    sender: oneshot::Sender<Ends>,
 }
 
 /// The frames from an agent, and the sender of frames to the agent.
@@ -89,31 +101,44 @@ impl Tunnels {
         self.sessions.identity()
     }
 
+    /// Opens a tunnel for [`Party::SERVER`]. A tunnel that a user can keep open needs [`Tunnels::open_for`].
+    ///
+    /// # Errors
+    /// As [`Tunnels::open_for`].
+    pub async fn open(&self, node: &str, request: open_stream::Request, pod_uid: &str) -> Result<Tunnel, ApiError> {
+        self.open_for(Party::SERVER, node, request, pod_uid).await
+    }
+
     /// Opens a tunnel to a node, whichever API server holds the node's session. If the node has no session at the
     /// moment, this waits a short time for the next one.
     ///
     /// # Errors
     /// When the node has no session anywhere, or does not open a stream.
-    pub async fn open(&self, node: &str, request: open_stream::Request, pod_uid: &str) -> Result<Tunnel, ApiError> {
+    pub async fn open_for(
+        &self,
+        party: Party,
+        node: &str,
+        request: open_stream::Request,
+        pod_uid: &str,
+    ) -> Result<Tunnel, ApiError> {
         let begun = Instant::now();
+        let open = OpenStream {
+            stream_id: String::new(),
+            request: Some(request),
+            pod_uid: pod_uid.to_owned(),
+            party: party.0,
+        };
         loop {
             let missed = match self.sessions.locate(node) {
-                SessionLocation::Here => match self.open_here(node, request.clone(), pod_uid).await? {
+                SessionLocation::Here => match self.open_here(node, open.clone()).await? {
                     Some(tunnel) => return Ok(tunnel),
                     None => "its session has just ended".to_owned(),
                 },
-                SessionLocation::There(record) => {
-                    let open = OpenStream {
-                        stream_id: String::new(),
-                        request: Some(request.clone()),
-                        pod_uid: pod_uid.to_owned(),
-                    };
-                    match self.dialer.relay(&record, node, open).await {
-                        Ok(tunnel) => return Ok(tunnel),
-                        Err(RelayError::Failed(status)) => return Err(ApiError::Relayed(Box::new(status))),
-                        Err(RelayError::Elsewhere(why)) => format!("its agent is not connected any more: {why}"),
-                    }
-                }
+                SessionLocation::There(record) => match self.dialer.relay(&record, node, open.clone()).await {
+                    Ok(tunnel) => return Ok(tunnel),
+                    Err(RelayError::Failed(status)) => return Err(ApiError::Relayed(Box::new(status))),
+                    Err(RelayError::Elsewhere(why)) => format!("its agent is not connected any more: {why}"),
+                },
                 SessionLocation::Nowhere => "its agent is not connected".to_owned(),
             };
             if begun.elapsed() >= self.session_wait(node) {
@@ -136,23 +161,19 @@ impl Tunnels {
     ///
     /// # Errors
     /// When the node does not open a stream.
-    async fn open_here(
-        &self,
-        node: &str,
-        request: open_stream::Request,
-        pod_uid: &str,
-    ) -> Result<Option<Tunnel>, ApiError> {
+    async fn open_here(&self, node: &str, open: OpenStream) -> Result<Option<Tunnel>, ApiError> {
         let id = uuid::Uuid::new_v4().to_string();
         let (sender, receiver) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            if waiting.len() >= WAITING {
+            let own = || waiting.values().filter(|expected| expected.party == open.party).count();
+            if waiting.len() >= WAITING && own() >= WAITING_FOR_EACH {
                 return Err(ApiError::TooLarge(format!("{WAITING} requests wait for nodes already; try again later")));
             }
-            waiting.insert(id.clone(), (node.to_owned(), sender));
+            waiting.insert(id.clone(), Expected { node: node.to_owned(), party: open.party.clone(), sender });
         }
         let _registration = Waiting { tunnels: self, id: id.clone() };
-        let open = OpenStream { stream_id: id, request: Some(request), pod_uid: pod_uid.to_owned() };
+        let open = OpenStream { stream_id: id, ..open };
         if !self.sessions.ask(node, open).await {
             return Ok(None);
         }
@@ -179,10 +200,10 @@ impl Tunnels {
             return Err(ApiError::Invalid("frame: a tunnel begins with open and the id of the OpenStream".into()));
         };
         let mut all = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(caller) = caller.filter(|caller| all.get(&id).is_some_and(|(node, _)| node != caller)) {
+        if let Some(caller) = caller.filter(|caller| all.get(&id).is_some_and(|expected| expected.node != *caller)) {
             return Err(ApiError::Forbidden(format!("open: the request is for another node than {caller}")));
         }
-        let waiting = all.remove(&id).map(|(_, sender)| sender);
+        let waiting = all.remove(&id).map(|expected| expected.sender);
         let nobody = || ApiError::Precondition("open: nobody waits for this stream (any more)".into());
         let (outbound, receiver) = mpsc::channel(FRAMES);
         waiting.ok_or_else(nobody)?.send((inbound, outbound)).map_err(|_| nobody())?;

@@ -168,9 +168,11 @@ impl relays_server::Relays for RelayApi {
         };
         check(&start.replica, &start.key, self.tunnels.identity())?;
         let open = start.open.take().unwrap_or_default();
-        let request = open.request.ok_or_else(|| Status::invalid_argument("start.open.request: missing"))?;
+        if open.request.is_none() {
+            return Err(Status::invalid_argument("start.open.request: missing"));
+        }
         // A relayed request is never relayed again.
-        let tunnel = self.tunnels.open_here(&start.node, request, &open.pod_uid).await?;
+        let tunnel = self.tunnels.open_here(&start.node, open).await?;
         let tunnel =
             tunnel.ok_or_else(|| Status::not_found(format!("node {} has no session here (any more)", start.node)))?;
         let (out, receiver) = mpsc::channel(FRAMES);

@@ -1,117 +1,193 @@
-//! Limits the number of streams on a node. A stream serves one request of a user, such as `exec`. It holds a permit as
-//! long as the request lasts, and each kind of stream has a limited number of permits.
+//! Limits the number of streams on a node. A stream serves one request, such as `exec`, and holds a permit as long as
+//! the request lasts.
 //!
-//! Because the kinds have separate limits, a load test through `port-forward`, for example, does not block `exec`.
+//! Each kind of stream has its own limits, so a load test through `port-forward`, for example, does not block `exec`.
+//! Each *party* has a share of each kind: a user, the service accounts of a namespace together, a webhook, or the API
+//! server. All parties together get one and a half shares. Beyond that, each party still gets an eighth of a share, so
+//! that nobody is locked out.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use minipod_proto::v1::LogsRequest;
 use minipod_proto::v1::open_stream::Request;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
-/// Maximum number of connections to ports. A load test opens hundreds. Each connection costs two file descriptors and
-/// some buffers. A connection needs up to a megabyte only if its user requests much data and does not read it, so the
-/// worst case is half a gigabyte.
+/// A party's connections to ports. A load test opens hundreds. Each connection costs two file descriptors and some
+/// buffers. A connection needs up to a megabyte only if its user requests much data and does not read it.
 const MAX_CONNECTIONS: usize = 512;
-/// Maximum number of logs that users follow. Several users can follow the logs of each pod. These streams are nearly
-/// always idle, and each costs one file descriptor and a timer.
+/// A party's logs that are followed. These streams are nearly always idle, and each costs one file descriptor and a
+/// timer.
 const MAX_FOLLOWED_LOGS: usize = 256;
-/// Maximum number of exec and attach streams. Each exec is a process in the container, and the pod's supervisor handles
-/// its input and output.
+/// A party's exec and attach streams. Each exec is a process in the container, and the pod's supervisor handles its
+/// input and output. A supervisor takes 128 connections, so the node's limit leaves room for probes.
 const MAX_PROGRAMS: usize = 64;
-/// Maximum number of short requests: logs that are not followed, files, images. Each can keep a thread and the disk
-/// busy, so more requests at the same time would only slow each other down.
+/// A party's short requests: logs that are not followed, files, images. Each can keep a thread and the disk busy, so
+/// more requests at the same time would only slow each other down.
 const MAX_SHORT_REQUESTS: usize = 64;
+/// A party's measurements and inspections. The API server reads their answers itself, so no user can keep them open.
+const MAX_REPORTS: usize = 256;
+/// A party's finished requests whose last frames wait for a slow user. Each holds up to a megabyte.
+const MAX_CLOSING: usize = 128;
 
-/// The permits of each kind of stream.
-#[derive(Debug)]
-pub struct StreamLimits([Arc<Semaphore>; 4]);
-
-/// The kinds of streams. A kind's number is its index in [`StreamLimits`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+/// The kinds of streams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Kind {
     Connection,
     FollowedLog,
     Program,
     Short,
+    Report,
+    Closing,
 }
 
 impl Kind {
-    fn of(request: Option<&Request>) -> Self {
+    pub(super) fn of(request: Option<&Request>) -> Self {
         match request {
             Some(Request::Port(_)) => Self::Connection,
             Some(Request::Logs(LogsRequest { follow: true, .. })) => Self::FollowedLog,
             Some(Request::Exec(_) | Request::Attach(_)) => Self::Program,
+            Some(Request::Measure(_) | Request::Inspect(_) | Request::Timeline(_)) => Self::Report,
             _ => Self::Short,
         }
     }
 
-    /// The limit for this kind, and its description in the error message.
-    const fn limit(self) -> (usize, &'static str) {
+    /// A party's share of this kind, and its description in the error message.
+    const fn share(self) -> (usize, &'static str) {
         match self {
             Self::Connection => (MAX_CONNECTIONS, "to ports of pods"),
             Self::FollowedLog => (MAX_FOLLOWED_LOGS, "of logs that are followed"),
             Self::Program => (MAX_PROGRAMS, "of programs and attached users"),
             Self::Short => (MAX_SHORT_REQUESTS, "of logs, files and images"),
+            Self::Report => (MAX_REPORTS, "of measurements and inspections"),
+            Self::Closing => (MAX_CLOSING, "that wait for their readers"),
+        }
+    }
+
+    /// Whether a party with `own` streams of this kind gets one more, while the node has `all`.
+    fn admit(self, party: &str, own: usize, all: usize) -> Result<(), String> {
+        let (share, what) = self.share();
+        if own >= share {
+            Err(format!("the node serves {own} streams already {what} for {party}: end some first"))
+        } else if all >= share + share / 2 && own >= share / 8 {
+            Err(format!("the node serves {all} streams already {what}, and {own} of them for {party}: end some first"))
+        } else {
+            Ok(())
         }
     }
 }
 
-impl Default for StreamLimits {
-    fn default() -> Self {
-        let all = [Kind::Connection, Kind::FollowedLog, Kind::Program, Kind::Short];
-        Self(all.map(|kind| Arc::new(Semaphore::new(kind.limit().0))))
-    }
+/// The party of a request. API servers before version 0.1.2 name none, so the namespace of the pod stands in.
+pub(super) fn party_of(named: &str, request: Option<&Request>) -> String {
+    let namespace = match request {
+        _ if !named.is_empty() => return named.to_owned(),
+        Some(Request::Logs(logs)) => &logs.namespace,
+        Some(Request::Exec(start)) => &start.namespace,
+        Some(Request::Attach(start)) => &start.namespace,
+        Some(Request::Copy(start)) => &start.namespace,
+        Some(Request::Port(start)) => &start.namespace,
+        _ => return "the API server".to_owned(),
+    };
+    format!("pods of namespace {namespace:?}")
+}
+
+/// The number of open streams, by kind and party.
+type Open = HashMap<Kind, HashMap<String, usize>>;
+
+/// The open streams of the node.
+#[derive(Debug, Default, Clone)]
+pub struct StreamLimits(Arc<Mutex<Open>>);
+
+/// The place of one stream. Dropping it frees the place.
+#[derive(Debug)]
+pub(super) struct Permit {
+    limits: StreamLimits,
+    kind: Kind,
+    party: String,
 }
 
 impl StreamLimits {
-    /// Takes a permit for a request. Dropping the permit releases it.
+    /// Takes a permit for a stream.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED` when all permits for this kind of request are taken.
-    pub(super) fn take(&self, request: Option<&Request>) -> Result<OwnedSemaphorePermit, Status> {
-        let kind = Kind::of(request);
-        let (max, what) = kind.limit();
-        let busy =
-            || Status::resource_exhausted(format!("the node serves {max} streams already {what}: end some first"));
-        let Self(permits) = self;
-        let permit = permits.get(kind as usize).and_then(|permits| permits.clone().try_acquire_owned().ok());
-        permit.ok_or_else(busy)
+    /// `RESOURCE_EXHAUSTED` when the party may have no more streams of this kind.
+    pub(super) fn take(&self, kind: Kind, party: &str) -> Result<Permit, Status> {
+        let mut open = self.lock();
+        let parties = open.entry(kind).or_default();
+        let own = parties.get(party).copied().unwrap_or(0);
+        kind.admit(party, own, parties.values().sum()).map_err(Status::resource_exhausted)?;
+        parties.insert(party.to_owned(), own + 1);
+        Ok(Permit { limits: self.clone(), kind, party: party.to_owned() })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Open> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut open = self.limits.lock();
+        let parties = open.entry(self.kind).or_default();
+        match parties.get_mut(&self.party) {
+            Some(own) if *own > 1 => *own -= 1,
+            _ => drop(parties.remove(&self.party)),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{AttachStart, CopyStart, ExecStart, ImageListRequest, PortStart};
+    use minipod_proto::v1::{
+        AttachStart, CopyStart, ExecStart, ImageListRequest, InspectNodeRequest, MeasureRequest, PortStart,
+    };
 
     use super::*;
 
     #[test]
     fn nobody_takes_the_places_of_others() {
-        let follow = |follow| Request::Logs(LogsRequest { follow, ..LogsRequest::default() });
-        let (port, exec) = (Request::Port(PortStart::default()), Request::Exec(ExecStart::default()));
-        let short = Request::Copy(CopyStart::default());
         let kinds = [
-            (port, MAX_CONNECTIONS),
-            (follow(true), MAX_FOLLOWED_LOGS),
-            (exec, MAX_PROGRAMS),
-            (short, MAX_SHORT_REQUESTS),
+            (Kind::Connection, [512, 256, 64, 64]),
+            (Kind::FollowedLog, [256, 128, 32, 32]),
+            (Kind::Program, [64, 32, 8, 8]),
+            (Kind::Short, [64, 32, 8, 8]),
         ];
-        for (greedy, max) in &kinds {
-            let permits = StreamLimits::default();
-            let mut held: Vec<_> = (0..*max).map(|_| permits.take(Some(greedy)).expect("a place")).collect();
-            let refused = permits.take(Some(greedy)).expect_err("there is none left");
-            assert!(refused.message().contains(&format!("serves {max} streams already")), "{}", refused.message());
-            for (other, _) in kinds.iter().filter(|(other, _)| other != greedy) {
-                assert!(permits.take(Some(other)).is_ok(), "{other:?} beside {max} of {greedy:?}");
+        for (kind, places) in kinds {
+            let limits = StreamLimits::default();
+            let all_it_gets = |party| std::iter::from_fn(|| limits.take(kind, party).ok()).collect::<Vec<_>>();
+            let mut held = ["a", "b", "c", "d"].map(all_it_gets);
+            assert_eq!(held.each_ref().map(Vec::len), places, "{kind:?}");
+            let refusal = |party| limits.take(kind, party).expect_err("there is none left").message().to_owned();
+            assert!(refusal("a").contains(&format!("serves {} streams already", places[0])), "{}", refusal("a"));
+            assert!(refusal("c").contains(&format!("and {} of them for c", places[2])), "{}", refusal("c"));
+            for (other, _) in kinds.iter().filter(|(other, _)| *other != kind) {
+                assert!(limits.take(*other, "a").is_ok(), "{other:?} beside {kind:?}");
             }
-            held.pop();
-            assert!(permits.take(Some(greedy)).is_ok(), "one was given back");
+            held[3].pop();
+            assert!(limits.take(kind, "d").is_ok(), "one was given back");
+            drop(held);
+            assert!(limits.lock().values().all(HashMap::is_empty), "no party is remembered");
         }
-        assert_eq!(Kind::of(Some(&Request::Attach(AttachStart::default()))), Kind::Program);
-        for short in [follow(false), Request::ImageList(ImageListRequest::default())] {
-            assert_eq!(Kind::of(Some(&short)), Kind::Short);
+    }
+
+    #[test]
+    fn requests_have_a_kind_and_a_party() {
+        let namespace = || "shop".to_owned();
+        let logs = |follow| Request::Logs(LogsRequest { namespace: namespace(), follow, ..LogsRequest::default() });
+        let of_pods = "pods of namespace \"shop\"";
+        for (request, kind, party) in [
+            (Request::Port(PortStart { namespace: namespace(), ..PortStart::default() }), Kind::Connection, of_pods),
+            (Request::Exec(ExecStart { namespace: namespace(), ..ExecStart::default() }), Kind::Program, of_pods),
+            (Request::Attach(AttachStart { namespace: namespace(), ..AttachStart::default() }), Kind::Program, of_pods),
+            (Request::Copy(CopyStart { namespace: namespace(), ..CopyStart::default() }), Kind::Short, of_pods),
+            (logs(true), Kind::FollowedLog, of_pods),
+            (logs(false), Kind::Short, of_pods),
+            (Request::ImageList(ImageListRequest::default()), Kind::Short, "the API server"),
+            (Request::Measure(MeasureRequest::default()), Kind::Report, "the API server"),
+            (Request::Inspect(InspectNodeRequest::default()), Kind::Report, "the API server"),
+        ] {
+            assert_eq!((Kind::of(Some(&request)), party_of("", Some(&request)).as_str()), (kind, party), "{request:?}");
+            assert_eq!(party_of("user ann", Some(&request)), "user ann");
         }
         assert_eq!(Kind::of(None), Kind::Short);
     }

@@ -30,6 +30,7 @@ use crate::pod::shim::Shim;
 use crate::pod::state::{PodState, PodStates};
 use crate::security::Security;
 use crate::volumes::claims;
+use limits::{Kind, party_of};
 use tunnel::Tunnel;
 
 pub use limits::StreamLimits;
@@ -37,6 +38,11 @@ pub use limits::StreamLimits;
 /// How long the agent tries to open a tunnel. The API server waits for the tunnel for the same time. With a shorter
 /// time here, a request could fail although its user still waits.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a user who reads slowly may take for the last frames of a tunnel.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(300);
+/// The same for a user for whom too many tunnels wait already.
+const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts of the agent that users' requests need.
 #[derive(Debug)]
@@ -97,13 +103,19 @@ impl Streams {
     async fn serve(&self, server: &str, open: OpenStream) -> Result<(), Status> {
         let dial = tokio::time::timeout(OPEN_TIMEOUT, Tunnel::dial(&self.dialer, server, open.stream_id)).await;
         let mut tunnel = dial.map_err(|_| Status::deadline_exceeded("the API server did not take the tunnel"))??;
-        let outcome = self.handle(&mut tunnel, &open.pod_uid, open.request).await;
+        let party = party_of(&open.party, open.request.as_ref());
+        let outcome = match self.limits.take(Kind::of(open.request.as_ref()), &party) {
+            Ok(_permit) => self.handle(&mut tunnel, &open.pod_uid, open.request).await,
+            Err(busy) => Err(busy),
+        };
         let (code, message) = match &outcome {
             Ok(()) => (Code::Ok, String::new()),
             Err(status) => (status.code(), status.message().to_owned()),
         };
-        tunnel.send(Frame::End(TunnelEnd { code: code as i32, message })).await?;
-        tunnel.close().await;
+        let permit = self.limits.take(Kind::Closing, &party);
+        let patience = if permit.is_ok() { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
+        let closed = tokio::time::timeout(patience, tunnel.close(TunnelEnd { code: code as i32, message })).await;
+        closed.map_err(|_| Status::deadline_exceeded("its user does not read the last frames"))??;
         // `Cancelled` means that the user is gone, and the caller logs it. Any other error was already sent to the user
         // in the last frame.
         outcome.or_else(|status| if status.code() == Code::Cancelled { Err(status) } else { Ok(()) })
@@ -111,7 +123,6 @@ impl Streams {
 
     /// Handles a request. `uid` is the pod's uid, if the request is about a pod.
     async fn handle(&self, tunnel: &mut Tunnel, uid: &str, request: Option<Request>) -> Result<(), Status> {
-        let _permit = self.limits.take(request.as_ref())?;
         match request {
             Some(Request::Logs(request)) => {
                 let container = self.find(uid, &request.container).await?;

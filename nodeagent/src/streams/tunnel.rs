@@ -1,11 +1,9 @@
 //! The tunnel of a user's request, such as `exec`: a separate connection to the API server that has passed on the
 //! request. Its messages are called frames.
 
-use std::time::Duration;
-
-use minipod_proto::v1::TunnelFrame;
 use minipod_proto::v1::nodes_client::NodesClient;
 use minipod_proto::v1::tunnel_frame::Frame;
+use minipod_proto::v1::{TunnelEnd, TunnelFrame};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -15,8 +13,6 @@ use crate::api::dialer::Dialer;
 /// Maximum number of frames that wait to be sent on a tunnel. Each frame has at most 64 KiB, so a user who reads slowly
 /// costs at most 1 MiB of memory.
 pub(super) const FRAME_QUEUE: usize = 16;
-/// How long a user who reads slowly may take for the last frames of a tunnel.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Both directions of a tunnel.
 pub(super) struct Tunnel {
@@ -47,15 +43,14 @@ impl Tunnel {
         self.sender.send(frame(content)).await.map_err(|_| Status::cancelled("the other side is gone"))
     }
 
-    /// Waits until the API server has received all frames and ends its side. Dropping the incoming side earlier would
-    /// cancel the stream, and the frames that still wait to be sent would be lost.
-    pub(super) async fn close(self) {
+    /// Sends the last frame, and waits until the API server has received all frames and ends its side. Dropping the
+    /// incoming side earlier would cancel the stream, and the frames that still wait to be sent would be lost.
+    pub(super) async fn close(self, end: TunnelEnd) -> Result<(), Status> {
+        self.send(Frame::End(end)).await?;
         let Self { sender, mut incoming } = self;
         drop(sender);
-        let ended = async { while let Ok(Some(_)) = incoming.message().await {} };
-        if tokio::time::timeout(CLOSE_TIMEOUT, ended).await.is_err() {
-            tracing::warn!("the API server does not end a tunnel: its last frames may be lost");
-        }
+        while let Ok(Some(_)) = incoming.message().await {}
+        Ok(())
     }
 }
 

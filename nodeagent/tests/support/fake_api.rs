@@ -204,6 +204,11 @@ impl FakeApi {
 
     /// Requests a stream and waits until the agent opens its tunnel.
     pub async fn open(&self, pod_uid: &str, request: open_stream::Request) -> Tunnel {
+        self.open_for("", pod_uid, request).await
+    }
+
+    /// As [`Self::open`], with the party whose share of the node's streams the request uses.
+    pub async fn open_for(&self, party: &str, pod_uid: &str, request: open_stream::Request) -> Tunnel {
         let (sender, receiver) = oneshot::channel();
         let stream_id = {
             let mut state = self.state.lock().expect("lock");
@@ -216,6 +221,7 @@ impl FakeApi {
             stream_id,
             pod_uid: pod_uid.into(),
             request: Some(request),
+            party: party.into(),
         }))
         .await;
         // In an emulated machine, the agent can need seconds to connect while sixty programs start.

@@ -1,0 +1,50 @@
+//! Says for whom a tunnel is opened. Nodes and API servers limit the tunnels of each party apart, so that one party
+//! cannot use up what the others need.
+
+use minipod_identity::user::{SERVICE_ACCOUNT, User};
+
+/// The party for which a tunnel is opened, in the words of error messages.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Party(pub(super) String);
+
+impl Party {
+    /// The API server itself, which measures and inspects nodes and manages their images and claims.
+    pub const SERVER: Party = Party(String::new());
+
+    /// All service accounts of a namespace are one party, because a user with the role `edit` can make any number.
+    pub fn user(user: &User) -> Party {
+        match user.name.strip_prefix(SERVICE_ACCOUNT).and_then(|rest| rest.split_once(':')) {
+            Some((namespace, _)) => Party(format!("the service accounts of namespace {namespace:?}")),
+            None => Party(format!("user {:?}", user.name)),
+        }
+    }
+
+    /// The calls of the API server to the webhooks behind one Service.
+    pub fn webhook(namespace: &str, service: &str) -> Party {
+        Party(format!("the webhooks of service {:?}", format!("{namespace}/{service}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn more_service_accounts_make_no_more_parties() {
+        let account = |namespace, name| Party::user(&User::service_account(namespace, name));
+        assert_eq!(account("shop", "a"), account("shop", "b"));
+        let person = |name: &str| Party::user(&User::new(name, []));
+        let all = [
+            account("shop", "a"),
+            account("blog", "a"),
+            person("ann"),
+            person("bob"),
+            person(""),
+            Party::webhook("shop", "a"),
+            Party::SERVER,
+        ];
+        for party in &all {
+            assert_eq!(all.iter().filter(|other| *other == party).count(), 1, "{party:?}");
+        }
+    }
+}
