@@ -1,6 +1,8 @@
 //! Pods that change, get deleted or lose their supervisor (the process that runs their containers) while the agent
 //! works on them. The tests also check the reported events. `Liar` is a fake registry with predefined answers.
 
+#[path = "trouble/machine.rs"]
+mod machine;
 mod support;
 
 use std::collections::BTreeMap;

@@ -16,8 +16,9 @@ use minipod_proto::v1::nodes_server::{Nodes, NodesServer};
 use minipod_proto::v1::server_message::Message as ToAgent;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
-    AgentMessage, EventReport, Heartbeat, LogsRequest, NodeStatus, OpenStream, Pod, PodGone, PodList, PodStatus,
-    PodStatusAck, PodStatusReport, RegisterRequest, RegisterResponse, ServerMessage, Time, TunnelFrame, open_stream,
+    AgentMessage, EventReport, Heartbeat, LogsRequest, NodeCondition, NodeStatus, OpenStream, Pod, PodGone, PodList,
+    PodStatus, PodStatusAck, PodStatusReport, RegisterRequest, RegisterResponse, ServerMessage, Time, TunnelFrame,
+    open_stream,
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -37,6 +38,8 @@ struct State {
     reports: Vec<PodStatusReport>,
     events: Vec<EventReport>,
     node_status: Option<NodeStatus>,
+    /// The node's status from the last registration or report.
+    latest_node_status: Option<NodeStatus>,
     session: Option<mpsc::Sender<Result<ServerMessage, Status>>>,
     tunnels: HashMap<String, oneshot::Sender<Tunnel>>,
     sessions: usize,
@@ -144,6 +147,12 @@ impl FakeApi {
     /// The node's last status report since its registration.
     pub fn node_status(&self) -> Option<NodeStatus> {
         self.state.lock().expect("lock").node_status.clone()
+    }
+
+    /// The node's condition `Ready`.
+    pub fn readiness(&self) -> Option<NodeCondition> {
+        let status = self.state.lock().expect("lock").latest_node_status.clone()?;
+        status.conditions.into_iter().find(|condition| condition.r#type == "Ready")
     }
 
     pub fn status(&self, uid: &str) -> Option<PodStatus> {
@@ -271,6 +280,7 @@ impl FakeApi {
                 None
             }
             FromAgent::NodeStatus(status) => {
+                state.latest_node_status = Some(status.clone());
                 state.node_status = Some(status);
                 None
             }
@@ -288,6 +298,7 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 impl Nodes for FakeApi {
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
         let node = request.into_inner().node;
+        self.state.lock().expect("lock").latest_node_status = node.as_ref().and_then(|node| node.status.clone());
         // The response has no cluster id, like that of API servers of version 0.1.0.
         Ok(Response::new(RegisterResponse {
             node,
