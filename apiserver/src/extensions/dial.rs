@@ -67,7 +67,10 @@ impl Extensions {
         let review = json!({"apiVersion": api_version, "kind": kind, "request": request}).to_string();
         let answer = tokio::time::timeout(timeout, self.post(config, review)).await;
         let mut answer = answer.map_err(|_| format!("no answer within {} s", timeout.as_secs()))??;
-        let response = answer.get_mut("response").map(Json::take).filter(|response| response["uid"] == uid);
+        // As in Kubernetes, only a review of v1 must come back with its uid.
+        let is_ours =
+            |response: &Json| response["uid"] == uid || (api_version.ends_with("/v1beta1") && response.is_object());
+        let response = answer.get_mut("response").map(Json::take).filter(is_ours);
         response.ok_or_else(|| "its answer lacks a response with the uid of the request".to_owned())
     }
 
