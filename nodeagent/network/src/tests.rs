@@ -633,7 +633,8 @@ fn node_ports_get_through_the_machines_own_rules_to_other_nodes() {
             endpoints: vec![Endpoint { ip: "10.99.1.2".into(), ports: vec![8080], ..Endpoint::default() }],
             ..ServiceRoute::default()
         };
-        ServiceRules::new(BRIDGE, "a").apply(&network, [&service].into_iter()).expect("rules");
+        let changes = [(service.key.clone(), Some(std::sync::Arc::new(service)))].into();
+        ServiceRules::new(BRIDGE, "a").apply(&network, changes, &Reserved::default()).expect("rules");
 
         let listener = backend.run(|| TcpListener::bind("10.99.1.2:8080")).expect("enter").expect("listen");
         let connect = |address: &str, patience_ms| {

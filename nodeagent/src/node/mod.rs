@@ -10,8 +10,8 @@ pub mod network;
 pub mod policies;
 pub mod pressure;
 pub mod problems;
-mod server_addresses;
 pub mod requirements;
+mod server_addresses;
 pub mod services;
 pub mod status;
 
