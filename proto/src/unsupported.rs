@@ -265,7 +265,6 @@ const FOREIGN: &[(&str, &[&str], &str)] = &[
         STATUS_ONLY,
     ),
     ("NodeSystemInfo", &["swap"], STATUS_ONLY),
-    ("NamespaceStatus", &["conditions"], STATUS_ONLY),
 ];
 
 /// The reason why core.proto lacks a field of Kubernetes; `None` if `FOREIGN` does not list the field.

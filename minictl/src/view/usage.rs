@@ -117,6 +117,7 @@ mod tests {
             pod: pod.into(),
             container: container.into(),
             used,
+            cpu_counter: None,
         };
         let containers = vec![
             container("b", "x", amounts(9, 1)),

@@ -1,12 +1,13 @@
-//! Measures the use of CPU and memory for `minictl top`. The agent does this only on request, so measuring costs
-//! nothing at other times.
+//! Measures the use of CPU and memory for `minictl top` and the autoscaler. The agent does this only on request, so
+//! measuring costs nothing at other times.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use minipod_podshim::cgroup::{Cgroups, Group};
 use minipod_proto::Resource;
 use minipod_proto::v1::tunnel_frame::Frame;
-use minipod_proto::v1::{Amounts, ContainerUsage, MeasureRequest, NodeUsage};
+use minipod_proto::v1::{Amounts, ContainerUsage, CpuCounter, MeasureRequest, NodeUsage};
 use tonic::Status;
 
 use super::tunnel::Tunnel;
@@ -18,6 +19,9 @@ use crate::report::chain;
 /// The reported use of CPU is the average over this time. The time covers five of the 100 ms periods in which the
 /// kernel enforces a CPU limit.
 const WINDOW: Duration = Duration::from_millis(500);
+
+/// The zero of the clock of [`CpuCounter`].
+static CLOCK_START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Measures the machine and the running containers of the requested pods, and sends the result.
 pub(super) async fn send(
@@ -32,7 +36,10 @@ pub(super) async fn send(
         for (name, run) in state.runs.iter().filter(|(_, run)| run.running) {
             let (namespace, pod) = (state.pod.namespace().to_owned(), state.pod.name().to_owned());
             let group = cgroups.pod(cgroup_root, &uid.0).child(&format!("{name}.{}", run.attempt));
-            containers.push((ContainerUsage { namespace, pod, container: name.clone(), used: None }, group));
+            let run = format!("{}.{}.{}", uid.0, run.attempt, std::process::id());
+            let cpu_counter = Some(CpuCounter { run, ..CpuCounter::default() });
+            containers
+                .push((ContainerUsage { namespace, pod, container: name.clone(), used: None, cpu_counter }, group));
         }
     }
     let usage = tokio::task::spawn_blocking(move || measure(containers)).await;
@@ -45,10 +52,13 @@ fn measure(containers: Vec<(ContainerUsage, Group)>) -> NodeUsage {
     std::thread::sleep(WINDOW);
     let measured = containers.into_iter().zip(before).filter_map(|((container, group), (used_before_us, then))| {
         // A container that has ended meanwhile has no cgroup any more.
-        let used_us = group.cpu_used_us()?.checked_sub(used_before_us?)?;
+        let used_micros = group.cpu_used_us()?;
+        let clock_micros = u64::try_from(CLOCK_START.elapsed().as_micros()).ok()?;
+        let used_us = used_micros.checked_sub(used_before_us?)?;
         let cpu_micros = (used_us as f64 / then.elapsed().as_secs_f64()) as u64;
         Some(ContainerUsage {
             used: Some(Amounts { cpu_micros, memory_bytes: group.working_set_bytes() }),
+            cpu_counter: container.cpu_counter.map(|counter| CpuCounter { used_micros, clock_micros, ..counter }),
             ..container
         })
     });
