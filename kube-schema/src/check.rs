@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Required fields whose value may be the empty string.
-const MAY_BE_EMPTY: [&str; 4] = ["apiGroup", "message", "reason", "value"];
+const MAY_BE_EMPTY: [&str; 5] = ["apiGroup", "audience", "message", "reason", "value"];
 
 /// Finds the problems of an object. Its defaults must already be applied.
 #[must_use]

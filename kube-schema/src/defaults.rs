@@ -85,6 +85,11 @@ fn computed(message: &str, fields: &mut Fields) {
         }
         "StatefulSetUpdateStrategy" if get("type").is_null() => json!({"rollingUpdate": {}}),
         "Job" | "ReplicationController" => return workload(message, fields),
+        // Kubernetes sets this default in a Job, but not in the template of a CronJob, from which `facts.txt` is made.
+        "PodFailurePolicyOnPodConditionsPattern" if get("status").is_null() || get("status") == "" => {
+            fields.insert("status".into(), "True".into());
+            return;
+        }
         "ServiceSpec" => service(fields),
         "ServicePort" if get("targetPort").is_null() || get("targetPort") == 0 => {
             fields.insert("targetPort".into(), get("port").as_i64().unwrap_or(0).into());
@@ -196,5 +201,19 @@ mod tests {
         assert_eq!(spec["template"]["spec"]["containers"][0], container);
         apply(&mut document);
         assert_eq!(document, once);
+    }
+
+    #[test]
+    fn a_rule_for_a_pod_condition_needs_no_status() {
+        let patterns = json!([{"type": "a"}, {"type": "b", "status": ""}, {"type": "c", "status": "False"}]);
+        let job = json!({"podFailurePolicy": {"rules": [{"action": "Ignore", "onPodConditions": patterns}]}});
+        for (kind, spec) in [("Job", job.clone()), ("CronJob", json!({"jobTemplate": {"spec": job}}))] {
+            let mut document = Document::from_json(json!({"kind": kind, "spec": spec})).expect("JSON");
+            apply(&mut document);
+            let spec = document.to_json()["spec"].take();
+            let job = spec["jobTemplate"].get("spec").unwrap_or(&spec);
+            let patterns = elements(&job["podFailurePolicy"]["rules"][0]["onPodConditions"]);
+            assert_eq!(patterns.iter().map(|it| text(&it["status"])).collect::<Vec<_>>(), ["True", "True", "False"]);
+        }
     }
 }

@@ -9,6 +9,7 @@
 //! - [`defaults`] sets an object's defaults, and removes its unset fields.
 //! - [`check`] finds unknown fields and wrong values. [`rules`] finds the problems that are specific to a kind.
 //! - [`review`] chooses the version in which a webhook is asked.
+//! - [`quota`] says which scopes of a ResourceQuota have an effect.
 //! - [`strategic`] applies strategic merge patches.
 //! - [`owners`] carries out server-side apply. It also serves custom resources, through [`Schema`].
 //! - [`openapi`] describes objects for `kubectl explain`.
@@ -20,6 +21,7 @@ mod network;
 pub mod openapi;
 pub mod owners;
 pub mod protobuf;
+pub mod quota;
 pub mod review;
 pub mod rules;
 mod schema;

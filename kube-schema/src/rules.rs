@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Message, Trail, check, elements, network, text};
+use crate::{Message, Trail, check, elements, network, quota, text};
 
 /// Finds the problems of the document `new`, whose defaults must already be applied. `old` is the stored document that
 /// `new` replaces. If `new` violates the schema, only those problems are returned.
@@ -42,6 +42,10 @@ pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
     let name = &new["metadata"]["name"];
     if old.is_none() && matches!(kind, Kind::Job | Kind::CronJob | Kind::StatefulSet) {
         trail.expect(text(name).len() <= longest, "metadata.name", name, format_args!("at most {longest} characters"));
+    }
+    let changes = |path: &str| old.as_ref().is_none_or(|old| at(old, path) != at(&new, path));
+    if kind == Kind::ResourceQuota && (changes("spec.scopes") || changes("spec.scopeSelector")) {
+        trail.field("spec", |trail| quota::check(trail, spec));
     }
     // An unchanged spec is not checked again, so that a client can always change the metadata.
     if old.as_ref().is_none_or(|old| old["spec"] != *spec || spec.is_null()) {

@@ -3,8 +3,11 @@
 use minipod_proto::Kind;
 
 /// The kinds that the rules read beside pods and nodes, each with the invariants that need it.
-pub const LISTED_KINDS: &[(Kind, &[Invariant])] =
-    &[(Kind::Service, &[Invariant::Network]), (Kind::PersistentVolumeClaim, &[Invariant::Volumes])];
+pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
+    (Kind::Service, &[Invariant::Network]),
+    (Kind::ResourceQuota, &[]),
+    (Kind::PersistentVolumeClaim, &[Invariant::Volumes]),
+];
 
 /// A statement that holds in every healthy cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,6 +5,7 @@ mod copies;
 mod init_order;
 mod kernel;
 mod ledgers;
+mod quotas;
 mod services;
 mod settings;
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     services::judge(facts, &mut out);
     convergence::judge(&facts.store, &mut out.findings);
     init_order::judge(facts, &pods, &mut out.findings);
+    quotas::judge(facts, &mut out);
     kernel::judge(facts, &pods, &mut out.findings);
     twice::judge(facts, &pods, &mut out.findings);
     for (node, answer) in &facts.kernels {
