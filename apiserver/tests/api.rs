@@ -1,5 +1,6 @@
 //! Tests of the API server with a real etcd: requests for objects, bindings of pods to nodes, and their errors.
 
+mod deletions;
 mod support;
 
 use std::{sync::Arc, time::Duration};

@@ -1,9 +1,9 @@
 //! The garbage collector: deletes an object when all its owners are gone, and finishes the deletions that wait for
-//! dependents.
+//! dependents. It also ends the deleted pods that have no node.
 
 use minipod_kube_schema::text;
 use minipod_proto::{
-    Kind,
+    Kind, Phase,
     v1::{Object, OwnerReference},
 };
 
@@ -13,6 +13,9 @@ use crate::{Change, Held, Moment, Plan, Propagation, Target, View, Write, job::T
 pub const FOREGROUND: &str = "foregroundDeletion";
 /// The finalizer that keeps a deleted object until its dependents no longer name it as their owner.
 pub const ORPHAN: &str = "orphan";
+
+/// Time after its deletion at which a pod without a node fails. Usually its finalizers are removed sooner.
+const UNBOUND_GRACE_S: i64 = 2;
 
 /// The state of an object's owner.
 #[derive(PartialEq, Eq)]
@@ -61,6 +64,39 @@ fn state(view: &dyn View, owner: &OwnerReference, namespace: &str) -> State {
     }
 }
 
+/// Whether an object is a deleted pod that a finalizer keeps, and that has not started. It reads only the metadata and
+/// the phase.
+pub(crate) fn may_lack_its_end(object: &Object) -> bool {
+    let is_kept = object.meta().deletion_timestamp.is_some() && !object.meta().finalizers.is_empty();
+    is_kept && object.as_pod().is_some_and(|pod| !pod.is_terminal() && pod.phase() != Phase::Running)
+}
+
+/// Gives a deleted pod without a node the phase `Failed`. No node will do that, and the pod's Job may wait for it.
+fn end_unbound(object: &Object, moment: &Moment, plan: &mut Plan) {
+    let Some(pod) = object.as_pod().filter(|pod| may_lack_its_end(object) && pod.node_name().is_none()) else { return };
+    let due = object.meta().deletion_timestamp.unwrap_or(moment.now).plus_seconds(UNBOUND_GRACE_S);
+    if moment.is_past(due) {
+        let mut pod = pod.clone();
+        pod.status_mut().phase = Phase::Failed.as_str().to_owned();
+        plan.writes.push(Write::Status(pod.into()));
+    } else {
+        plan.wake_at(due);
+    }
+}
+
+/// Whether the collector has yet to handle an object because it names a custom resource of the definition `name` as
+/// its owner. Without the definition, the collector could no longer tell that this owner is gone.
+pub fn needs_definition(view: &dyn View, object: &Object, name: &str) -> bool {
+    let meta = object.meta();
+    let (plural, group) = name.split_once('.').unwrap_or_default();
+    let is_defined = |owner: &OwnerReference| {
+        owner.api_version.split_once('/').is_some_and(|(its, _)| its == group)
+            && locate(view, owner, &meta.namespace)
+                .is_some_and(|(_, key)| key.starts_with(&format!("{group}/{plural}/")))
+    };
+    meta.deletion_timestamp.is_none() && meta.owner_references.iter().any(is_defined) && view.obeys_owners(&meta.uid)
+}
+
 pub(crate) fn plan(kind: Kind, key: &str, moment: &Moment) -> Plan {
     let (view, mut plan) = (moment.view, Plan::default());
     let Some(object) = view.get(kind, key) else { return plan };
@@ -87,6 +123,9 @@ pub(crate) fn plan(kind: Kind, key: &str, moment: &Moment) -> Plan {
         }
     } else if meta.deletion_timestamp.is_none() && view.obeys_owners(&meta.uid) {
         follow_owners(&object, view, dependents, &mut plan);
+    }
+    if plan.writes.is_empty() {
+        end_unbound(&object, moment, &mut plan);
     }
     plan
 }

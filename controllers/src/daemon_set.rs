@@ -158,7 +158,7 @@ fn for_node(model: &Pod, node: &str) -> Object {
 }
 
 /// The node that a pod is bound to, or else the node that its affinity names.
-fn node_of(pod: &Pod) -> &str {
+pub(crate) fn node_of(pod: &Pod) -> &str {
     let wanted = || {
         let term = scheduling::required_node_affinity(pod.spec())?.node_selector_terms.first()?;
         Some(term.match_fields.first()?.values.first()?.as_str())

@@ -13,7 +13,11 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use crate::{Held, Moment, Plan, Propagation, Task, Triggers, View, Write, collector::FOREGROUND};
+use crate::{
+    Held, Moment, Plan, Propagation, Task, Triggers, View, Write,
+    brake::{Brake, Counting, Effect},
+    collector::FOREGROUND,
+};
 
 /// The selector and the template of a workload, as fields in YAML.
 pub const TEMPLATE: &str = "selector: {matchLabels: {app: a}}, \
@@ -48,6 +52,17 @@ impl View for Objects {
     }
 }
 
+/// A mutating webhook for the writes of the controllers.
+pub type Webhook = Box<dyn FnMut(&mut Object)>;
+
+/// The results of a plan's writes.
+#[derive(Default)]
+struct Results {
+    has_losses: bool,
+    refusal: Option<String>,
+    effects: Vec<Effect>,
+}
+
 #[derive(Default)]
 pub struct Cluster {
     objects: Objects,
@@ -59,13 +74,23 @@ pub struct Cluster {
     counts: (u32, i64, u32),
     /// On average, one in this many writes of the controllers is lost. 0: no write is lost.
     pub loses_every: u32,
+    pub webhook: Option<Webhook>,
+    /// The messages of the warning events.
+    pub warnings: Vec<String>,
+    brakes: BTreeMap<Task, Brake>,
+    refusals: BTreeMap<Task, String>,
+    created: BTreeMap<Kind, usize>,
 }
 
 impl Cluster {
     /// A cluster with the objects of YAML documents, which need no `apiVersion`. The uid of an object is `KIND-NAME`. A
     /// pod's uid also ends with a number, so that a recreated pod gets a new uid.
     pub fn with(documents: &str) -> Cluster {
-        let mut cluster = Cluster { now: Time::from_unix(1_800_000_000, 0), ..Cluster::default() };
+        Cluster::with_webhook(documents, None)
+    }
+
+    pub fn with_webhook(documents: &str, webhook: Option<Webhook>) -> Cluster {
+        let mut cluster = Cluster { now: Time::from_unix(1_800_000_000, 0), webhook, ..Cluster::default() };
         for document in documents.split("\n---\n") {
             let json = manifest::parse_value(document).expect("YAML");
             let kind = Kind::from_name(text(&json["kind"])).expect("a kind");
@@ -86,7 +111,8 @@ impl Cluster {
             meta.name = format!("{}{}", meta.generate_name, self.counts.0);
         }
         let again = if kind == Kind::Pod { self.counts.1.to_string() } else { String::new() };
-        (meta.namespace, meta.uid) = ("default".into(), format!("{kind}-{}{again}", meta.name));
+        meta.namespace = if kind.namespaced() { "default".into() } else { String::new() };
+        meta.uid = format!("{kind}-{}{again}", meta.name);
         meta.creation_timestamp = Some(self.now);
         assert!(self.objects.get(kind, &object.key()).is_none(), "{kind} {} exists", object.key());
         self.put(object);
@@ -124,30 +150,56 @@ impl Cluster {
         });
     }
 
-    /// Performs writes, and returns whether none was lost.
-    fn write(&mut self, writes: Vec<Write>) -> bool {
-        let mut is_whole = true;
+    fn mutated(&mut self, wanted: &Object) -> Object {
+        let mut object = wanted.clone();
+        if let Some(webhook) = &mut self.webhook {
+            webhook(&mut object);
+        }
+        object
+    }
+
+    /// Creates an object of a controller, as the API server does.
+    fn create_counted(&mut self, wanted: &Object, counting: &Counting, brake: &Brake, results: &mut Results) {
+        let stored = self.mutated(wanted);
+        results.refusal = counting.check(wanted, &stored).err();
+        if results.refusal.is_none() || !brake.needs_dry_run() {
+            results.effects.push(Effect::of_creation(wanted, &stored, counting));
+            *self.created.entry(wanted.kind_of().expect("a kind")).or_default() += 1;
+            self.create(stored);
+        }
+    }
+
+    fn update(&mut self, wanted: &Object, results: &mut Results) {
+        let old = self.objects.get(wanted.kind_of().expect("a kind"), &wanted.key()).expect("an object");
+        let stored = self.mutated(wanted);
+        results.effects.push(Effect::of_update(&old, wanted, &stored));
+        self.put(stored);
+    }
+
+    fn write(&mut self, writes: Vec<Write>, counting: &Counting, brake: &Brake) -> Results {
+        let mut results = Results::default();
         for write in writes {
             self.counts.2 += 1;
             // Hash the counter, because losses at fixed intervals could hit the same write in each attempt.
             if (self.counts.2.wrapping_mul(2_654_435_761) >> 16).checked_rem(self.loses_every) == Some(0) {
-                is_whole = false;
+                results.has_losses = true;
                 continue;
             }
             match write {
-                Write::Create(object) => self.create(object),
-                Write::Update(object) | Write::Status(object) => self.put(object),
+                Write::Create(_) if results.refusal.is_some() => {}
+                Write::Create(object) => self.create_counted(&object, counting, brake, &mut results),
+                Write::Update(object) | Write::Status(object) => self.update(&object, &mut results),
                 Write::Change(it, change) => {
                     self.edit(it.kind, &it.key, |it| change.apply(it.meta_mut().expect("metadata")))
                 }
                 Write::Delete(it, propagation) => self.mark(it.kind, &it.key, propagation),
             }
         }
-        is_whole
+        results
     }
 
     pub fn perform(&mut self, plan: Plan) -> &mut Cluster {
-        self.write(plan.writes);
+        self.write(plan.writes, &Counting::default(), &Brake::default());
         self.settle()
     }
 
@@ -156,13 +208,45 @@ impl Cluster {
             let now_ms = self.now.unix_ms();
             self.due.extend(self.timers.extract_if(.., |_, time| time.unix_ms() <= now_ms).map(|(task, _)| task));
             let Some(task) = self.due.pop_first() else { return self };
-            let plan = crate::plan(&task, &self.moment());
-            self.timers.extend(plan.again_at.map(|time| (task.clone(), time)));
-            if !self.write(plan.writes) {
-                self.due.insert(task);
-            }
+            self.step(task);
         }
         panic!("the controllers do not come to rest: {:?}", self.due);
+    }
+
+    fn step(&mut self, task: Task) {
+        let mut brake = self.brakes.remove(&task).unwrap_or_default();
+        let refusal = self.refusals.remove(&task).or(brake.refusal().map(str::to_owned));
+        let moment = Moment { refusal: refusal.as_deref(), ..self.moment() };
+        let mut plan = crate::plan(&task, &moment);
+        let mut counting = Counting::default();
+        if let Task::Control(kind, key) = &task
+            && let Some(subject) = self.objects.get(*kind, key)
+        {
+            brake.hold(&mut plan, &subject, &moment);
+            counting = Counting::of(&subject);
+        }
+        self.timers.extend(plan.again_at.map(|time| (task.clone(), time)));
+        self.warnings.extend(plan.warning.map(|(_, message)| message));
+        let results = self.write(plan.writes, &counting, &brake);
+        brake.learn(results.effects, self.now);
+        if let Some(refusal) = results.refusal {
+            self.warnings.push(refusal.clone());
+            self.refusals.insert(task.clone(), refusal);
+            self.timers.insert(task.clone(), self.now.plus_seconds(20));
+        } else if results.has_losses {
+            self.due.insert(task.clone());
+        }
+        self.brakes.insert(task, brake);
+    }
+
+    /// The number of objects of a kind that the controllers have created.
+    pub fn created(&self, kind: Kind) -> usize {
+        self.created.get(&kind).copied().unwrap_or(0)
+    }
+
+    /// The number of the controllers' writes.
+    pub fn writes(&self) -> u32 {
+        self.counts.2
     }
 
     pub fn pass(&mut self, seconds: i64) -> &mut Cluster {
@@ -190,6 +274,7 @@ impl Cluster {
             self.edit(Kind::Pod, &format!("default/{name}"), |pod| {
                 let status = pod.as_pod_mut().expect("a pod").status_mut();
                 (status.phase, status.pod_ip) = (phase.replace("Ready", "Running"), "10.0.0.1".into());
+                status.start_time.get_or_insert(now);
                 status.set_condition("Ready", if phase == "Ready" { "True" } else { "False" }, "", "", now);
             });
         }

@@ -14,12 +14,14 @@
 //! | `endpoints` | the EndpointSlices, the Endpoints and the status of a Service |
 //! | [`exposure`] | which Service has asked first for a port of the nodes or at an external IP |
 //! | [`autoscaler`] | the number of replicas |
+//! | [`brake`] | which writes wait because they have had no effect |
 //! | [`collector`] | which objects are deleted because their owners are gone |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
 //! | [`network`] | the Services and NetworkPolicies in the form that nodes need |
 #![forbid(unsafe_code)]
 
 pub mod autoscaler;
+pub mod brake;
 pub mod collector;
 mod conditions;
 pub mod cron_job;
@@ -40,11 +42,12 @@ pub mod quota;
 mod replica_set;
 mod revisions;
 mod stateful_set;
+mod sums;
 mod triggers;
 mod view;
 
 pub use conditions::Conditions;
-pub use job::indexes as job_indexes;
+pub use job::{TRACKING as JOB_TRACKING, indexes as job_indexes};
 use minipod_proto::Kind;
 pub use plan::{Change, Plan, Propagation, Target, Write};
 pub use triggers::{Task, Triggers};
@@ -55,6 +58,21 @@ use owner::Owner;
 /// The next step for a task. An autoscaler needs measurements, so it has its own function: [`autoscaler::plan`].
 #[must_use]
 pub fn plan(task: &Task, moment: &Moment) -> Plan {
+    let mut plan = next_step(task, moment);
+    // The workloads of a deleted namespace outlast their pods, and must not replace them.
+    let is_refused = |write: &Write| {
+        let Write::Create(object) = write else { return false };
+        let namespace = moment.view.get(Kind::Namespace, &object.meta().namespace);
+        namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some())
+    };
+    if plan.writes.iter().find(|write| matches!(write, Write::Create(_))).is_some_and(is_refused) {
+        plan.writes.retain(|write| !matches!(write, Write::Create(_)));
+        return Plan { writes: plan.writes, ..Plan::default() };
+    }
+    plan
+}
+
+fn next_step(task: &Task, moment: &Moment) -> Plan {
     let (kind, key) = match task {
         Task::Collect(kind, key) => return collector::plan(*kind, key, moment),
         Task::Control(Kind::Service, key) => return endpoints::plan(key, moment),

@@ -10,6 +10,8 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
+use crate::sums::saturated;
+
 /// The amounts in a field of a LimitRange's item, by resource.
 fn amounts<'a>(item: &'a Json, field: &str) -> impl Iterator<Item = (&'a String, &'a str)> {
     item[field].as_object().into_iter().flatten().map(|(resource, amount)| (resource, text(amount)))
@@ -56,7 +58,7 @@ fn subjects(object: &Object, kind: &str) -> Vec<(String, ResourceRequirements)> 
             .collect(),
         ("Pod", Some(spec), _) => {
             let [requests, limits] =
-                [resources::pod_requests, resources::pod_limits].map(|sum| sum(spec).unwrap_or_default().to_map());
+                [resources::pod_requests, resources::pod_limits].map(|sum| saturated(spec, sum).to_map());
             vec![("the pod".to_owned(), ResourceRequirements { requests, limits })]
         }
         ("PersistentVolumeClaim", _, Some(claim)) => {

@@ -86,4 +86,12 @@ mod tests {
         }
         assert!((12..=21).contains(&cluster.all("Pod").len()), "{}", cluster.names("Pod"));
     }
+
+    #[test]
+    fn a_deleted_namespace_gets_no_new_pods() {
+        let namespace =
+            "kind: Namespace\nmetadata: {name: default, finalizers: [a/b], deletionTimestamp: '2026-01-01T00:00:00Z'}";
+        let set = format!("kind: ReplicaSet\nmetadata: {{name: a}}\nspec: {{{TEMPLATE}}}");
+        assert_eq!(Cluster::with(&format!("{namespace}\n---\n{set}")).pass(60).names("Pod"), "");
+    }
 }

@@ -12,8 +12,13 @@ use crate::{
 /// The label of a pod that names its revision.
 pub(crate) const LABEL: &str = "controller-revision-hash";
 
-/// The revisions of one object, oldest first. The newest revision has the current template.
-pub(crate) struct Revisions(Vec<Owner>);
+/// The revisions of one object.
+pub(crate) struct Revisions {
+    /// Oldest first. The newest revision is that of the current template.
+    all: Vec<Owner>,
+    /// The current template. The newest revision has another one if a webhook has changed it.
+    template: Json,
+}
 
 impl Revisions {
     /// Finds the revisions. If the revision for the current template has to be written first, or a revision has to be
@@ -24,23 +29,26 @@ impl Revisions {
         let mut all: Vec<Owner> = owned.into_iter().filter_map(Owner::of).collect();
         all.sort_by_key(|revision| int(&revision.json["revision"]));
         let next = all.last().map_or(0, |last| int(&last.json["revision"])).saturating_add(1);
-        match all.iter().rposition(|revision| template(revision) == set.spec()["template"]) {
-            Some(index) if index + 1 == all.len() => return Some(Revisions(all)),
+        let wanted = &set.spec()["template"];
+        let equal = all.iter().rposition(|revision| template(revision) == *wanted);
+        match equal.map_or_else(|| find_by_name(set, &all, moment), Ok) {
+            Ok(index) if index + 1 == all.len() => return Some(Revisions { all, template: wanted.clone() }),
             _ if set.is_deleted() => {}
-            Some(index) => plan.writes.push(Write::Update(all[index].with(|json| json["revision"] = next.into()))),
-            None => create(set, next, moment, plan),
+            Ok(index) => plan.writes.push(Write::Update(all[index].with(|json| json["revision"] = next.into()))),
+            Err(hash) => create(set, hash, next, plan),
         }
         None
     }
 
     /// The value of [`LABEL`] for pods of the present template.
     pub fn newest(&self) -> &str {
-        self.0.last().map_or("", label)
+        self.all.last().map_or("", label)
     }
 
     /// The template for pods with this value of [`LABEL`].
     pub fn template(&self, wanted: &str) -> Option<Json> {
-        self.0.iter().find(|revision| label(revision) == wanted).map(template)
+        let index = self.all.iter().position(|revision| label(revision) == wanted)?;
+        Some(if index + 1 == self.all.len() { self.template.clone() } else { template(&self.all[index]) })
     }
 
     /// Deletes the oldest unused revisions beyond `revisionHistoryLimit`. The newest revision, `current` and the
@@ -49,7 +57,7 @@ impl Revisions {
         let has_pods =
             |wanted: &str| pods.iter().any(|pod| pod.meta().labels.get(LABEL).is_some_and(|it| it == wanted));
         let is_used = |wanted: &str| wanted == current || wanted == self.newest() || has_pods(wanted);
-        let unused = self.0.iter().rev().filter(|revision| !revision.is_deleted() && !is_used(label(revision)));
+        let unused = self.all.iter().rev().filter(|revision| !revision.is_deleted() && !is_used(label(revision)));
         unused.skip(at_most(int(&set.spec()["revisionHistoryLimit"]))).for_each(|old| plan.delete(&old.object));
     }
 }
@@ -66,13 +74,30 @@ fn template(revision: &Owner) -> Json {
     template
 }
 
-fn create(set: &Owner, revision: i64, moment: &Moment, plan: &mut Plan) {
+/// The index of the revision that was created for the current template, whatever a webhook has made of its data. If
+/// there is none, the error has the hash for a new revision.
+fn find_by_name(set: &Owner, all: &[Owner], moment: &Moment) -> Result<usize, String> {
+    // A revision of another owner may already have the name.
+    let mut attempt = 0_u64;
+    loop {
+        let hash = letters(&format!("{}{}{attempt}", set.kind, set.spec()["template"]), 10);
+        let name = name(set, &hash);
+        if let Some(index) = all.iter().position(|revision| revision.name() == name) {
+            return Ok(index);
+        } else if moment.view.get(Kind::ControllerRevision, &set.key_of(&name)).is_none() {
+            return Err(hash);
+        }
+        attempt += 1;
+    }
+}
+
+fn name(set: &Owner, hash: &str) -> String {
+    name_with(set.name(), hash, 63)
+}
+
+fn create(set: &Owner, hash: String, revision: i64, plan: &mut Plan) {
     let mut template = set.spec()["template"].clone();
-    let hash_of = |attempt: u32| letters(&format!("{}{template}{attempt}", set.kind), 10);
-    let name = |hash: &str| name_with(set.name(), hash, 63);
-    let is_free = |hash: &String| moment.view.get(Kind::ControllerRevision, &set.key_of(&name(hash))).is_none();
-    let Some(hash) = (0..u32::MAX).map(hash_of).find(is_free) else { return };
-    let mut meta = ObjectMeta { name: name(&hash), annotations: set.meta().annotations.clone(), ..set.child() };
+    let mut meta = ObjectMeta { name: name(set, &hash), annotations: set.meta().annotations.clone(), ..set.child() };
     meta.annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     let labels = template["metadata"]["labels"].as_object().into_iter().flatten();
     meta.labels = labels.map(|(name, value)| (name.clone(), text(value).to_owned())).collect();

@@ -6,13 +6,13 @@ use std::{collections::BTreeMap, ops::Range};
 
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
-    Kind, Resource, manifest,
+    Kind, Phase, Resource, manifest,
     v1::{Object, ObjectMeta, PersistentVolumeClaimVolumeSource, Pod, Volume},
 };
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Change, Moment, Plan, Write,
+    Change, Moment, Plan, Propagation, Target, Write,
     owner::{Owner, count, int, reference_to},
     pods::{self, BURST, is_active, is_available, is_ready},
     revisions::{LABEL, Revisions},
@@ -58,7 +58,10 @@ pub(crate) fn plan(owner: &Owner, moment: &Moment, plan: &mut Plan) {
     // A claim must have the right owner before its pod is deleted.
     if set.own_claims(plan) {
         pods::delete_ended(&owned, moment, plan);
-        let _ = set.grow(plan) && set.shrink(plan) && set.update(plan);
+        set.restore_claims(plan);
+        if !set.delete_abandoned(plan) && set.grow(plan) && set.shrink(plan) {
+            set.update(plan);
+        }
     }
 }
 
@@ -130,6 +133,42 @@ impl Set<'_> {
         plan.writes.len() == planned
     }
 
+    /// Creates the missing claims of the pods that wait. A user deletes such a claim to let its pod leave a node.
+    fn restore_claims(&self, plan: &mut Plan) {
+        let waits = |pod: &Pod| is_active(pod) && pod.node_name().is_none();
+        for (number, _) in self.pods.range(self.wanted.clone()).filter(|(_, (_, pod))| waits(pod)) {
+            for (name, template) in self.claims(*number) {
+                if self.moment.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)).is_none() {
+                    self.create_claim(name, template, plan);
+                }
+            }
+        }
+    }
+
+    /// Deletes the pods of an abandoned update that have never been ready, and returns whether there are any. They
+    /// would hold up all other steps. A pod that has been ready may be recovering its data, so it waits for its turn.
+    fn delete_abandoned(&self, plan: &mut Plan) -> bool {
+        if self.owner.spec()["updateStrategy"]["type"] == "OnDelete" {
+            return false;
+        }
+        let is_abandoned = |pod: &Pod| {
+            // An adopted pod may have no revision.
+            !["", self.current, self.revisions.newest()].contains(&revision_of(pod))
+                && is_active(pod)
+                && has_never_been_ready(pod)
+        };
+        let wanted = self.pods.range(self.wanted.clone()).map(|(_, pod)| pod);
+        let abandoned: Vec<&Object> = wanted.filter(|(_, pod)| is_abandoned(pod)).map(|(object, _)| *object).collect();
+        for pod in &abandoned {
+            // The deletion fails if the pod has become ready meanwhile.
+            plan.writes.push(Write::Delete(Target::unchanged(pod), Propagation::Background));
+            let message =
+                format!("deleted pod {}: it has never been ready, and its template is outdated", pod.meta().name);
+            plan.events.push(("SuccessfulDelete", message));
+        }
+        !abandoned.is_empty()
+    }
+
     /// Creates the missing pods. Returns whether the next steps may follow.
     fn grow(&self, plan: &mut Plan) -> bool {
         let (mut new, mut missing, mut may_follow) = (Vec::new(), 0, true);
@@ -176,6 +215,8 @@ impl Set<'_> {
         let Some(meta) = claim.meta_mut() else { return };
         let given = std::mem::replace(meta, ObjectMeta { name, ..self.owner.child() });
         (meta.labels, meta.annotations) = (given.labels, given.annotations);
+        // Only StatefulSets of earlier versions can have a template with an empty storage class. They go on working.
+        meta.annotations.retain(|name, class| name != "volume.beta.kubernetes.io/storage-class" || !class.is_empty());
         let selected = self.owner.spec()["selector"]["matchLabels"].as_object().into_iter().flatten();
         meta.labels.extend(selected.map(|(name, value)| (name.clone(), text(value).to_owned())));
         meta.owner_references.retain(|_| self.deletes_claims("whenDeleted"));
@@ -215,19 +256,33 @@ impl Set<'_> {
         surplus.is_empty() || !self.is_ordered()
     }
 
-    /// Deletes the pod with the highest number that has an old template, if all pods above it are available. Returns
-    /// true if nothing is left to update or to wait for.
-    fn update(&self, plan: &mut Plan) -> bool {
+    /// Deletes the pod with the highest number that has an old template, if all pods above it are available.
+    fn update(&self, plan: &mut Plan) {
         if self.owner.spec()["updateStrategy"]["type"] == "OnDelete" {
-            return true;
+            return;
         }
-        (self.partition.max(self.wanted.start)..self.wanted.end).rev().all(|number| {
-            let Some((object, pod)) = self.pods.get(&number) else { return false };
-            let is_old = revision_of(pod) != self.revisions.newest();
-            plan.delete_pods(is_old.then_some(*object), "the template has changed");
-            !is_old && self.is_well(pod, plan)
-        })
+        for number in (self.partition.max(self.wanted.start)..self.wanted.end).rev() {
+            let Some((object, pod)) = self.pods.get(&number) else { return };
+            if revision_of(pod) != self.revisions.newest() {
+                return plan.delete_pods([*object], "the template has changed");
+            } else if !self.is_well(pod, plan) {
+                return;
+            }
+        }
     }
+}
+
+/// Whether the condition `Ready` has been false since the node's first report. In doubt the answer is no.
+///
+/// No other condition of the node is older than that report. A reboot renews all conditions together, but it comes long
+/// after the pod's start. All these times are from the node's clock.
+fn has_never_been_ready(pod: &Pod) -> bool {
+    const FIRST_REPORT_WITHIN_S: i64 = 30;
+    let since_ms = |kind: &str| Some(pod.condition(kind)?.last_transition_time?.unix_ms());
+    let Some(start) = pod.status().start_time else { return !is_ready(pod) && pod.phase() != Phase::Running };
+    let others_ms = ["PodReadyToStartContainers", "Initialized"].into_iter().filter_map(since_ms).min();
+    let first_ms = others_ms.unwrap_or(start.unix_ms()).min(start.plus_seconds(FIRST_REPORT_WITHIN_S).unix_ms());
+    !is_ready(pod) && since_ms("Ready").is_some_and(|ready_ms| ready_ms <= first_ms)
 }
 
 fn revision_of(pod: &Pod) -> &str {
@@ -236,6 +291,8 @@ fn revision_of(pod: &Pod) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use minipod_proto::v1::{Pod, Time};
+
     use crate::fake::{Cluster, TEMPLATE};
 
     #[test]
@@ -249,5 +306,62 @@ mod tests {
         cluster.patch("Pod a-2", "metadata: {finalizers: [a/b]}").patch("StatefulSet a", "spec: {replicas: 1}");
         assert_eq!(cluster.names("Pod"), "a-0 a-1 a-2");
         assert_eq!(cluster.patch("Pod a-2", "metadata: {finalizers: null}").names("Pod"), "a-0");
+    }
+
+    fn image(name: &str) -> String {
+        format!("spec: {{template: {{spec: {{containers: [{{name: c, image: {name}}}]}}}}}}")
+    }
+
+    #[test]
+    fn only_a_pod_that_has_never_been_ready_is_replaced_out_of_order() {
+        for (fields, phases, next, want) in [
+            ("", &[][..], "old", "old old"),
+            ("", &["Running", "Running"], "old", "old old"),
+            ("", &["Running"], "mended", "old mended"),
+            ("podManagementPolicy: Parallel,", &["Running"], "old", "old old"),
+            ("updateStrategy: {rollingUpdate: {partition: 1}},", &["Running"], "old", "old old"),
+            ("updateStrategy: {rollingUpdate: {partition: 1}},", &["Running", "Ready", "Running"], "old", "old bad"),
+            ("", &["Running"], "bad", "old bad"),
+        ] {
+            let spec = format!("{{replicas: 2, {fields} {TEMPLATE}}}");
+            let mut cluster = Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {spec}"));
+            cluster.set_phase("", "Ready").set_phase("", "Ready").patch("StatefulSet a", &image("bad"));
+            for phase in phases {
+                cluster.pass(5).set_phase("a-1", phase);
+            }
+            let before = cluster.column("Pod", "/metadata/uid");
+            let images = cluster.patch("StatefulSet a", &image(next)).column("Pod", "/spec/containers/0/image");
+            assert_eq!(images, want, "{fields} {phases:?} {next}");
+            assert_eq!(cluster.column("Pod", "/metadata/uid") == before, want == "old bad", "{phases:?} {next}");
+        }
+    }
+
+    #[test]
+    fn a_pod_of_the_current_revision_keeps_its_turn() {
+        let mut cluster = Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{{TEMPLATE}}}"));
+        cluster.set_phase("", "Running").patch("StatefulSet a", &image("new"));
+        assert_eq!(cluster.column("Pod", "/spec/containers/0/image"), "old");
+    }
+
+    #[test]
+    fn a_reboot_does_not_make_a_pod_look_new() {
+        let mut pod = Pod::default();
+        pod.status_mut().start_time = Some(Time::from_unix(0, 0));
+        for kind in ["PodReadyToStartContainers", "Initialized", "Ready"] {
+            pod.status_mut().set_condition(kind, "False", "", "", Time::from_unix(500, 0));
+        }
+        assert!(!super::has_never_been_ready(&pod));
+        pod.status_mut().start_time = Some(Time::from_unix(499, 0));
+        assert!(super::has_never_been_ready(&pod));
+    }
+
+    #[test]
+    fn the_claim_of_a_waiting_pod_comes_back() {
+        let claims = "volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce]}}]";
+        let spec = format!("{{replicas: 2, podManagementPolicy: Parallel, {claims}, {TEMPLATE}}}");
+        let mut cluster = Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {spec}"));
+        cluster.patch("Pod a-0", "spec: {nodeName: n}");
+        cluster.delete("PersistentVolumeClaim data-a-0").delete("PersistentVolumeClaim data-a-1");
+        assert_eq!(cluster.names("PersistentVolumeClaim"), "data-a-1");
     }
 }

@@ -78,6 +78,13 @@ impl Triggers {
         };
         match kind {
             Kind::Endpoints => tasks.push(Task::Control(Kind::Service, object.key())),
+            // The name of a StatefulSet's claim is `TEMPLATE-SET-NUMBER`.
+            Kind::PersistentVolumeClaim if after.is_none() => {
+                let stem = object.meta().name.rsplit_once('-').unwrap_or_default().0;
+                let mut sets = view.list(Kind::StatefulSet, &object.meta().namespace);
+                sets.retain(|set| stem.ends_with(&set.meta().name));
+                tasks.extend(sets.iter().map(|set| Task::Control(Kind::StatefulSet, set.key())));
+            }
             Kind::Node => {
                 let (old, new) = (before.and_then(Object::as_node), after.and_then(Object::as_node));
                 if has_new_spec
@@ -162,6 +169,7 @@ fn collect(view: &dyn View, kind: Kind, (before, after): (Option<&Object>, Optio
         && (has_new_owners
             || waits(after)
             || is_tracked
+            || collector::may_lack_its_end(object)
             || before.is_some_and(|old| old.meta().finalizers != object.meta().finalizers))
     {
         tasks.push(Task::Collect(kind, object.key()));

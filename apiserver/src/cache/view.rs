@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use minipod_controllers::{Held, View};
+use minipod_controllers::{Held, View, collector};
 use minipod_proto::{Kind, selector::LabelSelector};
 use sha2::{Digest, Sha256};
 
@@ -60,6 +60,15 @@ impl Cache {
     /// Sets the objects whose `ownerReferences` have no effect. Until then, those of no object have any.
     pub fn set_old_dependents(&self, digests: HashSet<[u8; 8]>) {
         self.write().old_dependents = Some(digests);
+    }
+
+    /// The objects that the garbage collector must handle before the CustomResourceDefinition `name` may go. `None`
+    /// while this server does not know yet whose `ownerReferences` have an effect.
+    pub fn dependents_of_definition(&self, name: &str) -> Option<Vec<Arc<Entry>>> {
+        self.read().old_dependents.as_ref()?;
+        let all = self.in_namespace("").into_iter().flat_map(|(_, entries)| entries);
+        let owned = all.filter(|entry| !entry.outline.owners.is_empty());
+        Some(owned.filter(|entry| collector::needs_definition(self, &entry.object.peek_head(), name)).collect())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Runs the controllers of the crate minipod-controllers on this server's cache and registry.
 //!
 //! ```text
-//!  cache ──changes──▶ Triggers ──tasks──▶ queue ──▶ plan ──writes──▶ perform ──▶ store ──▶ cache
+//!  cache ──changes──▶ Triggers ──tasks──▶ queue ──▶ plan ──▶ brake ──writes──▶ perform ──▶ store ──▶ cache
 //! ```
 //!
 //! Every API server collects the tasks, but only the [`leader`] performs them. So another server can take over without
@@ -15,12 +15,12 @@ mod setup;
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use leader::Leader;
-use minipod_controllers::{Moment, Plan, Task, Triggers, autoscaler};
+use minipod_controllers::{Moment, Plan, Task, Triggers, View, autoscaler, brake::Brake};
 use minipod_daemon::shutdown::Shutdown;
 use minipod_identity::{User, user::MASTERS};
 use minipod_proto::{
@@ -54,6 +54,8 @@ pub struct Controllers {
     started: Time,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
     histories: Mutex<HashMap<String, autoscaler::History>>,
+    /// The brakes that know of writes without effect. A running task takes its brake out.
+    brakes: Mutex<HashMap<Task, Brake>>,
 }
 
 impl Controllers {
@@ -68,6 +70,7 @@ impl Controllers {
             user,
             leader,
             histories: Mutex::default(),
+            brakes: Mutex::default(),
         })
     }
 
@@ -129,25 +132,64 @@ impl Controllers {
                 && let Some(kind) = old.as_ref().and_then(|object| object.kind_of())
             {
                 queue.forget(kind, &gone.key);
+                self.brakes().remove(&Task::Control(kind, gone.key.clone()));
                 if kind == Kind::HorizontalPodAutoscaler {
                     self.histories.lock().unwrap_or_else(PoisonError::into_inner).remove(&gone.key);
                 }
+            }
+            if let Some(entry) = after.as_ref().or(before.as_ref()) {
+                self.after_extension(entry).into_iter().for_each(|task| queue.push(task));
             }
             triggers.after(self.cache(), old.as_deref(), new.as_deref()).into_iter().for_each(|task| queue.push(task));
             tokio::task::coop::consume_budget().await;
         }
     }
 
+    /// The tasks that follow from a change of a webhook or a custom kind.
+    fn after_extension(&self, changed: &Entry) -> Vec<Task> {
+        match changed.object.stored_kind() {
+            // The writes that were held back may have an effect now.
+            Kind::MutatingWebhookConfiguration => self.brakes().drain().map(|(task, _)| task).collect(),
+            // An object that named its owner before the owner's kind was defined has no other trigger.
+            Kind::CustomResourceDefinition if changed.outline.is_terminating => {
+                let dependents = self.cache().dependents_of_definition(&changed.key).unwrap_or_default();
+                dependents.iter().map(|entry| Task::Collect(entry.object.stored_kind(), entry.key.clone())).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn brakes(&self) -> MutexGuard<'_, HashMap<Task, Brake>> {
+        self.brakes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Makes the plan of a task and performs it.
     async fn step(&self, task: &Task, refusal: Option<String>) -> Outcome {
+        let mut brake = self.brakes().remove(task).unwrap_or_default();
+        let refusal = refusal.or_else(|| brake.refusal().map(str::to_owned));
+        let outcome = self.step_with(task, refusal.as_deref(), &mut brake).await;
+        if let Task::Control(kind, key) = task
+            && !brake.is_idle()
+            && self.cache().get_brief(*kind, key).is_some()
+        {
+            self.brakes().insert(task.clone(), brake);
+        }
+        outcome
+    }
+
+    async fn step_with(&self, task: &Task, refusal: Option<&str>, brake: &mut Brake) -> Outcome {
         let registry = &self.writes.registry;
-        let plan = match task {
+        let moment = || Moment { view: self.cache(), now: registry.now(), refusal };
+        let mut plan = match task {
             Task::Control(Kind::HorizontalPodAutoscaler, key) => self.plan_autoscaler(key).await,
-            _ => minipod_controllers::plan(
-                task,
-                &Moment { view: self.cache(), now: registry.now(), refusal: refusal.as_deref() },
-            ),
+            _ => minipod_controllers::plan(task, &moment()),
         };
+        // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
+        if let Task::Control(kind, key) = task
+            && let Some(subject) = View::get(self.cache(), *kind, key)
+        {
+            brake.hold(&mut plan, &subject, &moment());
+        }
         let wait_ms = |at: Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
         let again_at = plan.again_at.map(|at| Instant::now() + Duration::from_millis(wait_ms(at).min(3_600_000) + 1));
         if plan.writes.is_empty() && plan.events.is_empty() && plan.warning.is_none() {
@@ -156,7 +198,7 @@ impl Controllers {
         if !self.leader.confirm().await {
             return Outcome::Outdated;
         }
-        let outcome = self.perform(task, plan).await;
+        let outcome = self.perform(task, plan, brake).await;
         while registry.catch_up().await.is_err() {
             tokio::time::sleep(STANDBY_PAUSE).await;
         }

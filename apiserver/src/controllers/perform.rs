@@ -1,7 +1,12 @@
 //! Performs the writes of a plan. They pass webhooks, quotas and Pod Security like those of any client.
 
+use std::sync::{Mutex, PoisonError};
+
 use futures_util::{StreamExt, stream};
-use minipod_controllers::{Plan, Target, Task, Write};
+use minipod_controllers::{
+    Plan, Target, Task, Write,
+    brake::{Brake, Counting, Effect},
+};
 use minipod_proto::{
     Kind,
     v1::{CreateRequest, Object},
@@ -18,9 +23,22 @@ use crate::{
 /// Maximum number of concurrent writes for one plan.
 const WRITES_AT_ONCE: usize = 128;
 
+/// Collects the effects of one plan's writes for its brake.
+struct Observer {
+    counting: Counting,
+    needs_dry_run: bool,
+    effects: Mutex<Vec<Effect>>,
+}
+
+impl Observer {
+    fn note(&self, effect: Effect) {
+        self.effects.lock().unwrap_or_else(PoisonError::into_inner).push(effect);
+    }
+}
+
 impl Controllers {
-    /// Performs a plan and records its events.
-    pub(super) async fn perform(&self, task: &Task, plan: Plan) -> Result<(), Outcome> {
+    /// Performs a plan, records its events, and tells the brake the effects.
+    pub(super) async fn perform(&self, task: &Task, plan: Plan, brake: &mut Brake) -> Result<(), Outcome> {
         let (Task::Control(kind, key) | Task::Collect(kind, key)) = task;
         let subject = self.cache().get(*kind, key).filter(|_| matches!(task, Task::Control(..)));
         let tell = |what| {
@@ -42,14 +60,17 @@ impl Controllers {
                 _ => first.push(write),
             }
         }
-        let mut failed = self.write_all(first).await;
+        let counting = subject.as_ref().filter(|_| has_trial).map(|it| Counting::of(&it.object)).unwrap_or_default();
+        let observer = Observer { counting, needs_dry_run: brake.needs_dry_run(), effects: Mutex::default() };
+        let mut failed = self.write_all(first, &observer).await;
         if !failed.iter().any(|(is_creation, _)| *is_creation) {
-            failed.extend(self.write_all(creations).await);
+            failed.extend(self.write_all(creations, &observer).await);
         }
         // The deletions run even if a creation was refused, because they may free the quota or space that it needs.
         if failed.iter().all(|(is_creation, error)| *is_creation && !is_outdated(error)) {
-            failed.extend(self.write_all(deletions).await);
+            failed.extend(self.write_all(deletions, &observer).await);
         }
+        brake.learn(observer.effects.into_inner().unwrap_or_else(PoisonError::into_inner), self.writes.registry.now());
         match failed.iter().find(|(is_creation, error)| !is_outdated(error) || *is_creation) {
             Some((is_creation, error)) => {
                 tracing::debug!(?task, %error, "a controller's write has failed");
@@ -70,24 +91,21 @@ impl Controllers {
 
     /// Performs the writes concurrently. Returns the errors, each with a flag that is true if the write was a creation.
     /// `NotFound` counts as an error only for a creation.
-    async fn write_all(&self, writes: Vec<Write>) -> Vec<(bool, ApiError)> {
+    async fn write_all(&self, writes: Vec<Write>, observer: &Observer) -> Vec<(bool, ApiError)> {
         let one = |write: Write| async move {
             let is_creation = matches!(write, Write::Create(_));
-            let error = self.write(write).await.err()?;
+            let error = self.write(write, observer).await.err()?;
             (is_creation || !matches!(error, ApiError::NotFound { .. })).then_some((is_creation, error))
         };
         stream::iter(writes).map(one).buffer_unordered(WRITES_AT_ONCE).filter_map(std::future::ready).collect().await
     }
 
-    async fn write(&self, write: Write) -> Result<(), ApiError> {
+    async fn write(&self, write: Write, observer: &Observer) -> Result<(), ApiError> {
         let registry = &self.writes.registry;
         match write {
-            Write::Create(object) => {
-                let creator = Creator::new(self.user.clone(), &Default::default());
-                self.writes.create(CreateRequest { object: Some(object), dry_run: false }, &creator).await.map(drop)
-            }
-            Write::Update(object) => self.replace(object, "").await,
-            Write::Status(object) => self.replace(object, "status").await,
+            Write::Create(object) => self.create(object, observer).await,
+            Write::Update(object) => self.replace(object, "", observer).await,
+            Write::Status(object) => self.replace(object, "status", observer).await,
             Write::Change(Target { kind, key, uid, resource_version }, change) => {
                 let edit = |old: &Object| {
                     let mut new = old.clone();
@@ -113,10 +131,41 @@ impl Controllers {
         }
     }
 
-    async fn replace(&self, object: Object, subresource: &'static str) -> Result<(), ApiError> {
-        let kind = object.kind_of().unwrap_or(Kind::Custom);
+    /// Creates an object. It counts as refused if its controller would not count it.
+    async fn create(&self, wanted: Object, observer: &Observer) -> Result<(), ApiError> {
+        let creator = Creator::new(self.user.clone(), &Default::default());
+        let send = |object: Object, dry_run: bool| {
+            self.writes.create(CreateRequest { object: Some(object), dry_run }, &creator)
+        };
+        let check = |stored: &Object| observer.counting.check(&wanted, stored).map_err(ApiError::Forbidden);
+        check(&wanted)?;
+        let attempt = Attempt::new(&self.user, Operation::Create, wanted.kind_of().unwrap_or(Kind::Custom));
+        // Only a webhook can alter the object. Without one, the copy and the decoding of each pod are saved.
+        if !self.writes.extensions.concern(&attempt) {
+            send(wanted, false).await?;
+            observer.note(Effect::Created { is_altered: false, is_counted: true });
+            return Ok(());
+        }
+        if observer.needs_dry_run {
+            check(&Box::pin(send(wanted.clone(), true)).await?.object()?)?;
+        }
+        let stored = Box::pin(send(wanted.clone(), false)).await?.object()?;
+        observer.note(Effect::of_creation(&wanted, &stored, &observer.counting));
+        check(&stored)
+    }
+
+    async fn replace(&self, wanted: Object, subresource: &'static str, observer: &Observer) -> Result<(), ApiError> {
+        let kind = wanted.kind_of().unwrap_or(Kind::Custom);
+        let key = wanted.key();
         let attempt = Attempt { subresource, ..Attempt::new(&self.user, Operation::Update, kind) };
-        self.writes.update(&attempt, &object.key(), None, |_| Ok(object.clone())).await.map(drop)
+        // Only a webhook can undo the change.
+        let old = self.cache().get(kind, &key).filter(|_| self.writes.extensions.concern(&attempt));
+        let stored = self.writes.update(&attempt, &key, None, |_| Ok(wanted.clone())).await?;
+        observer.note(match old {
+            Some(old) => Effect::of_update(&old.object, &wanted, &stored),
+            None => Effect::Updated { target: (kind, key), undone: None },
+        });
+        Ok(())
     }
 }
 

@@ -76,7 +76,7 @@ pub fn prepare(object: &mut Object, now: Time) -> Result<Kind, ApiError> {
         }
         Some(object::Kind::Node(node)) => node_loss::date_taints(node, &[], now),
         Some(object::Kind::Namespace(namespace)) => {
-            namespace.status.get_or_insert_default().phase = "Active".into();
+            namespace.status.insert(Default::default()).phase = "Active".into();
             defaults::label_namespace(namespace);
         }
         Some(object::Kind::PodDisruptionBudget(budget)) => budget.status = Some(PodDisruptionBudgetStatus::default()),

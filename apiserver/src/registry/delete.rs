@@ -158,7 +158,7 @@ impl Registry {
 
 /// Whether containers of the pod may be running on a node, and the deletion is not forced. Then the pod stays until the
 /// node's agent reports that the containers have ended.
-fn waits_for_node(object: &Object) -> bool {
+pub(crate) fn waits_for_node(object: &Object) -> bool {
     let is_forced = object.meta().deletion_grace_period_seconds == Some(0);
     object.as_pod().is_some_and(|pod| pod.node_name().is_some() && !pod.is_terminal() && !is_forced)
 }

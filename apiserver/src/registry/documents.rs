@@ -4,7 +4,7 @@
 use minipod_controllers::cron_job;
 use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding, validate};
 use minipod_kube_custom::definition;
-use minipod_kube_schema::{defaults, rules};
+use minipod_kube_schema::{defaults, quota, rules};
 use minipod_proto::{
     Kind,
     problem::Problem,
@@ -24,6 +24,10 @@ pub(super) fn prepare(object: &mut Object) {
         Some(Kind::RoleBinding) => rewrite(document, RoleBinding::set_defaults),
         Some(Kind::ClusterRoleBinding) => rewrite(document, ClusterRoleBinding::set_defaults),
         Some(Kind::Custom) => {}
+        Some(Kind::ResourceQuota) => {
+            defaults::apply(document);
+            quota::enforce_scopes(document);
+        }
         Some(kind) if kind.is_open() => defaults::apply(document),
         _ => rewrite(document, |_: &mut Json| {}),
     }
@@ -111,7 +115,7 @@ pub(super) fn check(old: Option<&Object>, new: &Object) -> Vec<Problem> {
             problems => problems,
         }),
         Some(Kind::CronJob) => Ok(match rules::problems(old, document) {
-            none if none.is_empty() => cron_job::problem(&document.to_json()["spec"]).into_iter().collect(),
+            none if none.is_empty() => cron_job::problem(old, document).into_iter().collect(),
             problems => problems,
         }),
         Some(kind) if kind.is_open() => Ok(rules::problems(old, document)),

@@ -1,5 +1,7 @@
 //! Applies the LimitRanges and ResourceQuotas of a namespace. The crate minipod-controllers has their rules.
 
+use std::borrow::Cow;
+
 use minipod_controllers::{Held, View, limits, quota};
 use minipod_proto::{Kind, v1::Object};
 
@@ -38,6 +40,7 @@ impl Registry {
         new: &Object,
         dry_run: bool,
     ) -> Result<(), ApiError> {
+        let new = &*with_kept_fields(old, new);
         let charged = |quota: &Object| {
             let status = quota::charge(quota, (old, new), &*self.cache).map_err(ApiError::Forbidden)?;
             let Some((status, mut quota)) = status.zip(quota.as_document().cloned()) else { return Ok(Verdict::Keep) };
@@ -58,4 +61,15 @@ impl Registry {
         }
         Ok(())
     }
+}
+
+/// The object as an update would store it. A Service keeps the node ports that its new manifest leaves out.
+fn with_kept_fields<'a>(old: Option<&Object>, new: &'a Object) -> Cow<'a, Object> {
+    let Some(old) = old.and_then(Object::as_document) else { return Cow::Borrowed(new) };
+    let mut new = new.clone();
+    admission::set_defaults(&mut new);
+    if let Some(document) = new.as_document_mut() {
+        documents::carry_over(old, document);
+    }
+    Cow::Owned(new)
 }

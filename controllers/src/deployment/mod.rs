@@ -10,7 +10,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::text;
+use minipod_kube_schema::{rules::pod_selector, text};
 use minipod_proto::{Kind, v1::ObjectMeta};
 use scaling::{Limits, Size};
 use serde_json::{Value as Json, json};
@@ -33,17 +33,41 @@ const MAX: &str = "deployment.kubernetes.io/max-replicas";
 /// Maximum number of former revisions that a ReplicaSet lists in [`HISTORY`].
 const HISTORY_LENGTH: usize = 100;
 
+/// The ReplicaSet for the Deployment's current template.
+enum NewSet {
+    /// The ReplicaSet with this index has the template.
+    Equal(usize),
+    /// The ReplicaSet with this index was created for the template, but has another one now.
+    Altered(usize),
+    /// The ReplicaSet must be created, with this hash in its name.
+    Missing(String),
+}
+
 pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
     let Some(owned) = deployment.claim((moment.view, Kind::ReplicaSet), |_| true, plan) else { return };
     let mut sets: Vec<Owner> = owned.into_iter().filter_map(Owner::of).collect();
     sets.sort_by_key(|set| created_ms(&set.object));
     let spec = deployment.spec();
-    let new = sets.iter().position(|set| without_hash(&set.spec()["template"]) == spec["template"]);
+    let found = find_new(deployment, &sets, moment);
+    let new = match found {
+        NewSet::Equal(index) | NewSet::Altered(index) => Some(index),
+        NewSet::Missing(_) => None,
+    };
     let old = || sets.iter().enumerate().filter(|(index, _)| Some(*index) != new).map(|(_, set)| set);
     let next_revision = old().map(|set| number(set, REVISION)).max().unwrap_or(0) + 1;
     let revision = new.map(|new| number(&sets[new], REVISION).max(next_revision));
     let limits = Limits::of(spec);
     let is_complete = status::write(deployment, (&sets, new.zip(revision)), &limits, moment, plan);
+    // Warn only together with a new status, so that a Deployment at rest writes no events.
+    if let NewSet::Altered(index) = found
+        && !plan.writes.is_empty()
+    {
+        let message = format!(
+            "a mutating webhook or a user has changed the template of replica set {}: the pods get that template",
+            sets[index].name()
+        );
+        plan.warning = Some(("TemplateChanged", message));
+    }
     // The next step depends on the counts in the ReplicaSets' statuses. So wait until each status reflects the latest
     // spec of its ReplicaSet.
     let is_seen = |set: &Owner| int(&set.status()["observedGeneration"]) >= set.meta().generation;
@@ -63,8 +87,8 @@ pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
         sizes.iter_mut().enumerate().filter(|(index, _)| Some(*index) != new).for_each(|(_, size)| size.replicas = 0);
     } else if let Some(new) = new {
         scaling::roll(&mut sizes, new, &limits);
-    } else {
-        return create(deployment, (next_revision, scaling::room(&sizes, 0, &limits)), &limits, moment, plan);
+    } else if let NewSet::Missing(hash) = &found {
+        return create(deployment, hash, (next_revision, scaling::room(&sizes, 0, &limits)), &limits, plan);
     }
     for (index, (set, size)) in sets.iter().zip(&sizes).enumerate() {
         update(deployment, set, (size.replicas, revision.filter(|_| Some(index) == new)), &limits, plan);
@@ -74,9 +98,43 @@ pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
     }
 }
 
+/// Finds the new ReplicaSet by its template, or else by its name. Without the second way, a webhook that changes the
+/// template of each ReplicaSet would make the Deployment create ever more of them.
+fn find_new(deployment: &Owner, sets: &[Owner], moment: &Moment) -> NewSet {
+    let template = &deployment.spec()["template"];
+    let wanted = without_hash(template);
+    if let Some(index) = sets.iter().position(|set| without_hash(&set.spec()["template"]) == wanted) {
+        return NewSet::Equal(index);
+    }
+    // A ReplicaSet of another owner may already have the name.
+    let mut attempt = 0_u64;
+    loop {
+        let hash = letters(&format!("{template}{attempt}"), 10);
+        let name = set_name(deployment, &hash);
+        if let Some(index) = sets.iter().position(|set| set.name() == name) {
+            return NewSet::Altered(index);
+        } else if moment.view.get(Kind::ReplicaSet, &deployment.key_of(&name)).is_none() {
+            return NewSet::Missing(hash);
+        }
+        attempt += 1;
+    }
+}
+
+fn set_name(deployment: &Owner, hash: &str) -> String {
+    name_with(deployment.name(), hash, 253)
+}
+
+/// A Deployment's template has the label too if a user has copied the labels of a pod.
 fn without_hash(template: &Json) -> Json {
     let mut template = template.clone();
-    template.pointer_mut("/metadata/labels").and_then(Json::as_object_mut).map(|labels| labels.swap_remove(HASH));
+    if let Some(meta) = template.get_mut("metadata").and_then(Json::as_object_mut)
+        && let Some(labels) = meta.get_mut("labels").and_then(Json::as_object_mut)
+    {
+        labels.swap_remove(HASH);
+        if labels.is_empty() {
+            meta.swap_remove("labels");
+        }
+    }
     template
 }
 
@@ -114,21 +172,22 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Owner,
     }
 }
 
-fn create(deployment: &Owner, (revision, replicas): (i64, i64), limits: &Limits, moment: &Moment, plan: &mut Plan) {
+fn create(deployment: &Owner, hash: &str, (revision, replicas): (i64, i64), limits: &Limits, plan: &mut Plan) {
     let spec = deployment.spec();
-    let named = |attempt: u32| {
-        let hash = letters(&format!("{}{attempt}", spec["template"]), 10);
-        (name_with(deployment.name(), &hash, 253), hash)
-    };
-    // A ReplicaSet of another owner may already have the name.
-    let is_free = |name: &str| moment.view.get(Kind::ReplicaSet, &deployment.key_of(name)).is_none();
-    let Some((name, hash)) = (0..u32::MAX).map(named).find(|(name, _)| is_free(name)) else { return };
-    let (mut template, mut selector) = (spec["template"].clone(), spec["selector"].clone());
-    template["metadata"]["labels"][HASH] = hash.as_str().into();
-    selector["matchLabels"][HASH] = hash.into();
-    let labels = template["metadata"]["labels"].as_object().into_iter().flatten();
-    let labels = labels.map(|(name, value)| (name.clone(), text(value).to_owned())).collect();
-    let mut meta = ObjectMeta { name, labels, ..deployment.child() };
+    let mut template = spec["template"].clone();
+    let mut selector = spec["selector"].clone();
+    let given = template["metadata"]["labels"].as_object().into_iter().flatten();
+    let mut labels: BTreeMap<_, _> = given.map(|(name, value)| (name.clone(), text(value).to_owned())).collect();
+    let mut hashed = labels.clone();
+    hashed.insert(HASH.to_owned(), hash.to_owned());
+    // If the user's selector asks for another value of the label, the Deployment would not select its own ReplicaSet.
+    // Then only their owners tell the pods of two ReplicaSets apart.
+    if pod_selector(Kind::Deployment, spec).is_ok_and(|selector| selector.matches(&hashed)) {
+        template["metadata"]["labels"][HASH] = hash.into();
+        selector["matchLabels"][HASH] = hash.into();
+        labels = hashed;
+    }
+    let mut meta = ObjectMeta { name: set_name(deployment, hash), labels, ..deployment.child() };
     note_revision(&mut meta.annotations, deployment, revision);
     note_size(&mut meta.annotations, limits);
     plan.events.push(("ScalingReplicaSet", format!("created replica set {} with {replicas} replicas", meta.name)));

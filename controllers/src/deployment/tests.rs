@@ -49,3 +49,16 @@ fn recreate_waits_until_the_old_pods_are_gone() {
     assert_eq!(cluster.column("Pod", "/spec/containers/0/image"), "old");
     assert_eq!(cluster.patch(&old, "metadata: {finalizers: null}").column("Pod", "/spec/containers/0/image"), "new");
 }
+
+#[test]
+fn labels_that_are_copied_from_a_pod_need_one_replica_set() {
+    let copied = "app: a, pod-template-hash: x";
+    let in_template = TEMPLATE.replace("{labels: {app: a", &format!("{{labels: {{{copied}"));
+    for template in [in_template, TEMPLATE.replace("app: a", copied)] {
+        let mut cluster = Cluster::with(&format!("kind: Deployment\nmetadata: {{name: a}}\nspec: {{{template}}}"));
+        assert_eq!(cluster.set_phase("", "Ready").all("ReplicaSet").len(), 1, "{template}");
+        cluster.patch("Deployment a", NEW_IMAGE).set_phase("", "Ready");
+        assert_eq!(cluster.column("Pod", "/spec/containers/0/image"), "new", "{template}");
+        assert_eq!((cluster.all("ReplicaSet").len(), cluster.warnings.len()), (2, 0), "{template}");
+    }
+}

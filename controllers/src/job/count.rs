@@ -29,9 +29,9 @@ use crate::{
 };
 
 /// The finalizer of a pod that is not counted yet.
-pub(crate) const TRACKING: &str = "batch.kubernetes.io/job-tracking";
+pub const TRACKING: &str = "batch.kubernetes.io/job-tracking";
 /// The annotation and the label with a pod's index.
-pub(super) const INDEX: &str = "batch.kubernetes.io/job-completion-index";
+pub(crate) const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 /// The annotation that says how many earlier pods of the same index have failed.
 pub(super) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 

@@ -7,7 +7,8 @@ mod pending;
 mod tests;
 mod verdict;
 
-pub(crate) use count::TRACKING;
+pub(crate) use count::INDEX;
+pub use count::TRACKING;
 use count::Tally;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{Kind, v1::Time};

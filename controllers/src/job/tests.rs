@@ -37,3 +37,12 @@ fn each_pod_counts_once_whichever_writes_get_lost() {
         }
     }
 }
+
+#[test]
+fn a_deleted_pod_without_a_node_fails_and_is_replaced() {
+    let mut cluster = Cluster::with(&job("podReplacementPolicy: Failed"));
+    let first = cluster.names("Pod");
+    cluster.delete(&format!("Pod {first}")).pass(5).pass(15);
+    assert_eq!((cluster.column("Job", "/status/failed").as_str(), cluster.all("Pod").len()), ("1", 1));
+    assert_ne!(cluster.names("Pod"), first);
+}

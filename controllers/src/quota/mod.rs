@@ -4,20 +4,28 @@
 //! recounts when objects are deleted, and at regular intervals. This releases the amounts of creations that have
 //! failed.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::{elements, text};
+use minipod_kube_schema::{
+    elements,
+    quota::{CROSS_NAMESPACE, is_dormant},
+    text,
+};
 use minipod_proto::{
     Kind, claims,
     quantity::Quantity,
-    resources::{self, CPU, MEMORY, QosClass, Resources},
-    v1::{Object, Pod, ResourceRequirements},
+    resources::{self, CPU, MEMORY, QosClass},
+    v1::{Object, Pod, PodAffinityTerm, PodSpec, ResourceRequirements, WeightedPodAffinityTerm},
 };
 use serde_json::{Value as Json, json};
 
 use crate::{
     Moment, Plan, View,
     owner::{Owner, count},
+    sums::saturated,
 };
 
 /// Pause between two counts.
@@ -54,16 +62,15 @@ fn usage(object: &Object, quota: &Json) -> Usage {
     usage.insert(count_name(kind), one);
     usage.extend(is_counted(object).then(|| (kind.plural().to_owned(), one)));
     if let Some(pod) = object.as_pod().filter(|_| is_counted(object)) {
-        let amounts = |all: Result<Resources, _>| {
-            all.unwrap_or_default().to_map().into_iter().filter(|(name, _)| name != resources::PODS)
-        };
-        let mut add = |name: String, amount: &str| usage.insert(name, amount.parse().unwrap_or(Quantity::ZERO));
-        for (name, amount) in amounts(resources::pod_requests(pod.spec())) {
+        let amounts = |sum| saturated(pod.spec(), sum).to_map().into_iter().filter(|(name, _)| name != resources::PODS);
+        let mut add = |name: String, amount: &str| usage.insert(name, amount.parse().unwrap_or_else(|_| largest()));
+        for (name, amount) in amounts(resources::pod_requests) {
             add(format!("requests.{name}"), &amount);
             add(name, &amount);
         }
-        amounts(resources::pod_limits(pod.spec()))
-            .for_each(|(name, amount)| _ = add(format!("limits.{name}"), &amount));
+        for (name, amount) in amounts(resources::pod_limits) {
+            add(format!("limits.{name}"), &amount);
+        }
     } else if let Some(claim) = object.as_claim() {
         let size = claims::size(claim).and_then(|size| size.parse().ok()).unwrap_or(Quantity::ZERO);
         let of_class = |name: &str| format!("{}.storageclass.storage.k8s.io/{name}", claims::CLASS);
@@ -74,11 +81,10 @@ fn usage(object: &Object, quota: &Json) -> Usage {
         ]);
     } else if kind == Kind::Service {
         let spec = object.to_json()["spec"].take();
-        let node_ports = if matches!(text(&spec["type"]), "NodePort" | "LoadBalancer") {
-            count(elements(&spec["ports"]))
-        } else {
-            0
-        };
+        let is_external = matches!(text(&spec["type"]), "NodePort" | "LoadBalancer");
+        let gets_all = spec["allocateLoadBalancerNodePorts"] != false;
+        let gets_one = |port: &&Json| is_external && (gets_all || !port["nodePort"].is_null());
+        let node_ports = count(elements(&spec["ports"]).iter().filter(gets_one));
         usage.insert("services.nodeports".to_owned(), Quantity::from_units(node_ports));
         usage.extend((spec["type"] == "LoadBalancer").then(|| ("services.loadbalancers".to_owned(), one)));
     }
@@ -96,6 +102,7 @@ fn is_in_scope(object: &Object, quota: &Json) -> bool {
             ("PriorityClass", "In") => is_listed,
             ("PriorityClass", "NotIn") => !is_listed,
             ("PriorityClass", operator) => spec.priority_class_name.is_empty() == (operator == "DoesNotExist"),
+            (CROSS_NAMESPACE, _) => looks_at_other_namespaces(spec),
             _ => false,
         }
     };
@@ -103,6 +110,33 @@ fn is_in_scope(object: &Object, quota: &Json) -> bool {
     let rules =
         elements(&quota["scopeSelector"]["matchExpressions"]).iter().map(|rule| (text(&rule["scopeName"]), rule));
     plain.chain(rules).all(|(scope, rule)| object.as_pod().is_some_and(|pod| meets(pod, scope, rule)))
+}
+
+/// Whether a term of a pod's affinity or anti-affinity names or selects namespaces.
+fn looks_at_other_namespaces(spec: &PodSpec) -> bool {
+    let has_any = |required: &[PodAffinityTerm], preferred: &[WeightedPodAffinityTerm]| {
+        let mut terms = required.iter().chain(preferred.iter().filter_map(|it| it.pod_affinity_term.as_ref()));
+        terms.any(|term| !term.namespaces.is_empty() || term.namespace_selector.is_some())
+    };
+    let Some(affinity) = &spec.affinity else { return false };
+    let attracts = affinity.pod_affinity.as_ref().is_some_and(|it| {
+        has_any(
+            &it.required_during_scheduling_ignored_during_execution,
+            &it.preferred_during_scheduling_ignored_during_execution,
+        )
+    });
+    let repels = affinity.pod_anti_affinity.as_ref().is_some_and(|it| {
+        has_any(
+            &it.required_during_scheduling_ignored_during_execution,
+            &it.preferred_during_scheduling_ignored_during_execution,
+        )
+    });
+    attracts || repels
+}
+
+/// The amount that stands for a sum that overflows.
+fn largest() -> Quantity {
+    Quantity::from_units(i64::MAX)
 }
 
 fn quantity(value: &Json) -> Quantity {
@@ -119,7 +153,7 @@ fn counted(spec: &Json, namespace: &str, view: &dyn View) -> Json {
         kinds.into_iter().flat_map(|kind| view.list(kind, namespace).into_iter().map(move |it| (kind, it)))
     {
         for (name, amount) in view.get(kind, &object.key()).map(|complete| usage(&complete, spec)).unwrap_or_default() {
-            used.entry(name).and_modify(|sum| *sum = amount.checked_add(*sum).unwrap_or(*sum));
+            used.entry(name).and_modify(|sum| *sum = amount.checked_add(*sum).unwrap_or_else(|_| largest()));
         }
     }
     json!({"hard": spec["hard"], "used": used.into_iter().map(|(name, sum)| (name, sum.to_string())).collect::<Json>()})
@@ -136,6 +170,9 @@ pub(crate) fn plan(quota: &Owner, moment: &Moment, plan: &mut Plan) {
 /// # Errors
 /// The message for the user when the object does not fit.
 pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn View) -> Result<Option<Json>, String> {
+    if quota.as_document().is_some_and(is_dormant) {
+        return Ok(None);
+    }
     let (mut json, name) = (quota.to_json(), &quota.meta().name);
     let (mut status, spec) = (json["status"].take(), &json["spec"]);
     if let Some(missing) =

@@ -1,5 +1,8 @@
 //! The HorizontalPodAutoscaler: sets the replicas of a workload according to the CPU and memory that its pods use.
 
+mod meter;
+
+use meter::{Figure, Meter};
 use minipod_kube_schema::{elements, rules::pod_selector, text};
 use minipod_proto::{
     Kind, Resource,
@@ -33,6 +36,7 @@ pub struct History {
     wishes: Vec<(Time, i64)>,
     /// The time of each scaling, and the number of replicas before it.
     changes: Vec<(Time, i64)>,
+    meter: Meter,
 }
 
 /// The autoscaler, and its workload if that exists.
@@ -64,7 +68,13 @@ pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), mome
         conditions.set("AbleToScale", "True", "ReadyForNewScale", "the workload exists");
         let present = int(&workload.spec()["replicas"]);
         let (least, most) = (scaler.spec()["minReplicas"].as_i64().unwrap_or(1), int(&scaler.spec()["maxReplicas"]));
-        let (wish, metrics) = measure(&scaler, &workload, usage, &mut conditions, moment);
+        // The work of a pod's start is no load, so the readings begin when the pod is ready.
+        let is_ready = |name: &str| {
+            let pod = moment.view.get(Kind::Pod, &scaler.key_of(name));
+            pod.is_some_and(|pod| pod.as_pod().is_some_and(pods::is_ready))
+        };
+        let figures = history.meter.read(usage.iter().filter(|it| is_ready(&it.pod)), moment.now);
+        let (wish, metrics) = measure(&scaler, &workload, &figures, &mut conditions, moment);
         let steady =
             wish.map_or(present, |wish| history.steady(&scaler.spec()["behavior"], (present, wish), moment.now));
         let wanted = if present == 0 { 0 } else { steady.max(least).min(most) };
@@ -102,7 +112,7 @@ pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), mome
 fn measure(
     scaler: &Owner,
     workload: &Owner,
-    usage: &[ContainerUsage],
+    usage: &[Figure],
     conditions: &mut Conditions,
     moment: &Moment,
 ) -> (Option<i64>, Json) {
@@ -129,7 +139,7 @@ fn measure(
 }
 
 /// The replicas that one metric asks for, and its entry for the status.
-fn wish(metric: &Json, pods: &[&Pod], usage: &[ContainerUsage], present: i64) -> Result<(i64, Json), String> {
+fn wish(metric: &Json, pods: &[&Pod], usage: &[Figure], present: i64) -> Result<(i64, Json), String> {
     let field = if metric["type"] == "ContainerResource" { "containerResource" } else { "resource" };
     let (source, target) = (&metric[field], &metric[field]["target"]);
     let resource = text(&source["name"]);
@@ -157,11 +167,10 @@ fn wish(metric: &Json, pods: &[&Pod], usage: &[ContainerUsage], present: i64) ->
             }
             None => text(&target["averageValue"]).parse().map(amount).unwrap_or_default(),
         };
-        let figures =
-            usage.iter().filter(|it| it.pod == pod.name() && is_meant(&it.container)).filter_map(|it| it.used);
-        let figures =
-            figures.map(|it| if resource == CPU { it.cpu_micros as f64 / 1e3 } else { it.memory_bytes as f64 });
-        match figures.reduce(|a, b| a + b) {
+        let figures = usage.iter().filter(|it| it.pod == pod.name() && is_meant(it.container));
+        let figures = figures.map(|it| if resource == CPU { it.cpu_milli } else { Some(it.memory_bytes) });
+        // A pod counts as measured only if all its measured containers have a figure.
+        match figures.reduce(|a, b| Some(a? + b?)).flatten() {
             _ if !pods::is_ready(pod) => unready.push(own_aim),
             None => missing.push(own_aim),
             Some(own) => {
@@ -171,7 +180,8 @@ fn wish(metric: &Json, pods: &[&Pod], usage: &[ContainerUsage], present: i64) ->
         }
     }
     if aim <= 0.0 {
-        return Err(format!("no ready pod has figures of its {resource}"));
+        let delay = if resource == CPU { format!("; an average takes {PERIOD_S} s") } else { String::new() };
+        return Err(format!("no ready pod has figures of its {resource}{delay}"));
     }
     let current = json!({
         "averageValue": resources::amount_text(resource, (used / measured as f64) as i64),
@@ -235,7 +245,7 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::Amounts;
+    use minipod_proto::v1::{Amounts, CpuCounter};
 
     use super::*;
     use crate::fake::{Cluster, TEMPLATE};
@@ -249,13 +259,25 @@ mod tests {
              spec: {{scaleTargetRef: {{kind: ReplicaSet, name: a}}, maxReplicas: 9, {fields}}}"
         ));
         let (mut history, mut seen) = (History::default(), Vec::new());
+        let mut counter = CpuCounter::default();
         for load in loads {
-            let names = cluster.set_phase("", "Ready").pass(PERIOD_S).names("Pod");
-            let used = Some(Amounts { cpu_micros: load * 1_000 / names.split(' ').count() as u64, memory_bytes: 0 });
-            let of_pod =
-                |pod: &str| ContainerUsage { pod: pod.into(), container: "c".into(), used, ..Default::default() };
-            let usage: Vec<_> = names.split(' ').map(of_pod).collect();
-            let plan = plan("default/h", (&usage, &mut history), &cluster.moment());
+            let names = cluster.set_phase("", "Ready").names("Pod");
+            // The sample of the moment says that the pods are idle. Only their counters show the load.
+            let usage = |counter: &CpuCounter| -> Vec<_> {
+                let of_pod = |pod: &str| ContainerUsage {
+                    pod: pod.into(),
+                    container: "c".into(),
+                    used: Some(Amounts::default()),
+                    cpu_counter: Some(counter.clone()),
+                    ..Default::default()
+                };
+                names.split(' ').map(of_pod).collect()
+            };
+            // New pods get their first reading at the beginning of the period.
+            history.meter.read(usage(&counter).iter(), cluster.moment().now);
+            counter.clock_micros += 15_000_000;
+            counter.used_micros += load * 15_000 / names.split(' ').count() as u64;
+            let plan = plan("default/h", (&usage(&counter), &mut history), &cluster.pass(PERIOD_S).moment());
             seen.push(cluster.perform(plan).column("ReplicaSet", "/spec/replicas"));
         }
         seen.join(" ")

@@ -1,0 +1,126 @@
+//! Turns the CPU counters of containers into their average use since the autoscaler's last decision.
+//!
+//! The use within a moment says little about a program that works in bursts. And its noise would only add replicas,
+//! because an autoscaler scales up at once, and down only after minutes.
+
+use std::collections::HashMap;
+
+use minipod_proto::v1::{ContainerUsage, CpuCounter, Time};
+
+/// The shortest time for an average. A decision that follows sooner uses the previous average.
+const SHORTEST_WINDOW_US: u64 = 10_000_000;
+/// Older readings are dropped: another API server has made the decisions in between.
+const MEMORY_S: i64 = 120;
+/// An agent without counters measures only half a second. The mean of this many of its samples serves as the average.
+const SAMPLES: usize = 4;
+
+/// The use of one container.
+pub(super) struct Figure<'a> {
+    pub pod: &'a str,
+    pub container: &'a str,
+    /// `None` until the second reading of the container's present run.
+    pub cpu_milli: Option<f64>,
+    pub memory_bytes: f64,
+}
+
+/// The earlier readings of one container.
+#[derive(Debug, Default)]
+struct Reading {
+    /// The counter at the end of the last average.
+    counter: Option<CpuCounter>,
+    average_milli: Option<f64>,
+    /// The last samples, if the agent sends no counter.
+    samples_milli: Vec<f64>,
+}
+
+impl Reading {
+    fn add_counter(&mut self, new: &CpuCounter) {
+        let old = self.counter.as_ref().filter(|old| old.run == new.run);
+        let used_us = old.and_then(|old| new.used_micros.checked_sub(old.used_micros));
+        let window_us = old.and_then(|old| new.clock_micros.checked_sub(old.clock_micros));
+        self.average_milli = match used_us.zip(window_us) {
+            Some((_, window_us)) if window_us < SHORTEST_WINDOW_US => return,
+            Some((used_us, window_us)) => Some(used_us as f64 * 1e3 / window_us as f64),
+            None => None,
+        };
+        self.counter = Some(new.clone());
+    }
+
+    fn add_sample(&mut self, cpu_milli: f64) {
+        if self.samples_milli.len() == SAMPLES {
+            self.samples_milli.remove(0);
+        }
+        self.samples_milli.push(cpu_milli);
+        let mean_milli = self.samples_milli.iter().sum::<f64>() / SAMPLES as f64;
+        self.average_milli = (self.samples_milli.len() == SAMPLES).then_some(mean_milli);
+    }
+}
+
+/// The readings of the containers of one autoscaler, by pod and container, each with the time of its last use.
+#[derive(Debug, Default)]
+pub(super) struct Meter(HashMap<(String, String), (Time, Reading)>);
+
+impl Meter {
+    /// Records measurements, and returns the figures of their containers.
+    pub fn read<'a>(&mut self, usage: impl Iterator<Item = &'a ContainerUsage>, now: Time) -> Vec<Figure<'a>> {
+        self.0.retain(|_, (time, _)| (0..MEMORY_S).contains(&(now.seconds - time.seconds)));
+        let mut figures = Vec::new();
+        for one in usage {
+            let Some(used) = one.used else { continue };
+            let (time, reading) = self.0.entry((one.pod.clone(), one.container.clone())).or_default();
+            *time = now;
+            match &one.cpu_counter {
+                Some(counter) => reading.add_counter(counter),
+                None => reading.add_sample(used.cpu_micros as f64 / 1e3),
+            }
+            figures.push(Figure {
+                pod: &one.pod,
+                container: &one.container,
+                cpu_milli: reading.average_milli,
+                memory_bytes: used.memory_bytes as f64,
+            });
+        }
+        figures
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::Amounts;
+
+    use super::*;
+
+    /// Each reading is `SECOND:RUN:VALUE`. The value is the counter in milliseconds, or a sample in millicores if there
+    /// is no run.
+    #[test]
+    fn the_average_covers_the_time_between_two_decisions() {
+        for (case, readings, want) in [
+            ("steady", "0:a:100 15:a:400 30:a:1900", "- 20 100"),
+            ("a decision follows at once", "0:a:0 15:a:300 16:a:1300 30:a:1800", "- 20 20 100"),
+            ("a restart", "0:a:100 15:a:400 30:b:9000 45:b:9150", "- 20 - 10"),
+            ("a counter goes back", "0:a:900 15:a:0 30:a:150", "- - 10"),
+            ("a node misses a decision", "0:a:0 30:a:600", "- 20"),
+            ("another server has led", "0:a:0 15:a:300 600:a:90000 615:a:90150", "- 20 - 10"),
+            ("an old agent, then a new one", "0::0 15::80 30::0 45::0 60::40 75:a:0 90:a:150", "- - - 20 30 - 10"),
+        ] {
+            let mut meter = Meter::default();
+            let read = |reading: &str| {
+                let parts: Vec<&str> = reading.split(':').collect();
+                let [second, value] = [parts[0], parts[2]].map(|text| text.parse::<u32>().expect("a number"));
+                let counter = CpuCounter {
+                    run: parts[1].to_owned(),
+                    used_micros: u64::from(value) * 1_000,
+                    clock_micros: u64::from(second) * 1_000_000,
+                };
+                let usage = ContainerUsage {
+                    used: Some(Amounts { cpu_micros: counter.used_micros, memory_bytes: 0 }),
+                    cpu_counter: Some(counter).filter(|counter| !counter.run.is_empty()),
+                    ..ContainerUsage::default()
+                };
+                let figures = meter.read([&usage].into_iter(), Time::from_unix(second.into(), 0));
+                figures[0].cpu_milli.map_or("-".to_owned(), |milli| milli.to_string())
+            };
+            assert_eq!(readings.split(' ').map(read).collect::<Vec<_>>().join(" "), want, "{case}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Says whether a controller will count an object that it creates. If not, it would create another one, without end.
+
+use minipod_kube_schema::rules::pod_selector;
+use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
+
+use crate::{daemon_set::node_of, job::INDEX, revisions};
+
+/// The labels by which controllers recognize their objects, beside those of the selector.
+const OWN_LABELS: [&str; 2] = [revisions::LABEL, "endpointslice.kubernetes.io/managed-by"];
+
+/// The way in which the controller of one object finds the objects that it has created.
+#[derive(Debug, Default)]
+pub struct Counting {
+    kind: Option<Kind>,
+    selector: LabelSelector,
+}
+
+impl Counting {
+    /// For the controller of `subject`.
+    #[must_use]
+    pub fn of(subject: &Object) -> Counting {
+        let kind = subject.kind_of();
+        let selector = kind.and_then(|kind| pod_selector(kind, &subject.to_json()["spec"]).ok());
+        Counting { kind, selector: selector.unwrap_or_default() }
+    }
+
+    /// Checks the object that is `stored` when the controller creates `wanted`.
+    ///
+    /// # Errors
+    /// The message for the user when the controller would not count the object. It has no generated name, so that
+    /// repeated warnings are counted in one event.
+    pub fn check(&self, wanted: &Object, stored: &Object) -> Result<(), String> {
+        let kind = wanted.kind_of().unwrap_or(Kind::Custom);
+        let is_selected = matches!(kind, Kind::Pod | Kind::ReplicaSet | Kind::ControllerRevision);
+        let matches = |object: &Object| !is_selected || self.selector.matches(&object.meta().labels);
+        if !matches(wanted) {
+            return Err(format!(
+                "the controller sets a label of each {kind} that the selector {} excludes: create the workload \
+                 without that label in its selector",
+                self.selector
+            ));
+        }
+        let given = wanted.meta();
+        let kept = stored.meta();
+        let loses_owner = match (given.controller(), kept.controller()) {
+            (Some(given), Some(kept)) => given.uid != kept.uid,
+            // A workload adopts a selected object that has no controller.
+            (Some(_), None) => !is_selected,
+            (None, _) => false,
+        };
+        let loses_label = |name: &&str| given.labels.get(*name).is_some_and(|it| kept.labels.get(*name) != Some(it));
+        let loses_index = given.annotations.get(INDEX).is_some_and(|it| kept.annotations.get(INDEX) != Some(it));
+        let loses_node =
+            self.kind == Some(Kind::DaemonSet) && wanted.as_pod().map(node_of) != stored.as_pod().map(node_of);
+        let part = if given.namespace != kept.namespace || (!given.name.is_empty() && given.name != kept.name) {
+            "name".to_owned()
+        } else if loses_owner {
+            "ownerReferences".to_owned()
+        } else if !matches(stored) {
+            format!("labels {}", self.selector)
+        } else if let Some(label) = OWN_LABELS.into_iter().find(loses_label) {
+            format!("label {label}")
+        } else if loses_index {
+            format!("annotation {INDEX}")
+        } else if loses_node {
+            "node".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "a mutating webhook changes the {part} of each new {kind}, so the controller cannot count it and creates \
+             no more: check the MutatingWebhookConfigurations"
+        ))
+    }
+}

@@ -1,0 +1,297 @@
+//! Keeps a controller from repeating writes that have no effect.
+//!
+//! A controller writes until the cluster has the wanted state. If a mutating webhook changes each write, that state
+//! never comes. So each task has a [`Brake`], which learns the results of the task's writes, and holds back the writes
+//! that go round in a circle. All other writes of the task still happen at once.
+//!
+//! | circle | sign | the brake |
+//! |---|---|---|
+//! | the controller would not count a new object | [`Counting`] | later creations begin with a dry run |
+//! | an update is undone | the stored object lacks the change | holds back the same update |
+//! | any other creation without progress | the same creation, with the same status | allows one object in each pause |
+
+mod counting;
+mod edit;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::HashMap,
+    hash::{DefaultHasher, Hash, Hasher},
+};
+
+pub use counting::Counting;
+use edit::Edit;
+use minipod_proto::{
+    Kind,
+    v1::{Object, Time},
+};
+
+use crate::{Moment, Plan, Write};
+
+/// The reason of the warning event about writes that are held back.
+pub const REASON: &str = "WritesHeldBack";
+
+/// Number of equal updates that are undone before the first pause.
+const FREE_UPDATES: u32 = 3;
+/// Number of updates of one object that are undone in a row before even a different update waits for a second.
+const FREE_DIFFERENT_UPDATES: u32 = 20;
+/// Number of equal creations before the first pause. A drain may cause a few, if it deletes pods as fast as they come.
+const FREE_CREATIONS: u32 = 20;
+/// The first pause is a second, and doubles up to this. Each attempt renews the warning, which expires after an hour.
+const LONGEST_PAUSE_S: i64 = 1_800;
+/// The brake forgets a write that was not repeated for this long after its pause. This is more than the longest delay
+/// of a retry, and less than the time between two Jobs of a CronJob.
+const MEMORY_S: i64 = 40;
+
+/// The result of a write that has succeeded.
+#[derive(Debug)]
+pub enum Effect {
+    /// An object was created.
+    Created {
+        /// Whether the object was stored with other names, owners, labels or annotations than the controller gave it.
+        is_altered: bool,
+        /// Whether the controller counts the stored object, see [`Counting`].
+        is_counted: bool,
+    },
+    /// An object was updated.
+    Updated {
+        /// The object's kind and key.
+        target: (Kind, String),
+        /// Identifies the change, if the stored object lacks a part of it.
+        undone: Option<u64>,
+    },
+}
+
+impl Effect {
+    /// The effect of a creation.
+    #[must_use]
+    pub fn of_creation(wanted: &Object, stored: &Object, counting: &Counting) -> Effect {
+        let is_counted = counting.check(wanted, stored).is_ok();
+        let wanted = wanted.meta();
+        let stored = stored.meta();
+        let is_kept = wanted.owner_references == stored.owner_references
+            && wanted.labels.iter().all(|(name, value)| stored.labels.get(name) == Some(value))
+            && wanted.annotations.iter().all(|(name, value)| stored.annotations.get(name) == Some(value));
+        Effect::Created { is_altered: !is_kept || !is_counted, is_counted }
+    }
+
+    /// The effect of an update that should have turned `old` into `wanted`.
+    #[must_use]
+    pub fn of_update(old: &Object, wanted: &Object, stored: &Object) -> Effect {
+        let edit = Edit::between(old, wanted);
+        Effect::Updated { target: target(wanted), undone: (!edit.is_in(stored)).then(|| edit.fingerprint()) }
+    }
+}
+
+/// How often a write was made, and when last.
+#[derive(Debug, Clone, Copy, Default)]
+struct Repeats {
+    count: u32,
+    last: Time,
+}
+
+impl Repeats {
+    fn add(&mut self, now: Time) {
+        self.count = self.count.saturating_add(1);
+        self.last = now;
+    }
+
+    /// The end of the pause, if the first `free` writes are used up.
+    fn pause_end(self, free: u32) -> Option<Time> {
+        let doublings = self.count.checked_sub(free)?.min(16);
+        Some(self.last.plus_seconds((1_i64 << doublings).min(LONGEST_PAUSE_S)))
+    }
+
+    /// Whether the write still counts. It does not if the clock was set back, so that no pause lasts too long.
+    fn is_recent(self, free: u32, now: Time) -> bool {
+        let end = self.pause_end(free).unwrap_or(self.last).plus_seconds(MEMORY_S);
+        (self.last.unix_ms()..end.unix_ms()).contains(&now.unix_ms())
+    }
+}
+
+/// The updates of one object that were undone in a row.
+#[derive(Debug, Default)]
+struct Undone {
+    /// Identifies the change of the last update.
+    fingerprint: u64,
+    /// The updates with that change.
+    same: Repeats,
+    all: u32,
+}
+
+/// The recent writes of one task that had no effect.
+#[derive(Debug, Default)]
+pub struct Brake {
+    updates: HashMap<(Kind, String), Undone>,
+    /// The creations since the task last had nothing to write, by their fingerprints.
+    creations: HashMap<u64, Repeats>,
+    /// The fingerprint of the creations in the plan that is being performed.
+    planned: Option<u64>,
+    /// Whether the last creation was altered. Then the circle may lead through other controllers or a node, and the
+    /// task may have nothing to write in between.
+    is_suspect: bool,
+    needs_dry_run: bool,
+    /// The warning, while creations are held back.
+    refusal: Option<String>,
+    /// Whether the user was warned since the last write.
+    has_warned: bool,
+}
+
+impl Brake {
+    /// Whether the brake knows nothing, so that it need not be kept.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.updates.is_empty() && self.creations.is_empty() && !self.needs_dry_run
+    }
+
+    /// Whether a dry run must show that the controller would count a new object, before the object is created.
+    #[must_use]
+    pub fn needs_dry_run(&self) -> bool {
+        self.needs_dry_run
+    }
+
+    /// Why the previous plan could not create objects, for [`Moment::refusal`].
+    #[must_use]
+    pub fn refusal(&self) -> Option<&str> {
+        self.refusal.as_deref()
+    }
+
+    /// Removes the writes that must wait from a plan for `subject`, and adds a warning and the time of the next attempt.
+    pub fn hold(&mut self, plan: &mut Plan, subject: &Object, moment: &Moment) {
+        self.updates.retain(|_, undone| undone.same.is_recent(FREE_UPDATES, moment.now));
+        self.creations.retain(|_, repeats| repeats.is_recent(FREE_CREATIONS, moment.now));
+        if plan.writes.is_empty() && !self.is_suspect {
+            self.creations.clear();
+        }
+        let of_updates = self.hold_updates(plan, moment);
+        let of_creations = self.hold_creations(plan, subject, moment);
+        self.refusal = of_creations.as_ref().map(|hold| hold.message.clone());
+        for hold in of_creations.into_iter().chain(of_updates) {
+            // The events describe writes, and a request for a new plan at once expects their results.
+            plan.events.clear();
+            plan.again_at = plan.again_at.filter(|time| !moment.is_past(*time));
+            plan.wake_at(hold.until);
+            if !std::mem::replace(&mut self.has_warned, true) {
+                plan.warning = Some((REASON, hold.message));
+            }
+        }
+    }
+
+    /// Learns the effects of the writes that [`Brake::hold`] has left in the plan.
+    pub fn learn(&mut self, effects: Vec<Effect>, now: Time) {
+        let mut is_first_creation = true;
+        for effect in effects {
+            match effect {
+                Effect::Created { is_altered, is_counted } => {
+                    if std::mem::take(&mut is_first_creation) {
+                        self.is_suspect = false;
+                        self.needs_dry_run = false;
+                        self.has_warned = false;
+                    }
+                    self.is_suspect |= is_altered;
+                    self.needs_dry_run |= !is_counted;
+                    if let Some(fingerprint) = self.planned.take() {
+                        self.creations.entry(fingerprint).or_default().add(now);
+                    }
+                }
+                Effect::Updated { target, undone: None } => drop(self.updates.remove(&target)),
+                Effect::Updated { target, undone: Some(fingerprint) } => {
+                    let undone = self.updates.entry(target).or_default();
+                    if undone.fingerprint != fingerprint {
+                        *undone = Undone { fingerprint, same: Repeats::default(), all: undone.all };
+                    }
+                    undone.same.add(now);
+                    undone.all = undone.all.saturating_add(1);
+                    self.has_warned = false;
+                }
+            }
+        }
+    }
+
+    fn hold_updates(&self, plan: &mut Plan, moment: &Moment) -> Vec<Hold> {
+        let mut holds = Vec::new();
+        if !self.updates.is_empty() {
+            plan.writes.retain(|write| {
+                let (Write::Update(wanted) | Write::Status(wanted)) = write else { return true };
+                let Some(hold) = self.hold_of_update(wanted, moment) else { return true };
+                holds.push(hold);
+                false
+            });
+        }
+        holds
+    }
+
+    fn hold_of_update(&self, wanted: &Object, moment: &Moment) -> Option<Hold> {
+        let (kind, key) = target(wanted);
+        let old = moment.view.get(kind, &key)?;
+        let undone = self.updates.get(&(kind, key))?;
+        let edit = Edit::between(&old, wanted);
+        let of_same = undone.same.pause_end(FREE_UPDATES).filter(|_| edit.fingerprint() == undone.fingerprint);
+        let of_any = (undone.all >= FREE_DIFFERENT_UPDATES).then(|| undone.same.last.plus_seconds(1));
+        let until = of_same.or(of_any).filter(|until| !moment.is_past(*until))?;
+        let message = format!(
+            "a mutating webhook undoes each change of {kind} {} ({}), so the controller pauses ever longer between \
+             its attempts: check the MutatingWebhookConfigurations",
+            wanted.meta().name,
+            edit.fields(),
+        );
+        Some(Hold { until, message })
+    }
+
+    fn hold_creations(&mut self, plan: &mut Plan, subject: &Object, moment: &Moment) -> Option<Hold> {
+        self.planned = None;
+        let first = plan.writes.iter().find_map(|write| match write {
+            Write::Create(object) => Some(object),
+            _ => None,
+        })?;
+        let kind = target(first).0;
+        let fingerprint = creation_fingerprint(first, subject);
+        self.planned = Some(fingerprint);
+        let until = self.creations.get(&fingerprint)?.pause_end(FREE_CREATIONS)?;
+        let mut allowed = moment.is_past(until);
+        plan.writes.retain(|write| !matches!(write, Write::Create(_)) || std::mem::take(&mut allowed));
+        if moment.is_past(until) {
+            plan.events.clear();
+            // The remaining objects need a plan even if this creation triggers none.
+            plan.wake_at(moment.now.plus_seconds(1));
+            return None;
+        }
+        let message = format!(
+            "the controller creates {} again and again without progress, so it pauses ever longer between its \
+             attempts: look for a mutating webhook that changes them, or a program that deletes them",
+            kind.plural(),
+        );
+        Some(Hold { until, message })
+    }
+}
+
+/// A pause of a write.
+struct Hold {
+    until: Time,
+    message: String,
+}
+
+fn target(object: &Object) -> (Kind, String) {
+    (object.kind_of().unwrap_or(Kind::Custom), object.key())
+}
+
+/// Two creations have the same fingerprint if the controller has made no progress in between. The name of the new
+/// object does not count, because a controller chooses a free one.
+fn creation_fingerprint(new: &Object, subject: &Object) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (new.kind_of(), &subject.meta().uid, subject.meta().generation).hash(&mut hasher);
+    let mut status = subject.to_json()["status"].take();
+    // A condition may report the pause itself.
+    if let Some(fields) = status.as_object_mut() {
+        fields.shift_remove("conditions");
+    }
+    edit::hash_without_times(&status, &mut hasher);
+    match new.kind_of() {
+        // A status counts neither endpoints nor claims.
+        Some(Kind::EndpointSlice) => new.as_document().map(|slice| &slice.content).hash(&mut hasher),
+        Some(Kind::PersistentVolumeClaim) => new.meta().name.hash(&mut hasher),
+        _ => {}
+    }
+    hasher.finish()
+}

@@ -1,0 +1,260 @@
+//! Creates the Jobs of a CronJob at their scheduled times. A Job's name contains its scheduled time, so no time gets
+//! two Jobs.
+
+mod schedule;
+
+use croner::{
+    Cron,
+    parser::{CronParser, Seconds, Year},
+};
+pub use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
+use minipod_kube_schema::text;
+use minipod_proto::{
+    Kind,
+    problem::Problem,
+    v1::{Document, ObjectMeta, Time},
+};
+pub use schedule::{Around, Schedule};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    Moment, Plan, Write, job,
+    owner::{Owner, at_most, created_ms, document, int, name_with, time},
+};
+
+/// The annotation that holds a Job's scheduled time.
+const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
+/// Maximum length of a schedule. It is enough to list all minutes, hours and days.
+const SCHEDULE_BYTES: usize = 1_000;
+
+/// The times of a CronJob.
+struct Timetable {
+    rule: Rule,
+    zone: TimeZone,
+}
+
+enum Rule {
+    Standard(Schedule),
+    /// A schedule that Kubernetes refuses, but that minipod 0.1.1 has stored, such as one with the day `L`. It keeps
+    /// its meaning.
+    Extended(Box<Cron>),
+}
+
+impl Timetable {
+    fn of(spec: &Json, is_stored: bool) -> Result<Timetable, Problem> {
+        let schedule = text(&spec["schedule"]);
+        let wrong = |why: &str| {
+            let message = format!("found {schedule:.60?}: want five fields such as \"*/5 * * * *\" ({why})");
+            Problem::new("spec.schedule", message)
+        };
+        if schedule.len() > SCHEDULE_BYTES || !schedule.is_ascii() {
+            return Err(wrong(&format!("at most {SCHEDULE_BYTES} ASCII characters")));
+        }
+        let rule = match Schedule::parse(schedule) {
+            Ok(schedule) => Rule::Standard(schedule),
+            Err(why) => {
+                let parser =
+                    CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).sloppy_ranges(true);
+                let cron = parser.build().parse(schedule).ok().filter(|_| is_stored);
+                Rule::Extended(Box::new(cron.ok_or_else(|| wrong(&why))?))
+            }
+        };
+        let zone = match text(&spec["timeZone"]) {
+            "" | "UTC" | "Etc/UTC" => TimeZone::UTC,
+            name => TimeZone::get(name).map_err(|_| {
+                let wanted = "a zone such as Europe/Berlin, from the package tzdata on the API server's machine";
+                Problem::new("spec.timeZone", format!("found {name:.60?}: want {wanted}"))
+            })?,
+        };
+        Ok(Timetable { rule, zone })
+    }
+
+    /// The last scheduled time up to `now`, and the first scheduled time after `now`. `since` is the time of the last
+    /// Job, or else of the CronJob's creation.
+    fn around(&self, now: Time, since: Option<Time>) -> (Option<Time>, Option<Time>) {
+        let around = match (&self.rule, Timestamp::from_second(now.seconds)) {
+            (Rule::Standard(schedule), _) => schedule.around(now.seconds, since.unwrap_or(now).seconds, &self.zone),
+            (Rule::Extended(cron), Ok(now)) => {
+                let now = now.to_zoned_datetime(self.zone.clone());
+                let seconds = |zoned: ZonedDateTime| zoned.timestamp().as_second();
+                Around {
+                    last_s: cron.find_previous_occurrence(&now, true).ok().map(seconds),
+                    next_s: cron.find_next_occurrence(&now, false).ok().map(seconds),
+                }
+            }
+            (Rule::Extended(_), Err(_)) => Around::default(),
+        };
+        let time = |seconds: i64| Timestamp::from_second(seconds).ok().map(|_| Time::from_unix(seconds, 0));
+        (around.last_s.and_then(time), around.next_s.and_then(time))
+    }
+}
+
+/// Checks the schedule and the time zone of a CronJob, and returns the first problem. `old` is the stored CronJob.
+#[must_use]
+pub fn problem(old: Option<&Document>, new: &Document) -> Option<Problem> {
+    let spec = new.to_json()["spec"].take();
+    let is_stored = old.is_some_and(|old| old.to_json()["spec"]["schedule"] == spec["schedule"]);
+    Timetable::of(&spec, is_stored).err()
+}
+
+fn job_name(cron: &Owner, due: Time) -> String {
+    name_with(cron.name(), &(due.seconds / 60).to_string(), 63)
+}
+
+pub(crate) fn plan(cron: &Owner, moment: &Moment, plan: &mut Plan) {
+    let mut jobs: Vec<Owner> = cron.children(moment.view, Kind::Job).into_iter().filter_map(Owner::of).collect();
+    jobs.sort_by_key(|job| created_ms(&job.object));
+    let active: Vec<&Owner> = jobs.iter().filter(|job| job::end(job.status()).is_none()).collect();
+    let latest = |field: &str, of_job: &dyn Fn(&Owner) -> Option<Time>| {
+        jobs.iter().filter_map(of_job).chain(time(&cron.status()[field])).max_by_key(Time::unix_ms)
+    };
+    let last = latest("lastScheduleTime", &|job| job.meta().annotations.get(SCHEDULED)?.parse().ok());
+    let since = last.or(cron.meta().creation_timestamp);
+    let times = Timetable::of(cron.spec(), true).map(|timetable| timetable.around(moment.now, since));
+    let (due, next) = times.as_ref().ok().copied().unwrap_or_default();
+    let due = due.filter(|due| since.is_none_or(|since| due.unix_ms() > since.unix_ms()));
+    // The name shows that a time has its Job, even if a webhook has removed the Job's annotation or owner.
+    let started = due.filter(|due| moment.view.get(Kind::Job, &cron.key_of(&job_name(cron, *due))).is_some());
+    let reference = |job: &&Owner| {
+        let meta = job.meta();
+        json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": meta.namespace, "name": meta.name, "uid": meta.uid})
+    };
+    let status = json!({
+        "active": active.iter().map(reference).collect::<Json>(),
+        "lastScheduleTime": started.or(last),
+        "lastSuccessfulTime": latest("lastSuccessfulTime", &|job| time(&job.status()["completionTime"])),
+    });
+    cron.set_status(status, plan);
+    // Write the status first. A Job may be deleted only after the status has recorded its scheduled time.
+    if !plan.writes.is_empty() || cron.is_deleted() {
+        return;
+    }
+    for (has_succeeded, limit) in [(true, "successfulJobsHistoryLimit"), (false, "failedJobsHistoryLimit")] {
+        let ended = jobs
+            .iter()
+            .rev()
+            .filter(|job| !job.is_deleted() && job::end(job.status()).is_some_and(|end| end.0 == has_succeeded));
+        ended.skip(at_most(int(&cron.spec()[limit]))).for_each(|job| plan.delete(&job.object));
+    }
+    match times {
+        Ok(_) if cron.spec()["suspend"] == true => {}
+        Ok(_) => {
+            // The clock may jump, so plan again at least once a minute.
+            plan.wake_at(moment.now.plus_seconds(60));
+            if let Some(next) = next {
+                plan.wake_at(next);
+            }
+            if let Some(due) = due {
+                start(cron, due, &active, moment, plan);
+            }
+        }
+        Err(problem) => plan.warning = Some(("InvalidSchedule", problem.to_string())),
+    }
+}
+
+/// Starts the Job for the most recent scheduled time, if the spec allows it. Missed times before it get no Job.
+fn start(cron: &Owner, due: Time, active: &[&Owner], moment: &Moment, plan: &mut Plan) {
+    let spec = cron.spec();
+    if spec["startingDeadlineSeconds"].as_i64().is_some_and(|seconds| moment.now.seconds - due.seconds > seconds) {
+        return plan.warning =
+            Some(("MissSchedule", format!("the job of {due} is later than startingDeadlineSeconds allows")));
+    }
+    match text(&spec["concurrencyPolicy"]) {
+        "Forbid" if !active.is_empty() => {
+            return plan.events.push(("JobAlreadyActive", format!("the job of {due} waits for {}", active[0].name())));
+        }
+        "Replace" => active.iter().filter(|job| !job.is_deleted()).for_each(|job| plan.delete(&job.object)),
+        _ => {}
+    }
+    let name = job_name(cron, due);
+    let given: ObjectMeta = serde_json::from_value(spec["jobTemplate"]["metadata"].clone()).unwrap_or_default();
+    let mut meta = ObjectMeta { name, labels: given.labels, annotations: given.annotations, ..cron.child() };
+    meta.annotations.insert(SCHEDULED.to_owned(), due.to_string());
+    plan.events.push(("SuccessfulCreate", format!("created job {}", meta.name)));
+    plan.writes.push(Write::Create(document(Kind::Job, meta, json!({"spec": spec["jobTemplate"]["spec"]}))));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fake::{Cluster, TEMPLATE};
+
+    #[test]
+    fn the_times_of_schedules() {
+        let now: Time = "2026-03-28T12:00:30Z".parse().expect("a time");
+        for (schedule, zone, want) in [
+            ("*/5 * * * *", "", "2026-03-28T12:00:00Z 2026-03-28T12:05:00Z"),
+            ("@midnight", "", "2026-03-28T00:00:00Z 2026-03-29T00:00:00Z"),
+            ("0 0 1 * MON", "UTC", "2026-03-23T00:00:00Z 2026-03-30T00:00:00Z"),
+            // Summer time begins in between.
+            ("0 9 * * ?", "Europe/Berlin", "2026-03-28T08:00:00Z 2026-03-29T07:00:00Z"),
+            ("0 0 30 2 *", "", ""),
+            ("0 0 29 2 *", "", "2024-02-29T00:00:00Z 2028-02-29T00:00:00Z"),
+            // A step of 1 leaves a field of days open, and a larger step restricts it.
+            ("0 0 */1 * 1", "", "2026-03-23T00:00:00Z 2026-03-30T00:00:00Z"),
+            ("0 0 1 * */1", "", "2026-03-01T00:00:00Z 2026-04-01T00:00:00Z"),
+            ("0 0 5,* * 1", "", "2026-03-23T00:00:00Z 2026-03-30T00:00:00Z"),
+            ("0 0 */2 * 1", "", "2026-03-27T00:00:00Z 2026-03-29T00:00:00Z"),
+            ("0 0 * * 1/2", "", "2026-03-27T00:00:00Z 2026-03-30T00:00:00Z"),
+            ("0 0 * feb-Dec/2 *", "", "2026-02-28T00:00:00Z 2026-04-01T00:00:00Z"),
+            ("? ? * * *", "", "2026-03-28T12:00:00Z 2026-03-28T12:01:00Z"),
+            // The clocks skip this time on the 29th of March, and show it twice on the 26th of October.
+            ("30 2 * * *", "Europe/Berlin", "2026-03-28T01:30:00Z 2026-03-30T00:30:00Z"),
+            ("30 2 25,26 10 *", "Europe/Berlin", "2025-10-26T01:30:00Z 2026-10-25T00:30:00Z"),
+            ("@every 1h30m", "", "2026-03-28T11:30:30Z 2026-03-28T13:00:30Z"),
+            ("@every 59s", "", "spec.schedule"),
+            ("0 0 * * 7", "", "spec.schedule"),
+            ("0 0 L * *", "", "spec.schedule"),
+            ("5-1 * * * *", "", "spec.schedule"),
+            ("*/0 * * * *", "", "spec.schedule"),
+            ("TZ=UTC * * * * *", "", "spec.schedule"),
+            ("* * * * * *", "", "spec.schedule"),
+            ("61 * * * *", "", "spec.schedule"),
+            ("* * * * *", "../Mars", "spec.timeZone"),
+        ] {
+            let found = Timetable::of(&json!({"schedule": schedule, "timeZone": zone}), false);
+            let found = found.map(|it| it.around(now, Some(now.plus_seconds(-7_200))));
+            let times = |(last, next): (Option<Time>, Option<Time>)| {
+                last.iter().chain(&next).map(Time::to_string).collect::<Vec<_>>()
+            };
+            assert_eq!(found.map_or_else(|problem| problem.path, |found| times(found).join(" ")), want, "{schedule}");
+        }
+    }
+
+    #[test]
+    fn each_policy_has_its_jobs() {
+        for (fields, step_s, result, want) in [
+            ("concurrencyPolicy: Allow", 60, "Running", 5),
+            ("concurrencyPolicy: Forbid", 60, "Running", 1),
+            ("concurrencyPolicy: Replace", 60, "Running", 1),
+            ("suspend: true", 60, "Running", 0),
+            ("successfulJobsHistoryLimit: 2", 60, "Succeeded", 2),
+            ("successfulJobsHistoryLimit: 0", 60, "Succeeded", 0),
+            // If several times were missed, only the last one gets a Job.
+            ("suspend: false", 6_000, "Running", 5),
+            ("startingDeadlineSeconds: 5", 6_010, "Running", 0),
+        ] {
+            let spec = format!("{{schedule: '* * * * *', {fields}, jobTemplate: {{spec: {{{TEMPLATE}}}}}}}");
+            let mut cluster = Cluster::with(&format!("kind: CronJob\nmetadata: {{name: a}}\nspec: {spec}"));
+            for _ in 0..5 {
+                cluster.pass(step_s).set_phase("", result);
+            }
+            assert_eq!(cluster.all("Job").len(), want, "{fields}");
+        }
+    }
+
+    #[test]
+    fn a_stored_schedule_that_kubernetes_refuses_keeps_running() {
+        let cron = |schedule: &str| {
+            Document::from_json(json!({"kind": "CronJob", "spec": {"schedule": schedule}})).expect("a CronJob")
+        };
+        let stored = cron("0 0 L * *");
+        assert_eq!(problem(Some(&stored), &stored), None);
+        assert!(problem(Some(&stored), &cron("0 1 L * *")).is_some() && problem(None, &stored).is_some());
+        // The cluster's clock begins on the 15th of January.
+        let spec = format!("{{schedule: '0 0 L * *', jobTemplate: {{spec: {{{TEMPLATE}}}}}}}");
+        let mut cluster = Cluster::with(&format!("kind: CronJob\nmetadata: {{name: a}}\nspec: {spec}"));
+        assert_eq!(cluster.pass(20 * 86_400).column("CronJob", "/status/lastScheduleTime"), "2027-01-31T00:00:00Z");
+    }
+}

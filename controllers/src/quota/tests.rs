@@ -1,0 +1,83 @@
+//! Checks what objects use of a quota.
+
+use minipod_kube_schema::quota::enforce_scopes;
+use minipod_proto::{Kind, manifest, v1::Object};
+
+use super::charge;
+use crate::fake::Cluster;
+
+fn object(kind: Kind, spec: &str) -> Object {
+    let json = manifest::parse_value(&format!("{{metadata: {{name: a}}, spec: {spec}}}")).expect("YAML");
+    Object::from_json(kind, json).expect("an object")
+}
+
+/// The amounts that are used after the creation of `new` in an empty namespace.
+fn used(quota: &Object, new: &Object) -> String {
+    match charge(quota, (None, new), Cluster::default().moment().view) {
+        Ok(Some(status)) => status["used"].to_string().replace('"', ""),
+        Ok(None) => "nothing".to_owned(),
+        Err(why) => why.split(':').take(3).collect::<Vec<_>>().join(":"),
+    }
+}
+
+#[test]
+fn a_sum_that_overflows_hides_no_other() {
+    let container = "{name: c, resources: {limits: {cpu: '2', ephemeral-storage: 7Ei}}}";
+    let pod = object(Kind::Pod, &format!("{{containers: [{container}, {container}]}}"));
+    for (hard, want) in [
+        ("limits.cpu: 100m", "exceeded quota: a: limits.cpu"),
+        ("limits.cpu: '5'", "{limits.cpu:4}"),
+        ("limits.ephemeral-storage: 7Ei", "exceeded quota: a: limits.ephemeral-storage"),
+    ] {
+        assert_eq!(used(&object(Kind::ResourceQuota, &format!("{{hard: {{{hard}}}}}")), &pod), want);
+    }
+}
+
+#[test]
+fn a_count_that_overflows_stays_at_the_top() {
+    let pod = |name: &str| {
+        format!(
+            "kind: Pod\nmetadata: {{name: {name}}}\nspec: {{containers: [{{resources: {{limits: {{memory: 7Ei}}}}}}]}}"
+        )
+    };
+    let quota = "kind: ResourceQuota\nmetadata: {name: q}\nspec: {hard: {limits.memory: 1Gi}}".to_owned();
+    let cluster = Cluster::with(&[pod("a"), pod("b"), quota].join("\n---\n"));
+    assert_eq!(cluster.column("ResourceQuota", "/status/used/limits.memory"), i64::MAX.to_string());
+}
+
+#[test]
+fn a_service_uses_the_node_ports_that_it_gets() {
+    let quota = object(Kind::ResourceQuota, "{hard: {services.nodeports: '9'}}");
+    let without = "type: LoadBalancer, allocateLoadBalancerNodePorts: false";
+    for (fields, second, want) in [
+        ("type: ClusterIP", "", "nothing"),
+        ("type: NodePort", "", "{services.nodeports:2}"),
+        ("type: LoadBalancer", "nodePort: 30000", "{services.nodeports:2}"),
+        (without, "", "nothing"),
+        (without, "nodePort: 30000", "{services.nodeports:1}"),
+    ] {
+        let service = object(Kind::Service, &format!("{{{fields}, ports: [{{port: 1}}, {{port: 2, {second}}}]}}"));
+        assert_eq!(used(&quota, &service), want, "{fields} {second}");
+    }
+}
+
+#[test]
+fn affinity_to_other_namespaces_counts_once_the_quota_is_written() {
+    let stored = object(Kind::ResourceQuota, "{hard: {pods: '0'}, scopes: [CrossNamespacePodAffinity]}");
+    let mut written = stored.clone();
+    enforce_scopes(written.as_document_mut().expect("a document"));
+    let required = |term: &str| format!("requiredDuringSchedulingIgnoredDuringExecution: [{{{term}}}]");
+    let preferred =
+        |term: &str| format!("preferredDuringSchedulingIgnoredDuringExecution: [{{podAffinityTerm: {{{term}}}}}]");
+    for part in ["podAffinity", "podAntiAffinity"] {
+        for (rule, want) in [
+            (required("topologyKey: a"), "nothing"),
+            (required("namespaces: [b]"), "exceeded quota: a: pods"),
+            (required("namespaceSelector: {}"), "exceeded quota: a: pods"),
+            (preferred("namespaces: [b]"), "exceeded quota: a: pods"),
+        ] {
+            let pod = object(Kind::Pod, &format!("{{affinity: {{{part}: {{{rule}}}}}}}"));
+            assert_eq!([used(&written, &pod), used(&stored, &pod)], [want, "nothing"], "{part} {rule}");
+        }
+    }
+}

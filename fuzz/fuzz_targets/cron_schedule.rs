@@ -1,0 +1,15 @@
+//! Fuzzes the parser of a CronJob's schedule. No text may make the parser or the search panic, and the times must lie
+//! on the right sides of the present.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use minipod_controllers::cron_job::{Schedule, TimeZone};
+
+fuzz_target!(|input: (u32, u32, &str)| {
+    let now_s = i64::from(input.0);
+    if let Ok(schedule) = Schedule::parse(input.2) {
+        let around = schedule.around(now_s, i64::from(input.1), &TimeZone::UTC);
+        assert!(around.last_s.is_none_or(|last_s| last_s <= now_s));
+        assert!(around.next_s.is_none_or(|next_s| next_s > now_s));
+    }
+});
