@@ -14,7 +14,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::targets;
-use crate::view::{explanation, outlook, text, why, why_workload};
+use crate::view::{explanation, outlook, text, why, why_held, why_workload};
 
 #[derive(Debug, Args)]
 pub struct WhyArgs {
@@ -59,11 +59,16 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
 async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
     let others = [Kind::DaemonSet, Kind::Job, Kind::CronJob, Kind::HorizontalPodAutoscaler, Kind::Service, Kind::Pod];
     let named = targets::OneObjectArgs { object: vec![options.pod.clone()] };
-    let (kind, object) = named.get(connection, &[&SCALABLE[..], &others].concat()).await?;
+    let (kind, object) = named.get(connection, &[&SCALABLE[..], &others, &why_held::CONTAINERS].concat()).await?;
     if options.output == Some(ExplanationFormat::Json) {
         return Err(CliError::usage("only the explanation of a pod has a JSON form", "leave out -o json"));
     }
     let json = object.to_json();
+    if why_held::CONTAINERS.contains(&kind) {
+        return print(
+            &why_held::deletion(kind, &json).iter().map(|line| format!("{}\n", text::line(line))).collect::<String>(),
+        );
+    }
     let pods = match pod_selector(kind, &json["spec"]).ok().filter(|selector| !selector.is_everything()) {
         Some(selector) => {
             connection
@@ -74,7 +79,9 @@ async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<
         }
         None => Vec::new(),
     };
-    let lines = why_workload::lines(kind, &json, &pods, &events::about(connection, &object).await?);
+    let events = events::about(connection, &object).await?;
+    let mut lines = why_workload::lines(kind, &json, &pods, &events);
+    why_held::add_to(&mut lines, kind, &json, &pods, &events);
     print(&lines.iter().map(|line| format!("{}\n", text::line(line))).collect::<String>())
 }
 

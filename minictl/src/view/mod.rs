@@ -10,6 +10,7 @@ pub mod text;
 pub mod timeline;
 pub mod usage;
 pub mod why;
+pub mod why_held;
 pub mod why_workload;
 
 pub use minipod_columns::{age, pod_status};

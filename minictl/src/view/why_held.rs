@@ -1,0 +1,132 @@
+//! `minictl why` for an object that waits for a user: a deletion that does not end, writes that a controller holds
+//! back, and a StatefulSet whose update stands still.
+
+use minipod_kube_schema::{elements, text};
+use minipod_proto::v1::{Event, Pod};
+use minipod_proto::{Kind, Resource};
+use serde_json::Value as Json;
+
+use super::columns;
+
+/// The kinds whose deletion waits for other objects.
+pub const CONTAINERS: [Kind; 2] = [Kind::Namespace, Kind::CustomResourceDefinition];
+/// The reason of the warning about writes that a controller holds back.
+const HELD_BACK: &str = "WritesHeldBack";
+
+/// Explains a namespace or a CustomResourceDefinition.
+#[must_use]
+pub fn deletion(kind: Kind, object: &Json) -> Vec<String> {
+    let meta = &object["metadata"];
+    let name = text(&meta["name"]);
+    let subject = format!("{} {name}", kind.name().to_ascii_lowercase());
+    let Some(since) = meta["deletionTimestamp"].as_str() else { return vec![format!("{subject}: is in use")] };
+    let mut lines = vec![format!("{subject}: is being deleted since {since}")];
+    let is_problem = |it: &&Json| it["status"] == "True" && (kind == Kind::Namespace || it["type"] == "Terminating");
+    let problems: Vec<&str> =
+        elements(&object["status"]["conditions"]).iter().filter(is_problem).map(|it| text(&it["message"])).collect();
+    lines.extend(problems.iter().map(|problem| format!("  {problem}")));
+    let own: Vec<&str> = elements(&meta["finalizers"]).iter().map(text).collect();
+    if !own.is_empty() {
+        lines.push(format!("  it has finalizers of its own: {}", own.join(", ")));
+    }
+    if !own.is_empty() || problems.iter().any(|problem| problem.contains("finalizers remaining")) {
+        lines
+            .push("  a program removes its finalizer when it has cleaned up. If that program is gone for good:".into());
+        lines.push(r#"  minictl patch KIND NAME --type=merge -p '{"metadata":{"finalizers":null}}'"#.into());
+    }
+    if kind == Kind::Namespace && problems.iter().any(|problem| problem.contains(" pods. has ")) {
+        lines.push("  the pods go first, and the other objects wait for them".into());
+        lines.push(format!("more: minictl get pods -n {name}"));
+    }
+    lines
+}
+
+/// Adds the reasons that hold a workload up to its explanation, before the line that begins with `more:`.
+pub fn add_to(lines: &mut Vec<String>, kind: Kind, object: &Json, pods: &[Pod], events: &[Event]) {
+    let held_back = held_back(events).filter(|message| !lines.iter().any(|line| line.contains(message)));
+    let mut more: Vec<String> = held_back.map(|message| format!("  {HELD_BACK}: {message}")).into_iter().collect();
+    if kind == Kind::StatefulSet {
+        more.extend(stuck_pod(object, pods));
+    }
+    let end = lines.iter().position(|line| line.starts_with("more:")).unwrap_or(lines.len());
+    lines.splice(end..end, more);
+}
+
+/// The warning about held writes, unless the controller has succeeded since. Events have whole seconds, so the warning
+/// may be as old as the event of the last attempt.
+fn held_back(events: &[Event]) -> Option<&str> {
+    let seen = |event: &Event| columns::last_seen(event).map(|time| time.seconds);
+    let warning = events.iter().filter(|event| event.reason == HELD_BACK).max_by_key(|event| seen(event))?;
+    let is_outdated = events.iter().any(|event| event.r#type == "Normal" && seen(event) > seen(warning));
+    (!is_outdated).then_some(&warning.message)
+}
+
+/// Names the remedy for an outdated pod that is not ready. An ordered StatefulSet does not replace such a pod.
+fn stuck_pod(set: &Json, pods: &[Pod]) -> Option<String> {
+    let newest = set["status"]["updateRevision"].as_str()?;
+    let spec = &set["spec"];
+    if spec["updateStrategy"]["type"] == "OnDelete" || spec["podManagementPolicy"] == "Parallel" {
+        return None;
+    }
+    let is_outdated = |pod: &Pod| pod.meta().labels.get("controller-revision-hash").is_none_or(|it| it != newest);
+    let pod = pods.iter().find(|pod| is_outdated(pod) && !pod.condition_true("Ready") && !pod.is_terminating())?;
+    Some(format!(
+        "  the update waits for pod {name}, which has an outdated template. If it cannot become ready: \
+         minictl delete pod {name} -n {}",
+        pod.namespace(),
+        name = pod.name(),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::Time;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_deletion_names_what_it_waits_for() {
+        let conditions = json!([
+            {"type": "NamespaceDeletionContentFailure", "status": "False", "message": "no deletion has failed"},
+            {"type": "NamespaceContentRemaining", "status": "True", "message": "remaining: pods. has 1 resource instances"},
+        ]);
+        let mut namespace = json!({"metadata": {"name": "a"}, "status": {"conditions": conditions}});
+        assert_eq!(deletion(Kind::Namespace, &namespace), ["namespace a: is in use"]);
+        namespace["metadata"]["deletionTimestamp"] = "noon".into();
+        let want = [
+            "namespace a: is being deleted since noon",
+            "  remaining: pods. has 1 resource instances",
+            "  the pods go first, and the other objects wait for them",
+            "more: minictl get pods -n a",
+        ];
+        assert_eq!(deletion(Kind::Namespace, &namespace), want);
+    }
+
+    #[test]
+    fn held_writes_are_shown_until_a_later_success() {
+        let event = |kind: &str, reason: &str, second: i64| Event {
+            r#type: kind.into(),
+            reason: reason.into(),
+            message: "m".into(),
+            last_timestamp: Some(Time::from_unix(second, 0)),
+            ..Event::default()
+        };
+        for (second, want) in [(4, Some("m")), (5, Some("m")), (6, None)] {
+            assert_eq!(held_back(&[event("Warning", HELD_BACK, 5), event("Normal", "Scaled", second)]), want);
+        }
+    }
+
+    #[test]
+    fn only_an_outdated_pod_that_is_not_ready_needs_a_deletion() {
+        for (revision, ready, is_named) in [("old", "False", true), ("old", "True", false), ("new", "False", false)] {
+            let mut pod = Pod::default();
+            pod.meta_mut().name = "db-1".into();
+            pod.meta_mut().labels.insert("controller-revision-hash".into(), revision.into());
+            pod.status_mut().set_condition("Ready", ready, "", "", Time::default());
+            let mut lines = vec!["more: a".to_owned()];
+            add_to(&mut lines, Kind::StatefulSet, &json!({"status": {"updateRevision": "new"}}), &[pod], &[]);
+            assert_eq!(lines[0].contains("minictl delete pod db-1"), is_named, "{revision} {ready}");
+        }
+    }
+}
