@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use minipod_apiserver::keys::{self, Parsed};
 use minipod_proto::{
-    Kind, Resource, claims,
+    Kind, Resource, claim_class, claims,
     v1::{
-        BindBatchRequest, LabelSelector, PatchRequest, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod,
-        PodAffinityTerm, UpdateRequest, Volume,
+        BindBatchRequest, Event, LabelSelector, PatchRequest, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource,
+        Pod, PodAffinityTerm, UpdateRequest, Volume,
         bind_batch_request::{Item, Mode},
         bind_result::Code,
     },
@@ -346,4 +346,39 @@ async fn a_claim_that_is_let_go_still_waits_for_its_data() {
     assert_eq!(read(server, "data").await.expect("it is still there").node(), Some("a"));
     server.objects().await.delete(delete("Node", "", "a")).await.expect("gone");
     until_gone(server, "PersistentVolumeClaim", "default", "data").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_whose_node_is_deleted_is_lost_and_a_new_node_of_that_name_gets_no_pod_with_it() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    register(server, node("a", "4", "4Gi", "20")).await;
+    server.objects().await.create(create(claim("data"))).await.expect("created");
+    let first = create_pod(server, user_of("first", &["data".into()])).await;
+    assert_eq!(bind(server, vec![item(&first, "a")], Mode::Each).await, [(Code::Bound, String::new())]);
+    assert_eq!(read(server, "data").await.expect("there").directory(), claims::Directory::NotMade);
+    server.objects().await.delete(delete("Node", "", "a")).await.expect("gone");
+    eventually("the event", || async {
+        let events = server.objects().await.list(list("Event")).await.expect("listed").into_inner().items;
+        let is_loss = |event: Event| event.reason == "ClaimLost" && event.message.contains("node a");
+        let mut events = events.into_iter().filter_map(|event| Event::try_from(event).ok());
+        if events.any(is_loss) { Ok(()) } else { Err("none yet".to_owned()) }
+    })
+    .await;
+
+    // Neither a new machine nor the claim's manifest makes the claim Bound, not even a manifest with an empty class.
+    register(server, node("a", "4", "4Gi", "20")).await;
+    let mut again = claim("data");
+    again.meta_mut().annotations.insert(claim_class::ANNOTATION.into(), String::new());
+    let update = UpdateRequest { object: Some(again.clone().into()), dry_run: false };
+    server.objects().await.update(update).await.expect("a stored claim may have an empty class");
+    let lost = read(server, "data").await.expect("there");
+    assert_eq!((lost.is_lost(), lost.node(), lost.directory()), (true, Some("a"), claims::Directory::Made));
+    let next = create_pod(server, user_of("next", &["data".into()])).await;
+    let refused = bind(server, vec![item(&next, "a")], Mode::Each).await;
+    assert_eq!(refused, [(Code::NoFit, format!("a: {}", claims::lost("data", "a")))]);
+
+    again.meta_mut().name = "new".into();
+    let refused = server.objects().await.create(create(again)).await.expect_err("a new claim with an empty class");
+    assert!(refused.message().starts_with("spec.storageClassName: found \"\": an empty class"), "{refused}");
 }

@@ -11,6 +11,19 @@ use crate::{
 /// Annotation of a claim: the name of the node that has its directory. Only the API server writes it. Kubernetes uses
 /// the same annotation for the node that its scheduler chooses.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+/// Annotation of a bound claim: the state of its [`Directory`]. Only the API server writes it. It is no field of the
+/// status, because API servers of earlier versions would drop such a field.
+pub const DIRECTORY: &str = "minipod.dev/directory";
+/// Values of [`DIRECTORY`] that are no path.
+const NOT_MADE: &str = "not-made-yet";
+const MADE: &str = "made";
+/// The phase of a claim whose node is gone or lacks the claim's directory.
+const LOST: &str = "Lost";
+/// Maximum number of characters of the claim's name in the name of its directory. A file name has at most 255 bytes,
+/// and the claim's name alone may have 253.
+const NAME_CHARS: usize = 128;
+/// Linux's limit for a path.
+const MAX_PATH_BYTES: usize = 4096;
 /// A finalizer that Kubernetes puts on every claim and removes when no pod uses the claim. minipod does not need it:
 /// the deletion of a claim always waits until no pod uses the claim. `defaults::apply` removes this finalizer from
 /// claims.
@@ -25,6 +38,35 @@ pub const CLASS: &str = "local-path";
 pub const FILESYSTEM: &str = "Filesystem";
 /// Name of the resource that a claim requests: its size.
 pub const STORAGE: &str = "storage";
+
+/// What the cluster knows of a claim's directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Directory<'a> {
+    /// The claim has no node, or an API server of an earlier version has bound it.
+    Unknown,
+    /// Nothing shows yet that the node has made the directory.
+    NotMade,
+    /// The claim has had a directory, or may have had one, but no node has reported its path.
+    Made,
+    /// The node has reported this path.
+    At(&'a str),
+}
+
+/// The name of a claim's directory. The uid alone would be unique; the namespace and the name help people to find the
+/// directory. None of them can contain an underscore.
+pub fn directory_name(namespace: &str, name: &str, uid: &str) -> String {
+    format!("{namespace}_{}_{uid}", name.chars().take(NAME_CHARS).collect::<String>())
+}
+
+/// Whether `path` can be the directory of the claim with this uid.
+pub fn is_path_for(path: &str, uid: &str) -> bool {
+    path.starts_with('/') && path.ends_with(uid) && path.len() <= MAX_PATH_BYTES
+}
+
+/// Error message for a pod that has to wait because its claim is lost.
+pub fn lost(claim: &str, node: &str) -> String {
+    format!("persistentvolumeclaim {claim:?} is Lost: node {node} is gone, or no longer has the claim's directory")
+}
 
 /// Names of the claims that the pod's volumes refer to, each once.
 pub fn of_pod(pod: &Pod) -> BTreeSet<&str> {
@@ -54,12 +96,74 @@ impl PersistentVolumeClaim {
         self.meta().annotations.get(SELECTED_NODE).map(String::as_str)
     }
 
+    /// What the cluster knows of the claim's directory.
+    pub fn directory(&self) -> Directory<'_> {
+        match self.meta().annotations.get(DIRECTORY).map(String::as_str) {
+            Some(NOT_MADE) => Directory::NotMade,
+            Some(MADE) => Directory::Made,
+            // An earlier API server keeps the annotation of an exported claim, which then names another claim's path.
+            Some(path) if is_path_for(path, self.uid()) => Directory::At(path),
+            _ => Directory::Unknown,
+        }
+    }
+
+    /// Whether the claim's node is gone or lacks the claim's directory.
+    pub fn is_lost(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.phase == LOST)
+    }
+
+    /// Whether the claim's node may make a new, empty directory for it.
+    pub fn may_get_directory(&self) -> bool {
+        !self.is_lost() && matches!(self.directory(), Directory::Unknown | Directory::NotMade)
+    }
+
+    /// Records that a pod with this claim is bound to a node.
+    pub fn bind(&mut self, node: &str) {
+        if self.node().is_none() {
+            self.meta_mut().annotations.insert(DIRECTORY.to_owned(), NOT_MADE.to_owned());
+        }
+        self.place(Some(node));
+    }
+
+    /// Records that the claim has had a directory.
+    pub fn mark_made(&mut self) {
+        if !matches!(self.directory(), Directory::At(_)) {
+            self.meta_mut().annotations.insert(DIRECTORY.to_owned(), MADE.to_owned());
+        }
+    }
+
+    /// Records that the claim's node is gone or lacks the directory.
+    pub fn mark_lost(&mut self) {
+        self.mark_made();
+        LOST.clone_into(&mut self.status.get_or_insert_default().phase);
+    }
+
+    /// Records that the claim's node has the directory at `path`.
+    pub fn mark_found(&mut self, path: &str) {
+        self.meta_mut().annotations.insert(DIRECTORY.to_owned(), path.to_owned());
+        let node = self.node().map(str::to_owned);
+        self.place(node.as_deref());
+    }
+
+    /// Takes the node, the directory and the phase from the stored claim. No update can change them.
+    pub fn keep_place_of(&mut self, stored: &PersistentVolumeClaim) {
+        let annotations = &mut self.meta_mut().annotations;
+        match stored.meta().annotations.get(DIRECTORY) {
+            Some(directory) => drop(annotations.insert(DIRECTORY.to_owned(), directory.clone())),
+            None => drop(annotations.remove(DIRECTORY)),
+        }
+        self.place(stored.node());
+        if stored.is_lost() {
+            self.mark_lost();
+        }
+    }
+
     /// Binds the claim to a node, or removes the binding (`None`). Sets the status to match.
     pub fn place(&mut self, node: Option<&str>) {
         let annotations = &mut self.meta_mut().annotations;
         match node {
             Some(node) => drop(annotations.insert(SELECTED_NODE.to_owned(), node.to_owned())),
-            None => drop(annotations.remove(SELECTED_NODE)),
+            None => annotations.retain(|name, _| name != SELECTED_NODE && name != DIRECTORY),
         }
         let status = match node {
             Some(_) => PersistentVolumeClaimStatus {

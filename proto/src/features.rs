@@ -1,4 +1,6 @@
 //! Entries of a node's `status.declaredFeatures`. The entries about lost nodes are in [`crate::node_loss`].
 
+/// The node's agent lists the directories of its volume claims, and makes one only for a claim that never had one.
+pub const CLAIM_DIRECTORIES: &str = "ClaimDirectories";
 /// The node's agent answers the call `Inspections.Node`.
 pub const INSPECTION: &str = "Inspection";

@@ -22,6 +22,7 @@
 pub mod accounts;
 pub mod apparmor;
 pub mod base64;
+pub mod claim_class;
 pub mod claims;
 pub mod conditions;
 pub mod defaults;

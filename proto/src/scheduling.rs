@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    Resource,
     selector::Operator,
-    v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodSpec, Taint, Toleration},
+    v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, OwnerReference, Pod, PodSpec, Taint, Toleration},
 };
 
 /// Effect of a taint: the node gets no new pods that do not tolerate the taint.
@@ -22,6 +23,12 @@ pub const NO_EXECUTE: &str = "NoExecute";
 pub const TAINT_UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// The only field that matchFields supports.
 pub const FIELD_NODE_NAME: &str = "metadata.name";
+
+/// The pod's ReplicaSet, ReplicationController or StatefulSet. The scheduler spreads the pods of such an owner.
+pub fn replicating_owner(pod: &Pod) -> Option<&OwnerReference> {
+    let owner = pod.meta().controller()?;
+    matches!(owner.kind.as_str(), "ReplicaSet" | "ReplicationController" | "StatefulSet").then_some(owner)
+}
 
 /// Whether one toleration covers a taint.
 pub fn covers(toleration: &Toleration, taint: &Taint) -> bool {

@@ -69,6 +69,9 @@ impl Claims {
             if claim.meta().deletion_timestamp.is_some() {
                 return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
             }
+            if let Some(data_node) = claim.node().filter(|_| claim.is_lost()) {
+                return Err(claims::lost(name, data_node));
+            }
             // The user may be this very pod, if an earlier transaction of unknown outcome has bound it.
             if let Some(user) = user.as_ref().filter(|user| user.uid != pod.uid) {
                 return Err(claims::taken(name, &user.name));
@@ -108,7 +111,7 @@ impl Claims {
     pub(super) fn placed(&self) -> impl Iterator<Item = (&str, PersistentVolumeClaim)> {
         self.nodes_to_write.iter().filter_map(|(key, node)| {
             let mut claim = self.known.get(key)?.claim.clone();
-            claim.place(Some(node));
+            claim.bind(node);
             claim.meta_mut().resource_version.clear();
             Some((key.as_str(), claim))
         })

@@ -5,6 +5,7 @@
 //! | [`namespaces`] | creates the namespace `default`, and empties deleted namespaces and custom kinds |
 //! | [`budgets`] | keeps the status of disruption budgets up to date |
 //! | [`claims`] | removes deleted volume claims and their data |
+//! | [`claim_directories`] | marks volume claims as `Lost` while their node is gone or lacks their directory |
 //! | [`contact`] | marks silent nodes and their pods as not ready, and calls [`lost`] |
 //! | [`lost`] | moves or ends the pods of lost, tainted and deleted nodes |
 //! | [`routes`] | keeps the table of routes between the nodes |
@@ -28,6 +29,7 @@
 pub mod accounts;
 pub mod api_services;
 pub mod budgets;
+pub mod claim_directories;
 pub mod claims;
 pub mod compaction;
 pub mod contact;

@@ -133,7 +133,14 @@ impl Sources {
         let message = match &entry.object.kind {
             Some(object::Kind::ConfigMap(map)) => server_message::Message::ConfigMap(map.clone()),
             Some(object::Kind::Secret(secret)) => server_message::Message::Secret(secret.clone()),
-            Some(object::Kind::PersistentVolumeClaim(claim)) => server_message::Message::Claim(claim.clone()),
+            Some(object::Kind::PersistentVolumeClaim(claim)) => {
+                let mut claim = claim.clone();
+                // Agents before 0.1.2 would make an empty directory for a lost claim. Without the uid they cannot.
+                if claim.is_lost() {
+                    claim.metadata.get_or_insert_default().uid.clear();
+                }
+                server_message::Message::Claim(claim)
+            }
             _ => return None,
         };
         Some(plain(message))

@@ -110,6 +110,7 @@ pub fn validate(object: &Object) -> Result<(), ApiError> {
     if found.is_empty() {
         found = documents::check(None, object);
     }
+    found.extend(minipod_proto::claim_class::problems(object));
     problems(&found)
 }
 

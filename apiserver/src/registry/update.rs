@@ -162,9 +162,9 @@ fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, Ap
         (Some(object::Kind::PodDisruptionBudget(old)), Some(object::Kind::PodDisruptionBudget(new))) => {
             new.status = old.status.clone();
         }
-        // Keep the annotation that names the node with the claim's data. A manifest that a client sends again lacks it.
+        // Keep the annotations that say where the claim's data is. A manifest that a client sends again lacks them.
         (Some(object::Kind::PersistentVolumeClaim(old)), Some(object::Kind::PersistentVolumeClaim(new))) => {
-            new.place(old.node());
+            new.keep_place_of(old);
         }
         (Some(object::Kind::Document(old)), Some(object::Kind::Document(new))) => documents::carry_over(old, new),
         _ => {}

@@ -272,6 +272,10 @@ impl Parts {
         loops::spawn(roles::run(registry(), Arc::clone(&self.access)), shutdown);
         loops::spawn(budgets::run(registry()), shutdown);
         loops::spawn(claims::run(registry(), Arc::clone(&self.tunnels)), shutdown);
+        let tunnels = Arc::clone(&self.tunnels);
+        let checker =
+            loops::claim_directories::Checker { registry: registry(), tunnels, recorder: self.recorder.clone() };
+        loops::spawn(loops::claim_directories::run(checker, Arc::clone(&self.sessions)), shutdown);
         loops::spawn(routes::run(cache(), storage(), table), shutdown);
         let (tables, rules) = watch::channel(None);
         loops::spawn(network::run(registry(), self.members.clone(), tables), shutdown);

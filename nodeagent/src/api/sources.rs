@@ -110,8 +110,8 @@ impl Sources {
         self.put(key, secret_content(secret), &secret.encode_to_vec());
     }
 
-    /// Stores a new or changed volume claim. The stored content is only the claim's uid, which is a part of the name of
-    /// the claim's directory.
+    /// Stores a new or changed volume claim. The stored content is the claim's uid, which is a part of the name of the
+    /// claim's directory, and whether the claim has had a directory.
     pub fn claim(&self, claim: &PersistentVolumeClaim) {
         let meta = claim.metadata.clone().unwrap_or_default();
         let key = (meta.namespace, Reference::Claim(meta.name));
@@ -190,10 +190,16 @@ fn secret_content(secret: &Secret) -> Content {
 
 /// The key of a claim's uid in its content.
 pub const CLAIM_UID: &str = "uid";
+/// A key that the content of a claim has if the agent must not make a directory for the claim.
+pub const CLAIM_HAD_DIRECTORY: &str = "had-directory";
 
 fn claim_content(claim: &PersistentVolumeClaim) -> Content {
     let uid = claim.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default();
-    Content { data: BTreeMap::from([(CLAIM_UID.to_owned(), uid.into_bytes())]), binary: BTreeMap::new() }
+    let mut data = BTreeMap::from([(CLAIM_UID.to_owned(), uid.into_bytes())]);
+    if !claim.may_get_directory() {
+        data.insert(CLAIM_HAD_DIRECTORY.to_owned(), Vec::new());
+    }
+    Content { data, binary: BTreeMap::new() }
 }
 
 /// Saves an object. Only root can read the file, because it may be a Secret.

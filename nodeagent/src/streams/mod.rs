@@ -156,6 +156,7 @@ impl Streams {
             Some(Request::ImageSave(request)) => images::save(&self.images, tunnel, request).await,
             Some(Request::ImagePull(request)) => images::pull(&self.images, tunnel, request).await,
             Some(Request::ClaimRemove(request)) => self.remove_claim(request).await,
+            Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
             Some(Request::Inspect(_)) => {
                 inspect::send(tunnel, self.paths.clone(), self.cgroup_root.clone(), self.network.now()).await
             }
@@ -172,6 +173,14 @@ impl Streams {
         let already_member =
             || Status::failed_precondition(format!("node {} belongs to this cluster already", self.node));
         self.cluster.accept().then_some(()).ok_or_else(already_member)
+    }
+
+    async fn list_claims(&self, tunnel: &mut Tunnel) -> Result<(), Status> {
+        let dir = self.paths.claims();
+        let listed = tokio::task::spawn_blocking(move || claims::list(&dir)).await;
+        let listed = listed.map_err(|_| Status::unavailable("the node's agent is ending"))?;
+        let directories = listed.map_err(|error| Status::internal(crate::report::chain(&error)))?;
+        tunnel.send(Frame::ClaimDirectories(directories)).await
     }
 
     async fn remove_claim(&self, request: ClaimRemoveRequest) -> Result<(), Status> {

@@ -14,8 +14,9 @@ use std::sync::{Mutex, PoisonError};
 
 use minipod_podshim::lookup::open_within;
 use minipod_proto::Resource;
+use minipod_proto::claims::directory_name;
 use minipod_proto::references::Reference;
-use minipod_proto::v1::{ClaimRemoveRequest, PersistentVolumeClaimVolumeSource, Pod};
+use minipod_proto::v1::{ClaimDirectories, ClaimRemoveRequest, PersistentVolumeClaimVolumeSource, Pod};
 use nix::dir::Dir;
 use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, open};
 use nix::sys::stat::{Mode, SFlag, fstat};
@@ -23,7 +24,7 @@ use nix::unistd::{Gid, fchownat};
 
 use super::make_on_disk;
 use super::removal::remove_tree;
-use crate::api::sources::CLAIM_UID;
+use crate::api::sources::{CLAIM_HAD_DIRECTORY, CLAIM_UID};
 use crate::manifest::Uid;
 use crate::paths::Paths;
 use crate::pod_facts::PodFacts;
@@ -33,9 +34,6 @@ use minipod_podshim::file_error::{FileError, file_error};
 /// so these names differ from those of claims.
 const DRAFT: &str = ".new-";
 const GONE: &str = ".gone-";
-/// Maximum number of characters of the claim's name in the name of its directory. A file name has at most 255 bytes,
-/// and the claim's name alone may have 253.
-const NAME_CHARS: usize = 128;
 
 /// Why a claim's directory cannot be removed.
 #[derive(Debug, thiserror::Error)]
@@ -57,13 +55,11 @@ pub enum RemoveError {
     },
 }
 
-/// The name of a claim's directory. `None` if the namespace, the name or the uid is not valid. None of them can contain
-/// an underscore, so the underscore separates them. The uid alone would be unique; the namespace and the name help
-/// people to find the directory.
+/// The name of a claim's directory. `None` if the namespace, the name or the uid is not valid.
 fn file_name(namespace: &str, name: &str, uid: &str) -> Option<String> {
     let is_safe = |text: &&str| !text.is_empty() && !text.starts_with('.') && !text.contains(['/', '_', '\0']);
     let is_valid = [namespace, name].iter().all(is_safe) && Uid::parse(uid).is_some();
-    is_valid.then(|| format!("{namespace}_{}_{uid}", name.chars().take(NAME_CHARS).collect::<String>()))
+    is_valid.then(|| directory_name(namespace, name, uid))
 }
 
 /// The directory, below `claims`, of the claim that a volume of the pod names. `None` if the agent does not know the
@@ -78,6 +74,35 @@ pub fn claim_dir(
     let known = facts.sources.get(&Reference::Claim(source.claim_name.clone()))?;
     let uid = std::str::from_utf8(known.file(CLAIM_UID)?).ok()?;
     Some(claims.join(file_name(pod.namespace(), &source.claim_name, uid)?))
+}
+
+/// Whether the claim has had a directory, here or on a former machine with this node's name. The agent never makes
+/// another one, because the pod would take the empty directory for its data.
+#[must_use]
+pub fn had_directory(source: &PersistentVolumeClaimVolumeSource, facts: &PodFacts) -> bool {
+    let known = facts.sources.get(&Reference::Claim(source.claim_name.clone()));
+    known.is_some_and(|known| known.file(CLAIM_HAD_DIRECTORY).is_some())
+}
+
+/// The directories of all claims below `claims`. Blocks.
+///
+/// # Errors
+/// When `claims` cannot be read. An incomplete list would make claims `Lost`.
+pub fn list(claims: &Path) -> Result<ClaimDirectories, FileError> {
+    let read = || {
+        let mut found = ClaimDirectories::default();
+        for entry in std::fs::read_dir(std::path::absolute(claims)?)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if let Some((_, uid)) = name.rsplit_once('_').filter(|_| !name.starts_with('.') && entry.path().is_dir()) {
+                found.paths.insert(uid.to_owned(), entry.path().to_string_lossy().into_owned());
+            }
+        }
+        // The cluster relies on these directories from now on, so a power cut must not undo their creation.
+        std::fs::File::open(claims)?.sync_all()?;
+        io::Result::Ok(found)
+    };
+    read().map_err(file_error("list", claims))
 }
 
 /// Creates the claim's directory `dir` if it does not exist, and makes the pod's volume `link` a symbolic link to it.
@@ -245,6 +270,9 @@ mod tests {
         prepare().expect("prepare (needs root)");
         std::fs::write(link.join("file"), "kept").expect("write");
         prepare().expect("prepare again");
+        std::fs::create_dir(paths.claims().join(format!("{DRAFT}n_half_made"))).expect("made");
+        let listed = list(&paths.claims()).expect("listed").paths;
+        assert_eq!(listed, [(UID.to_owned(), claim_path.to_string_lossy().into_owned())].into());
         std::fs::remove_file(&link).expect("removed");
         symlink("/where/the/data/was", &link).expect("linked");
         prepare().expect("prepare after the data directory was moved");

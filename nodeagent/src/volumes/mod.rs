@@ -55,6 +55,17 @@ pub enum VolumeError {
         /// The claim's name.
         claim: String,
     },
+    /// The claim has had a directory, which this node does not have.
+    #[error(
+        "volume {volume:?}: the directory of persistentvolumeclaim {claim:?} is lost, and the pod gets no empty one \
+         instead; minictl why POD says what to do"
+    )]
+    LostClaim {
+        /// The volume's name.
+        volume: String,
+        /// The claim's name.
+        claim: String,
+    },
     /// The path of a hostPath volume is not of the type that the manifest demands.
     #[error("volume {volume:?}: hostPath type check failed: {} is not {wanted}", path.display())]
     HostPath {
@@ -125,7 +136,11 @@ pub fn prepare(pod: &Pod, paths: &PodPaths, inputs: &VolumeInputs<'_>) -> Result
         }
         if let Some(source) = &volume.persistent_volume_claim {
             let missing = || VolumeError::NoClaim { volume: volume.name.clone(), claim: source.claim_name.clone() };
-            let claim_dir = claims::claim_dir(all_claims, pod, source, facts).ok_or_else(missing)?;
+            let claim_dir = claims::claim_dir(all_claims, pod, source, facts);
+            if claims::had_directory(source, facts) && !claim_dir.as_deref().is_some_and(Path::is_dir) {
+                return Err(VolumeError::LostClaim { volume: volume.name.clone(), claim: source.claim_name.clone() });
+            }
+            let claim_dir = claim_dir.ok_or_else(missing)?;
             // A pod that only reads the volume must not change its files' group.
             let group = fs_group(pod).filter(|_| !source.read_only);
             claims::prepare(&claim_dir, &dir, group, writing)?;

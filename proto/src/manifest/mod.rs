@@ -23,7 +23,7 @@ pub use self::{
     tree::{MAX_BYTES, MAX_DEPTH, MAX_DOCUMENTS, MAX_FILE_BYTES},
 };
 pub use crate::problem::{Problem, Problems};
-use crate::{Kind, problem::near, v1::Object};
+use crate::{Kind, claim_class, problem::near, v1::Object};
 
 /// Reads all objects of a YAML or JSON text. The text may have several documents, and it may contain lists of objects
 /// (`kind: List`, `kind: PodList`).
@@ -197,8 +197,12 @@ fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
     if !checker.problems.is_empty() {
         return None;
     }
+    let has_empty_class = claim_class::is_stated_empty(kind, &json);
     match Object::from_json(kind, json) {
-        Ok(object) => {
+        Ok(mut object) => {
+            if has_empty_class && let Some(meta) = object.meta_mut() {
+                claim_class::mark_empty(meta);
+            }
             let more_checks = checker.more_checks.filter(|_| kind != Kind::Custom && kind.is_open());
             for Problem { path, message, .. } in more_checks.map(|check| check(&object)).unwrap_or_default() {
                 checker.within(&path, |checker| checker.problem(node.line_of(&path), message));
