@@ -1,5 +1,5 @@
 //! Schedules pods that use PersistentVolumeClaims. Such a pod must go to the node that has the data of its claims. The
-//! pod waits while one of its claims is missing, is being deleted, or is in exclusive use by another pod.
+//! pod waits while one of its claims is missing, lost, being deleted, or in exclusive use by another pod.
 //!
 //! The *planner*, which chooses the nodes, does not know volume claims. So this module gives the planner a modified
 //! pod: with a node affinity for the node that has the data, or with a scheduling gate that blocks the pod until the
@@ -13,6 +13,8 @@ use std::sync::Arc;
 use minipod_client::cache::Delta;
 use minipod_proto::v1::{NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim, Pod, PodSchedulingGate};
 use minipod_proto::{Resource, claims, scheduling};
+
+use crate::plan::needs::DATA_NODES;
 
 /// All volume claims, and the pods that use them.
 #[derive(Debug, Default)]
@@ -37,6 +39,8 @@ enum DataLocation {
     Undecided,
     /// The data is on this node.
     Node(String),
+    /// The data was on this node, but the node is gone or lacks the data.
+    Lost(String),
     /// The claim is being deleted, so no new pod may use it.
     Deleting,
 }
@@ -69,6 +73,7 @@ impl Claims {
             Delta::Added(claim) | Delta::Modified { new: claim, .. } => {
                 let location = match claim.node() {
                     _ if claim.meta().deletion_timestamp.is_some() => DataLocation::Deleting,
+                    Some(node) if claim.is_lost() => DataLocation::Lost(node.to_owned()),
                     Some(node) => DataLocation::Node(node.to_owned()),
                     None => DataLocation::Undecided,
                 };
@@ -162,11 +167,12 @@ impl Claims {
                     locations_text.push(format!("the data of persistentvolumeclaim {name:?} is on {node}"));
                     continue;
                 }
-                Some(DataLocation::Deleting) => "is being deleted",
-                None => "not found",
+                Some(DataLocation::Deleting) => format!("persistentvolumeclaim {name:?} is being deleted"),
+                Some(DataLocation::Lost(node)) => claims::lost(name, node),
+                None => format!("persistentvolumeclaim {name:?} not found"),
             };
             if claim_problem.is_empty() {
-                claim_problem = format!("persistentvolumeclaim {name:?} {problem}");
+                claim_problem = problem;
             }
         }
         if claim_problem.is_empty() {
@@ -196,7 +202,7 @@ impl Claims {
     /// Ignores missing claims, because the user may create them together with the pod.
     pub fn pin_to_data(&self, pod: &mut Pod) {
         for key in keys(pod) {
-            if let Some(DataLocation::Node(node)) = self.locations.get(&key) {
+            if let Some(DataLocation::Node(node) | DataLocation::Lost(node)) = self.locations.get(&key) {
                 require_node(pod, node);
             }
         }
@@ -223,6 +229,7 @@ fn keys(pod: &Pod) -> Vec<String> {
 
 /// Restricts the pod to one node. The terms of a node affinity are alternatives, so every term must require the node.
 fn require_node(pod: &mut Pod, node: &str) {
+    pod.meta_mut().annotations.entry(DATA_NODES.to_owned()).or_default().extend([node, " "]);
     let on_node = NodeSelectorRequirement {
         key: scheduling::FIELD_NODE_NAME.to_owned(),
         operator: "In".to_owned(),
@@ -323,6 +330,40 @@ mod tests {
             claims.apply(Delta::Deleted(claim("a", None))).is_empty() && claims.waiting_reason("u").is_empty(),
             "it has its place"
         );
+    }
+
+    #[test]
+    fn a_pod_waits_while_its_claim_is_lost() {
+        let mut claims = Claims::default();
+        let pod = pod(&["a"]);
+        let mut lost = PersistentVolumeClaim::clone(&claim("a", Some("x")));
+        lost.mark_lost();
+        claims.apply(Delta::Added(Arc::new(lost)));
+        let modified = claims.for_planner(&pod);
+        assert_eq!(modified.claim_problem, Some(claims::lost("a", "x")));
+        assert_eq!(modified.pod.spec().scheduling_gates.len(), 1);
+        assert_eq!(claims.apply(Delta::Added(claim("a", Some("x")))).len(), 1);
+        assert!(claims.for_planner(&pod).pod.spec().scheduling_gates.is_empty());
+    }
+
+    #[test]
+    fn an_explanation_names_the_data_and_no_affinity() {
+        use crate::plan::{Core, Event, NodeInfo, PodInfo, Profile};
+        let mut core = Core::new(Profile::Spread);
+        for name in ["x", "y"] {
+            let mut node = minipod_proto::v1::Node::default();
+            node.meta_mut().name = name.to_owned();
+            node.spec_mut().unschedulable = name == "x";
+            core.apply(Event::Node(NodeInfo::new(&node).expect("a node")));
+        }
+        let mut claims = Claims::default();
+        claims.apply(Delta::Added(claim("a", Some("x"))));
+        let info = PodInfo::new(&claims.for_planner(&pod(&["a"])).pod).expect("a pod");
+        let id = core.upsert_pod(info).expect("an id");
+        let why = core.explain(id);
+        let wanted = "0/2 nodes are available: x: marked unschedulable; y: the data of its volume claim is on x";
+        assert_eq!(why.to_string(), wanted);
+        assert_eq!(core.remedies(id, &why).0[1].text, "");
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! | `plan` | decides where pods go. It does no I/O |
 //! | `run` | lists and watches the cluster, passes events to `plan`, and sends the bindings that `plan` proposes |
 //! | `claims` | makes sure that a pod goes to the node that has the data of its volume claims |
+//! | `services` | reads the selectors of Services |
 //! | `answer` | answers the API server's questions for `minictl why` and `minictl fit` |
 //! | `spans` | adds the scheduler's spans to the traces of pods |
 //! | `cases` | compares decisions with known results |
@@ -20,5 +21,6 @@ pub mod claims;
 pub mod plan;
 pub mod program;
 pub mod run;
+mod services;
 pub mod sim;
 mod spans;

@@ -4,7 +4,7 @@
 //! tasks. A *claim* here is a PersistentVolumeClaim.
 //!
 //! ```text
-//!  Deltas of pods, nodes, namespaces and claims ───▶ one loop ──BindBatch──▶ up to IN_FLIGHT tasks
+//!  Deltas of pods, nodes, claims and other kinds ──▶ one loop ──BindBatch──▶ up to IN_FLIGHT tasks
 //!                                                     ▲                          │
 //!                                                     └────────── results ◀──────┘
 //! ```
@@ -33,6 +33,7 @@ use crate::plan::needs::NeedsError;
 use crate::plan::{
     BATCH, Binding, Budget, Event, Eviction, NodeInfo, Outcome, Planner, PodInfo, Report, Settings, Step,
 };
+use crate::services::{self, Service};
 use crate::spans::Spans;
 
 /// The loop plans nothing new while this many requests are under way: the API server commits one batch of bindings, one
@@ -52,6 +53,9 @@ const MAX_IDLE: Duration = Duration::from_secs(5);
 const STUCK_MS: i64 = 30_000;
 /// The scheduler repeats a failed report after this time.
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// After the other lists, the scheduler waits this long for the Services. It can decide without them, and must: an old
+/// API server has no Services, and a login may lack the right to list them.
+const SERVICES_WAIT: Duration = Duration::from_secs(1);
 /// At shutdown, the scheduler waits this long for requests that are under way.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -162,6 +166,8 @@ struct Loop {
     invalid_pods: HashMap<String, String>,
     /// Reports to send with the next turn, on invalid pods and on pods that lack a claim.
     next_reports: Vec<Report>,
+    /// Number of states of pods that the planner has got.
+    arrivals: u64,
 }
 
 /// Schedules until the shutdown.
@@ -177,6 +183,7 @@ pub async fn run(
     let (known_budgets, mut budgets) = Reflector::<PodDisruptionBudget>::new(&client, Query::all()).start_with_deltas();
     let (_namespaces, mut namespaces) = Reflector::<Namespace>::new(&client, Query::all()).start_with_deltas();
     let (_claims, mut claims) = Reflector::<PersistentVolumeClaim>::new(&client, Query::all()).start_with_deltas();
+    let mut services = Reflector::<Service>::new(&client, Query::all()).start_deltas_only();
     let mut questions = answer::listen(&client, &settings.name, &shutdown);
     let mut scheduler = Loop {
         client,
@@ -190,6 +197,7 @@ pub async fn run(
         loop_health,
         invalid_pods: HashMap::new(),
         next_reports: Vec::new(),
+        arrivals: 0,
     };
     // Decisions on half a cluster would be wrong, so the loop reads all lists first. Nodes and claims come before the
     // pods that use them.
@@ -200,6 +208,10 @@ pub async fn run(
         scheduler.first_list(&mut nodes, Loop::handle_node).await;
         scheduler.first_list(&mut claims, Loop::handle_claim).await;
         scheduler.first_list(&mut pods, Loop::handle_pod).await;
+        let listed = scheduler.first_list(&mut services, Loop::handle_service);
+        if tokio::time::timeout(SERVICES_WAIT, listed).await.is_err() {
+            tracing::warn!("the Services are not listed yet: until then, only the pods of one owner are spread");
+        }
     };
     tokio::select! {
         () = lists => {}
@@ -226,6 +238,7 @@ pub async fn run(
             Some(delta) = nodes.next() => scheduler.handle_node(delta),
             Some(delta) = namespaces.next() => scheduler.handle_namespace(delta),
             Some(delta) = claims.next() => scheduler.handle_claim(delta),
+            Some(delta) = services.next() => scheduler.handle_service(delta),
             Some(_) = budgets.next() => {
                 // The planner takes the whole list of budgets, whichever of them has changed.
                 while budgets.try_next().is_some() {}
@@ -249,6 +262,9 @@ pub async fn run(
         // each other, but not the pods.
         if let Some(current) = answering.pop_front() {
             answering.extend(current.step(&mut scheduler.planner, &scheduler.name));
+        }
+        for delta in std::iter::from_fn(|| services.try_next()).take(MAX_EVENTS) {
+            scheduler.handle_service(delta);
         }
         for _ in 0..MAX_EVENTS {
             if let Some(delta) = nodes.try_next() {
@@ -340,7 +356,8 @@ impl Loop {
         match info {
             Ok(info) => {
                 self.invalid_pods.remove(pod.uid());
-                self.planner.observe(Event::Pod(info));
+                self.arrivals += 1;
+                self.planner.observe(Event::Pod(PodInfo { arrival: self.arrivals, ..info }));
             }
             Err(error) => self.report_invalid(pod, &error),
         }
@@ -394,6 +411,12 @@ impl Loop {
             }
             Delta::Deleted(namespace) => self.planner.observe(Event::NamespaceGone(namespace.name().into())),
             Delta::Synced { .. } => {}
+        }
+    }
+
+    fn handle_service(&mut self, delta: Delta<Service>) {
+        if let Some(event) = services::event(delta) {
+            self.planner.observe(event);
         }
     }
 

@@ -7,6 +7,8 @@
 //! Pods with equal needs form a *class*. The members of a *gang* must be bound together. For a pod or gang that has
 //! waited long, the planner *holds* nodes: it keeps other pods off them.
 
+mod spread;
+
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, Node, Pod, PodSchedulingGate, ResourceRequirements, Time};
 use minipod_scheduler::plan::{Event, NodeInfo, Outcome, Planner, PodInfo, Profile, Settings, Step};

@@ -44,6 +44,8 @@ struct State {
     rule_refusals: BTreeMap<String, usize>,
     /// Number of further `ReportUnschedulable` calls that the server will fail.
     failing_reports: usize,
+    /// Whether the server denies the list of Services.
+    denies_services: bool,
 }
 
 impl State {
@@ -144,6 +146,9 @@ impl Objects for Server {
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
         let kind = request.into_inner().kind;
         let state = self.state();
+        if state.denies_services && kind == "Service" {
+            return Err(Status::permission_denied("cannot list services"));
+        }
         let items = state.objects.iter().filter(|((other, _), _)| *other == kind).map(|(_, object)| object.clone());
         Ok(Response::new(ListResponse {
             items: items.collect(),
@@ -535,4 +540,26 @@ async fn a_scheduler_without_a_server_ends_when_asked() {
     assert!(health.check().is_err(), "nothing has been listed");
     end.end();
     tokio::time::timeout(Duration::from_secs(10), task).await.expect("it ends").unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_pods_of_a_service_are_spread_and_a_scheduler_that_may_not_list_services_goes_on() {
+    for (denies_services, wanted) in [(false, 2), (true, 1)] {
+        let mut cluster = Cluster::start(0).await;
+        cluster.server.state().denies_services = denies_services;
+        cluster.node("large", "64");
+        cluster.node("small", "2");
+        let service = "{apiVersion: v1, kind: Service, metadata: {name: web, namespace: default}, \
+                       spec: {selector: {app: web}}}";
+        cluster.server.write(Kind::Service, minipod_proto::manifest::parse(service).unwrap().remove(0), Type::Added);
+        for name in ["one", "two"] {
+            let mut pod = pod(name, "1");
+            pod.meta_mut().labels.insert("app".into(), "web".into());
+            cluster.pod(pod);
+        }
+        cluster.add_scheduler();
+        cluster.until("both are bound", |all| all.bound() == 2).await;
+        assert_eq!(cluster.server.state().used.len(), wanted, "nodes with pods");
+        cluster.stop().await;
+    }
 }

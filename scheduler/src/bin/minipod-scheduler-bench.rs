@@ -8,7 +8,7 @@ use clap::Parser;
 use minipod_proto::Resource;
 use minipod_proto::v1::{
     Affinity, Container, LabelSelector, Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
-    Pod, PodAffinity, PodAffinityTerm, PodAntiAffinity, ResourceRequirements, TopologySpreadConstraint,
+    OwnerReference, Pod, PodAffinity, PodAffinityTerm, PodAntiAffinity, ResourceRequirements, TopologySpreadConstraint,
 };
 use minipod_scheduler::plan::needs::NeedsError;
 use minipod_scheduler::plan::{Core, Event, NodeInfo, PodId, PodInfo, Profile};
@@ -31,9 +31,11 @@ struct Flags {
     profile: Profile,
 }
 
-const WORKLOADS: [&str; 10] = [
+const WORKLOADS: [&str; 12] = [
     "basic",
     "identical",
+    "replicas",
+    "deployments",
     "node_affinity",
     "spread",
     "affinity",
@@ -111,6 +113,12 @@ impl Bench {
             // Pods of mixed sizes. About 40 fit on a node, so 32 per node fill four fifths of the cluster.
             "basic" => self.fill(self.nodes.saturating_mul(32), |index| sized_pod(&format!("p{index}"), index))?,
             "identical" => self.fill(self.nodes.saturating_mul(32), |index| sized_pod(&format!("p{index}"), 0))?,
+            // Large pods take half of every second node. So the emptiest nodes soon all have a replica.
+            "replicas" => self.fill(self.nodes.saturating_mul(10), |index| match index < self.nodes / 2 {
+                true => pod(&format!("p{index}"), "16", "64Gi"),
+                false => replica(index, 0),
+            })?,
+            "deployments" => self.fill(self.nodes.saturating_mul(10), |index| replica(index, index / 10))?,
             "node_affinity" => self.fill(self.nodes.saturating_mul(10), node_affinity)?,
             "spread" => self.fill(self.nodes.saturating_mul(10), spread)?,
             "affinity" => self.fill(self.nodes.saturating_mul(10), |index| pod_with_rule(index, false))?,
@@ -298,6 +306,16 @@ fn pod(name: &str, cpu: &str, memory: &str) -> Pod {
 fn sized_pod(name: &str, index: u32) -> Pod {
     let (cpu, memory) = (index % 4, index / 4 % 4);
     pod(name, ["200m", "500m", "1", "1500m"][cpu as usize], ["1Gi", "2Gi", "3Gi", "6Gi"][memory as usize])
+}
+
+/// A small pod of the ReplicaSet with the number `owner`.
+fn replica(index: u32, owner: u32) -> Pod {
+    let mut pod = pod(&format!("p{index}"), "100m", "128Mi");
+    let uid = format!("7c1e52b0-{owner}");
+    pod.meta_mut().labels.insert("app".into(), uid.clone());
+    let owner = OwnerReference { kind: "ReplicaSet".into(), uid, controller: Some(true), ..OwnerReference::default() };
+    pod.meta_mut().owner_references.push(owner);
+    pod
 }
 
 fn app(index: u32) -> String {

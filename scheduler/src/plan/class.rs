@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::needs::{Needs, Spread, Who};
 use super::nodes::Nodes;
+use super::siblings::Family;
 use super::statics::Statics;
 use super::topology::{Counted, Counter, Topology};
 
@@ -52,6 +53,8 @@ pub struct Route {
     /// `Core::partitions_version` at the time of the choice. If the core has another version now, the choice is
     /// outdated.
     pub version: u64,
+    /// Whether pods of the class keep away from the zones of their siblings (see `siblings`).
+    pub wants_zones: bool,
 }
 
 /// Pods with equal needs.
@@ -75,6 +78,12 @@ pub struct Class {
     pub preferred_affinity: Vec<(usize, i64)>,
     /// Counters of soft spread constraints (`ScheduleAnyway`).
     pub soft_spreads: Vec<usize>,
+    /// The tallies of Services that count the pods of this class (see `siblings`).
+    pub service_tallies: Vec<usize>,
+    /// The family of the class's pods that have no owner. `None` if no Service selects them.
+    pub service_family: Option<Family>,
+    /// `Services::version` at the time when `service_family` was found.
+    pub services_version: u64,
     /// Set if the last search found no node for the class.
     pub no_fit: Option<NoFit>,
     /// The partition that searches for the class use.
@@ -121,6 +130,9 @@ impl Classes {
             matches_own_affinity: false,
             preferred_affinity: Vec::new(),
             soft_spreads: Vec::new(),
+            service_tallies: Vec::new(),
+            service_family: None,
+            services_version: 0,
             no_fit: None,
             route: Route::default(),
             pods: 0,

@@ -12,11 +12,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use super::class::{Class, Classes, NewCounter, Rule};
+use super::family_orders::FamilyOrders;
 use super::hold::Hold;
 use super::needs::{NodeInfo, PodInfo};
 use super::nodes::Nodes;
 use super::order::Partition;
 use super::preempt::{Budget, Trials};
+use super::services::ServiceSelector;
+use super::siblings::{Siblings, ZONE, ZONE_KEY};
 use super::statics::Statics;
 use super::topology::{Counted, NO_DOMAIN, Topology};
 use super::{NodeId, PodId, Profile};
@@ -44,6 +47,10 @@ pub enum Event {
     Namespace(Arc<str>, BTreeMap<String, String>),
     /// A namespace is gone.
     NamespaceGone(Arc<str>),
+    /// A new or changed Service: its `namespace/name` and its selector.
+    Service(Arc<str>, ServiceSelector),
+    /// The Service with this `namespace/name` is gone.
+    ServiceGone(Arc<str>),
     /// The complete list of disruption budgets, which replaces the previous list.
     Budgets(Vec<Budget>),
 }
@@ -102,6 +109,10 @@ pub struct Core {
     pub(super) statics: Statics,
     /// The number of pods in each topology domain.
     pub(super) topology: Topology,
+    /// The number of pods of each owner and Service on each node and in each zone.
+    pub(super) siblings: Siblings,
+    /// The nodes by their number of siblings, for a few large families.
+    pub(super) family_orders: FamilyOrders,
     /// The classes: pods with equal needs.
     pub(super) classes: Classes,
     /// Pods by id.
@@ -120,7 +131,7 @@ pub struct Core {
     pub(super) hold: Option<Hold>,
     /// After this many nodes that do not fit, a search stops trying nodes one by one and uses bitmaps (see `decide`).
     pub(super) walk_limit: usize,
-    profile: Profile,
+    pub(super) profile: Profile,
     generation: u64,
     /// All disruption budgets, sorted by namespace.
     pub(super) budgets: Vec<Budget>,
@@ -135,12 +146,16 @@ pub struct Core {
 impl Core {
     /// An empty cluster.
     pub fn new(profile: Profile) -> Core {
-        let (nodes, topology) = (Nodes::new(profile), Topology::default());
+        let nodes = Nodes::new(profile);
+        let mut topology = Topology::default();
+        topology.key(ZONE, &[]);
         let partitions = vec![Partition::new(Vec::new(), &nodes, &topology)];
         Core {
             nodes,
             statics: Statics::default(),
             topology,
+            siblings: Siblings::default(),
+            family_orders: FamilyOrders::default(),
             classes: Classes::default(),
             pods: Vec::new(),
             free_ids: Vec::new(),
@@ -175,6 +190,8 @@ impl Core {
             Event::PodGone(uid) => self.remove_pod(&uid),
             Event::Namespace(name, labels) => self.set_namespace(&name, Some(labels)),
             Event::NamespaceGone(name) => self.set_namespace(&name, None),
+            Event::Service(key, selector) => self.siblings.services.set(key, Some(selector)),
+            Event::ServiceGone(key) => self.siblings.services.set(key, None),
             Event::Budgets(budgets) => self.set_budgets(budgets),
         }
     }
@@ -266,6 +283,7 @@ impl Core {
                 self.nodes.set_allocatable(node, &info.allocatable);
                 self.nodes.info[node as usize] = Some(info);
                 self.update_partitions(node);
+                self.update_family_orders(node);
                 self.log.push(node);
                 return;
             }
@@ -280,6 +298,7 @@ impl Core {
         self.regroup_if_needed();
         self.update_partitions(node);
         self.count_pods_of(node, 1);
+        self.update_family_orders(node);
         if known.is_none() {
             for pod in self.orphans.remove(&name).unwrap_or_default() {
                 self.add_to_node(pod, node, false);
@@ -301,6 +320,7 @@ impl Core {
         for partition in &mut self.partitions {
             partition.remove(node);
         }
+        self.update_family_orders(node);
         if let Some(hold) = &mut self.hold {
             hold.nodes.set(node, false);
         }
@@ -393,8 +413,9 @@ impl Core {
 
     fn change_pod(&mut self, pod: PodId, info: PodInfo, class: u32) {
         let Some(entry) = self.pods[pod as usize].as_mut() else { return };
-        let same =
-            entry.class == class && (entry.info.terminating, entry.info.lasting) == (info.terminating, info.lasting);
+        let same = entry.class == class
+            && (entry.info.terminating, entry.info.lasting) == (info.terminating, info.lasting)
+            && entry.info.owner == info.owner;
         if same {
             // Preemption spares pods that have run longer, so a new start time invalidates the cached preemption cost
             // of the node.
@@ -466,6 +487,7 @@ impl Core {
             return class;
         }
         let (class, fresh) = self.classes.admit(&info.needs, &mut self.nodes, &mut self.statics, &mut self.topology);
+        self.siblings.link(&mut self.classes.all[class as usize]);
         for NewCounter(counter) in fresh {
             self.count_all(counter);
         }
@@ -544,7 +566,9 @@ impl Core {
             self.nodes.take_ports(node, &class.needs.ports, sign > 0);
         }
         update_counters(&mut self.topology, class, node, entry.info.terminating, sign);
+        self.siblings.count(&entry.info, class, node, &self.topology.keys[ZONE_KEY], sign);
         self.rerank(node);
+        self.update_family_orders(node);
     }
 
     fn count_pods_of(&mut self, node: NodeId, sign: i64) {
@@ -552,6 +576,7 @@ impl Core {
             if let Some(entry) = self.pods[*pod as usize].as_ref() {
                 let class = &self.classes.all[entry.class as usize];
                 update_counters(&mut self.topology, class, node, entry.info.terminating, sign);
+                self.siblings.count(&entry.info, class, node, &self.topology.keys[ZONE_KEY], sign);
             }
         }
     }
@@ -584,6 +609,7 @@ impl Core {
     fn rebuild(&mut self) {
         let mut fresh = Core::new(self.profile);
         fresh.topology.namespaces = std::mem::take(&mut self.topology.namespaces);
+        fresh.siblings.services = std::mem::take(&mut self.siblings.services).without_tallies();
         // Placeholders fill the vacant ids, so that every node gets its old id.
         let placeholder: Arc<str> = "".into();
         let mut vacant_nodes = Vec::new();
@@ -651,6 +677,7 @@ impl Core {
             .chain(class.preferred_affinity.iter().map(|(counter, _)| *counter))
             .chain(class.soft_spreads.iter().copied());
         let mut keys: Vec<usize> = counters.map(|counter| self.topology.counters[counter].key).collect();
+        keys.extend(class.route.wants_zones.then_some(ZONE_KEY));
         keys.retain(|key| !self.topology.keys[*key].fine);
         keys.sort_unstable();
         keys.dedup();

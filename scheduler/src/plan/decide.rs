@@ -6,10 +6,11 @@
 //! size and are in the same domains (see `order`). There are two methods to search a tier:
 //!
 //! - `walk` checks the rules about domains once for each group. Then it goes through the group's nodes, from the best
-//!   one down, until a node passes the other checks.
+//!   one down, until a node passes the other checks and has no sibling of the pod (see `siblings`).
 //! - `score_all` combines bitmaps to find the nodes with enough free resources, and scores each of them. It is needed
 //!   when a preference differs between the nodes of a group. It is also faster when many good nodes are full.
 
+use std::cell::Cell;
 use std::cmp::Reverse;
 
 use minipod_proto::rules::Bounds;
@@ -17,9 +18,10 @@ use minipod_proto::rules::Bounds;
 use super::bits::{Bits, Members};
 use super::class::{Class, NoFit, Rule};
 use super::core::Core;
-use super::order::Partition;
+use super::order::{Group, Partition};
+use super::siblings::{Crowd, Family, ZONE_KEY};
 use super::statics::StaticScore;
-use super::topology::NO_DOMAIN;
+use super::topology::{NO_DOMAIN, soft_weight};
 use super::{NodeId, PodId};
 
 /// After this many nodes of a group that do not fit, a search switches from `walk` to `score_all`. Checking this many
@@ -36,7 +38,7 @@ pub struct Score {
     /// Sum of the weights of the preferred affinity and anti-affinity terms that apply: the pod's own terms, and the
     /// terms of other pods that match this pod.
     pub pull: i64,
-    /// Weighted number of matching pods in the node's domains, for soft spread constraints.
+    /// Weighted number of matching pods in the node's domains, for soft spread constraints or the default spread.
     pub crowding: Reverse<i64>,
     /// Free share of CPU and memory after the pod is placed (profile `spread`), or its negative (profile `pack`).
     /// Extended resources do not affect the rank. They only decide whether a pod fits, as with the defaults of
@@ -102,13 +104,6 @@ impl Preference<'_> {
     }
 }
 
-/// Weight of one pod for a soft spread constraint: `ln(domains + 2)`, in thousandths. The more domains there are, the
-/// more a pod counts.
-fn soft_weight(domains: usize) -> i64 {
-    // Rounded, because logarithms differ between platforms in their last digits.
-    (((domains + 2) as f64).ln() * 1000.0).round() as i64
-}
-
 /// A search for one class at one moment.
 pub(super) struct Search<'a> {
     core: &'a Core,
@@ -118,6 +113,12 @@ pub(super) struct Search<'a> {
     preferences: Vec<Preference<'a>>,
     /// Nodes that this search must skip: a *hold* keeps them free for pods that have waited long.
     held_nodes: Option<&'a Bits>,
+    /// The pod's siblings, if the default spread applies.
+    crowd: Option<Crowd<'a>>,
+    /// Whether `partition` is the order of the pod's family, whose groups have the number of siblings on their nodes.
+    has_family_order: bool,
+    /// Whether `walk` has given up.
+    has_given_up: Cell<bool>,
 }
 
 /// The score of the best candidate so far: domain score, rank and node id, compared in this order as in [`Score`].
@@ -156,7 +157,38 @@ impl<'a> Search<'a> {
             })
         });
         let partition = &core.partitions[class.route.partition];
-        Search { core, class, partition, checks: checks.collect(), preferences: preferences.collect(), held_nodes }
+        Search {
+            core,
+            class,
+            partition,
+            checks: checks.collect(),
+            preferences: preferences.collect(),
+            held_nodes,
+            crowd: None,
+            has_family_order: false,
+            has_given_up: Cell::new(false),
+        }
+    }
+
+    /// Lets the search keep away from a family, if there is one. `order` is the index of the family's order.
+    fn apart_from(mut self, family: Option<&Family>, order: Option<usize>) -> Search<'a> {
+        let core = self.core;
+        self.crowd = family.map(|family| Crowd::new(core, family));
+        if let Some(order) = order {
+            self.partition = core.family_orders.partition(order);
+            self.has_family_order = true;
+        }
+        self
+    }
+
+    /// The candidate with the crowding by siblings that `score_group` does not know. That never makes it better.
+    fn with_siblings(&self, mut candidate: Best, node: NodeId) -> Best {
+        let Some(crowd) = &self.crowd else { return candidate };
+        let on_node = if self.has_family_order { 0 } else { crowd.on_node(node) };
+        let in_zone = if self.partition.keys.contains(&ZONE_KEY) { 0 } else { crowd.in_zone_of(node) };
+        let ((_, Reverse(crowding)), ..) = &mut candidate;
+        *crowding += on_node + in_zone;
+        candidate
     }
 
     /// The best node for the class; `None` if it fits on none.
@@ -166,8 +198,9 @@ impl<'a> Search<'a> {
         tiers.iter().find_map(|(_, tier)| if by_group { self.walk(tier) } else { self.score_all(tier) })
     }
 
-    /// The part of the score that all nodes with these domains share; `None` if they fail a check.
-    fn score_group(&self, domains: &[u32]) -> Option<DomainScore> {
+    /// The part of the score that all nodes of a group share; `None` if they fail a check.
+    fn score_group(&self, group: &Group) -> Option<DomainScore> {
+        let domains = &group.domains;
         let keys = &self.partition.keys;
         let domain =
             |key: usize| keys.iter().position(|other| *other == key).and_then(|index| domains.get(index)).copied();
@@ -175,7 +208,10 @@ impl<'a> Search<'a> {
         if !all_pass {
             return None;
         }
-        let mut domain_score = (0, Reverse(0));
+        let by_siblings = |crowd: &Crowd<'_>| {
+            crowd.node_weight * group.siblings + domain(ZONE_KEY).map_or(0, |zone| crowd.in_zone(zone))
+        };
+        let mut domain_score = (0, Reverse(self.crowd.as_ref().map_or(0, by_siblings)));
         for preference in &self.preferences {
             if let Some(domain) = domain(preference.key) {
                 preference.add(domain, &mut domain_score);
@@ -204,7 +240,7 @@ impl<'a> Search<'a> {
         let mut best: Option<Best> = None;
         for group in &self.partition.groups {
             let Some((top, _)) = group.nodes.last() else { continue };
-            let Some(domain_score) = self.score_group(&group.domains) else { continue };
+            let Some(domain_score) = self.score_group(group) else { continue };
             let change = nodes.rank_change(group.shape, class.needs.weight);
             if best.is_some_and(|(other, rank, _)| (domain_score, top.saturating_add(change)) < (other, rank)) {
                 continue;
@@ -219,11 +255,15 @@ impl<'a> Search<'a> {
                     break;
                 }
                 if tier.contains(node) && self.passes_node_checks(node) {
-                    best = Some(candidate);
-                    break;
+                    let exact = self.with_siblings(candidate, node);
+                    best = best.max(Some(exact));
+                    if exact == candidate {
+                        break;
+                    }
                 }
                 failed += 1;
                 if failed > self.core.walk_limit {
+                    self.has_given_up.set(true);
                     return self.score_all(tier);
                 }
             }
@@ -238,7 +278,7 @@ impl<'a> Search<'a> {
             .partition
             .groups
             .iter()
-            .map(|group| Some((self.score_group(&group.domains)?, nodes.rank_change(group.shape, class.needs.weight))))
+            .map(|group| Some((self.score_group(group)?, nodes.rank_change(group.shape, class.needs.weight))))
             .collect();
         let levels = class.requests.iter().filter_map(|(resource, amount)| {
             nodes.columns.get(*resource).and_then(|column| column.levels.at_least(*amount))
@@ -257,7 +297,7 @@ impl<'a> Search<'a> {
                 }
                 let candidate = (domain_score, nodes.rank[node as usize].saturating_add(change), Reverse(node));
                 if best.is_none_or(|best| candidate > best) && self.passes_node_checks(node) {
-                    best = Some(candidate);
+                    best = best.max(Some(self.with_siblings(candidate, node)));
                 }
             }
         }
@@ -271,7 +311,8 @@ impl<'a> Search<'a> {
         if !all_pass || !self.passes_node_checks(node) {
             return None;
         }
-        let mut domain_score = (0, Reverse(0));
+        let by_siblings = self.crowd.as_ref().map_or(0, |crowd| crowd.on_node(node) + crowd.in_zone_of(node));
+        let mut domain_score = (0, Reverse(by_siblings));
         for preference in &self.preferences {
             preference.add_node(node, &mut domain_score);
         }
@@ -298,13 +339,16 @@ impl Core {
     pub fn decide(&mut self, pod: PodId) -> Option<NodeId> {
         let entry = self.entry(pod).filter(|entry| entry.node.is_none() && entry.info.gates.is_empty())?;
         let class_id = entry.class;
+        let family = self.family_of(pod);
         self.refresh_route(class_id);
-        let class = self.class(class_id);
+        let class = &self.classes.all[class_id as usize];
+        let keys = &self.partitions[class.route.partition].keys;
+        let order = family.as_ref().and_then(|family| self.family_orders.find(family, class, keys));
         let held_nodes = self.nodes_held_from(pod);
         // A held node may be allowed for one pod of a class and forbidden for another. So during a hold, the class's
         // cached `no_fit` is neither used nor set.
         let no_fit = class.no_fit.filter(|_| self.hold.is_none());
-        let search = Search::new(self, class, held_nodes);
+        let search = Search::new(self, class, held_nodes).apart_from(family.as_ref(), order);
         let versions = self.versions(class);
         let known = no_fit.filter(|no_fit| no_fit.versions == versions).and_then(|no_fit| self.log.since(no_fit.at));
         let node = match known {
@@ -313,15 +357,20 @@ impl Core {
             None => search.best(),
         };
         let no_fit = (node.is_none() && self.hold.is_none()).then(|| NoFit { at: self.log.end(), versions });
+        let wants_order = search.has_given_up.get() && order.is_none() && node.is_some();
         self.classes.all[class_id as usize].no_fit = no_fit;
+        if let Some(family) = family.filter(|_| wants_order) {
+            self.note_scan(family, class_id);
+        }
         node
     }
 
     /// The score of a node for a pod; `None` if the pod may not go there.
     pub fn score(&mut self, pod: PodId, node: NodeId) -> Option<Score> {
         let class = self.entry(pod)?.class;
+        let family = self.family_of(pod);
         self.refresh_route(class);
-        Search::new(self, self.class(class), self.nodes_held_from(pod)).score(node)
+        Search::new(self, self.class(class), self.nodes_held_from(pod)).apart_from(family.as_ref(), None).score(node)
     }
 
     /// Whether the node itself admits the pod: it is ready, and its labels and taints allow the pod.

@@ -24,6 +24,8 @@ const MAX_NAMED_NODES: usize = 8;
 pub enum Reason {
     /// The node is not ready, is marked unschedulable, or does not match the pod by its labels and taints.
     Static(StaticReason),
+    /// The data of one of the pod's volume claims is on this other node.
+    DataOn(String),
     /// The scheduler keeps the node free for a pod or pod group that has waited long.
     Held,
     /// Another pod uses this host port, as `port/protocol`.
@@ -74,6 +76,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Reason::Static(reason) => reason.fmt(f),
+            Reason::DataOn(node) => write!(f, "the data of its volume claim is on {node}"),
             Reason::Held => f.write_str("reserved for a pod or group that has waited longer"),
             Reason::Port(port) => write!(f, "host port {port} is taken"),
             Reason::Insufficient(all) => {
@@ -111,7 +114,9 @@ impl Reason {
     /// Whether the pod might fit if pods on the node ended.
     pub fn helps_to_evict(&self) -> bool {
         match self {
-            Reason::Static(_) | Reason::Held | Reason::NoLabel(_) | Reason::Affinity { .. } => false,
+            Reason::Static(_) | Reason::DataOn(_) | Reason::Held | Reason::NoLabel(_) | Reason::Affinity { .. } => {
+                false
+            }
             Reason::Port(_) | Reason::Insufficient(_) | Reason::Spread { .. } | Reason::AntiAffinity { .. } => true,
         }
     }
@@ -226,6 +231,9 @@ impl Core {
     /// The first reason why a pod of the class cannot go to the node; `None` if there is none. Ignores holds.
     pub(super) fn reason(&self, class: &Class, node: NodeId) -> Option<Reason> {
         let info = self.nodes.info.get(node as usize).and_then(Option::as_ref)?;
+        if let Some(other) = class.needs.data_nodes.iter().find(|name| name.as_str() != &*info.name) {
+            return Some(Reason::DataOn(other.clone()));
+        }
         if let Err(reason) = statics::judge(&class.needs.placement, info) {
             return Some(Reason::Static(reason));
         }

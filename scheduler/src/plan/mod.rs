@@ -13,6 +13,9 @@
 //! | `statics` | bitmaps: which nodes a pod's node selector, node affinity and tolerations allow |
 //! | `topology` | the number of pods in each topology domain, for (anti-)affinity and spread constraints |
 //! | `order` | nodes sorted by rank, in groups of similar nodes |
+//! | `services` | the selectors of Services |
+//! | `siblings` | the number of pods of one owner or Service on each node and in each zone, for the default spread |
+//! | `family_orders` | nodes sorted by their number of such pods, for owners and Services with many pods |
 //! | `core` | applies events and keeps the indexes up to date |
 //! | `class` | pods with equal needs, and the results that they share |
 //! | `decide` | the best node for a class |
@@ -29,6 +32,7 @@ mod class;
 mod core;
 mod decide;
 mod explain;
+mod family_orders;
 mod fit;
 mod hold;
 mod levels;
@@ -39,6 +43,8 @@ mod planner;
 mod preempt;
 mod promise;
 mod remedy;
+mod services;
+mod siblings;
 mod statics;
 mod topology;
 
@@ -52,6 +58,7 @@ pub use planner::{
 };
 pub use preempt::{Budget, Preemption};
 pub use remedy::Remedy;
+pub use services::ServiceSelector;
 pub use statics::StaticScore;
 
 /// Index of a node. The indexes are small numbers from 0. A new node may reuse the index of a deleted node.
@@ -62,7 +69,7 @@ pub type PodId = u32;
 /// The nodes that the scheduler prefers among those that fit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Profile {
-    /// Emptier nodes, so that the load is spread.
+    /// Nodes and zones with fewer pods of the same owner or Service, and then emptier nodes.
     #[default]
     Spread,
     /// Fuller nodes, so that nodes are filled one by one.

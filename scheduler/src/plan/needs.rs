@@ -20,6 +20,10 @@ pub const GROUP: &str = "minipod.dev/pod-group";
 /// Annotation: how many pods of the group must be placed together for any of them to be placed.
 pub const GROUP_MIN_COUNT: &str = "minipod.dev/pod-group-min-count";
 
+/// Annotation that only the scheduler's own copy of a pod has: the nodes with the data of the pod's volume claims,
+/// separated by spaces. No stored pod can have an annotation with this name.
+pub const DATA_NODES: &str = "nodes with data";
+
 /// Larger amounts of a resource are capped at this limit. It is more than any node has, and the sum of two thousand
 /// such amounts still fits in an `i64`.
 pub const AMOUNT_LIMIT: i64 = 1 << 52;
@@ -88,6 +92,8 @@ pub struct Needs {
     pub ports: Vec<HostPort>,
     /// The pod's node selector, node affinity and tolerations.
     pub placement: Placement,
+    /// The nodes with the data of the pod's volume claims, for explanations. `placement` already requires them.
+    pub data_nodes: Vec<String>,
     /// Required affinity: the node's domains must have pods that match all of these terms.
     pub affinity: Vec<Term>,
     /// Required anti-affinity.
@@ -128,6 +134,10 @@ pub struct PodInfo {
     pub nominated: Option<Arc<str>>,
     /// metadata.creationTimestamp, milliseconds since 1970.
     pub created_ms: i64,
+    /// Grows with the order in which the watch has shown the pods; 0 if unknown. The planner keeps a pod's first value.
+    pub arrival: u64,
+    /// The uid of the pod's ReplicaSet, ReplicationController or StatefulSet.
+    pub owner: Option<Arc<str>>,
     /// status.startTime, or else the creation, milliseconds since 1970. Preemption spares the pods that have run
     /// longest.
     pub started_ms: i64,
@@ -231,6 +241,8 @@ impl PodInfo {
             node: pod.node_name().map(Into::into),
             nominated: Some(status.nominated_node_name.as_str()).filter(|name| !name.is_empty()).map(Into::into),
             created_ms,
+            arrival: 0,
+            owner: minipod_proto::scheduling::replicating_owner(pod).map(|owner| owner.uid.as_str().into()),
             started_ms: millis(status.start_time).unwrap_or(created_ms),
             terminating: pod.is_terminating(),
             terminal: pod.is_terminal(),
@@ -298,6 +310,7 @@ impl Needs {
             ],
             ports: host_ports(spec),
             placement: Placement::of(spec),
+            data_nodes: data_nodes(pod),
             affinity: rules.affinity,
             anti_affinity: rules.anti_affinity,
             preferred: Vec::new(),
@@ -330,6 +343,10 @@ impl Needs {
         let labels = || namespaces.get(&self.namespace).unwrap_or(&NONE);
         who.has_labels(&self.labels) && who.has_namespace(&self.namespace, labels())
     }
+}
+
+fn data_nodes(pod: &Pod) -> Vec<String> {
+    pod.meta().annotations.get(DATA_NODES).iter().flat_map(|all| all.split_whitespace()).map(str::to_owned).collect()
 }
 
 fn host_ports(spec: &PodSpec) -> Vec<HostPort> {

@@ -20,6 +20,8 @@ pub struct Group {
     pub shape: u32,
     /// Domain of the nodes for each topology key of the partition.
     pub domains: Box<[u32]>,
+    /// In the order of a family (see `family_orders`): the number of siblings on each of the nodes. Otherwise 0.
+    pub siblings: i64,
     /// The nodes as pairs of the rank and the complement (`!`) of the id. The last pair is the best node. Among equal
     /// ranks, that is the node with the lowest id.
     pub nodes: BTreeSet<(i64, u32)>,
@@ -31,15 +33,20 @@ pub struct Partition {
     pub keys: Vec<usize>,
     /// The groups, by index.
     pub groups: Vec<Group>,
-    ids: HashMap<(u32, Box<[u32]>), u32>,
+    ids: HashMap<(u32, i64, Box<[u32]>), u32>,
     /// By node id: the index of the node's group, and the rank under which the node is stored in that group.
     positions: Vec<Option<(u32, i64)>>,
 }
 
 impl Partition {
+    /// A partition by these keys, without nodes.
+    pub fn empty(keys: Vec<usize>) -> Partition {
+        Partition { keys, groups: Vec::new(), ids: HashMap::new(), positions: Vec::new() }
+    }
+
     /// Groups all nodes by these keys.
     pub fn new(keys: Vec<usize>, nodes: &Nodes, topology: &Topology) -> Partition {
-        let mut partition = Partition { keys, groups: Vec::new(), ids: HashMap::new(), positions: Vec::new() };
+        let mut partition = Partition::empty(keys);
         for node in nodes.alive.iter() {
             partition.insert(node, nodes, topology);
         }
@@ -60,13 +67,18 @@ impl Partition {
 
     /// Adds a node, or moves it to the group that it belongs to now.
     pub fn insert(&mut self, node: NodeId, nodes: &Nodes, topology: &Topology) {
+        self.insert_with_siblings(node, 0, nodes, topology);
+    }
+
+    /// As [`Partition::insert`], into a group of nodes with this number of siblings.
+    pub fn insert_with_siblings(&mut self, node: NodeId, siblings: i64, nodes: &Nodes, topology: &Topology) {
         self.remove(node);
         let shape = nodes.shape[node as usize];
         let domains: Box<[u32]> = self.keys.iter().map(|key| topology.keys[*key].domain(node)).collect();
         let next = self.groups.len() as u32;
-        let group = *self.ids.entry((shape, domains.clone())).or_insert(next);
+        let group = *self.ids.entry((shape, siblings, domains.clone())).or_insert(next);
         if group == next {
-            self.groups.push(Group { shape, domains, nodes: BTreeSet::new() });
+            self.groups.push(Group { shape, domains, siblings, nodes: BTreeSet::new() });
         }
         let rank = nodes.rank[node as usize];
         self.groups[group as usize].nodes.insert((rank, !node));

@@ -23,6 +23,13 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 /// check the rules about fine keys for each node, not for groups of nodes.
 const COARSE_LIMIT: usize = 512;
 
+/// Weight of one pod for a soft spread constraint: `ln(domains + 2)`, in thousandths. The more domains there are, the
+/// more a pod counts.
+pub fn soft_weight(domains: usize) -> i64 {
+    // Rounded, because logarithms differ between platforms in their last digits.
+    (((domains + 2) as f64).ln() * 1000.0).round() as i64
+}
+
 /// A topology key that terms use.
 pub struct Key {
     /// Name of the label.
@@ -40,6 +47,11 @@ impl Key {
     /// Domain of a node.
     pub fn domain(&self, node: NodeId) -> u32 {
         self.of_node.get(node as usize).copied().unwrap_or(NO_DOMAIN)
+    }
+
+    /// Number of values that the label has had on any node.
+    pub fn domain_count(&self) -> usize {
+        self.values.len()
     }
 
     /// Updates the node's domain. Returns `true` if this call has changed the key from coarse to fine.

@@ -134,8 +134,11 @@ pub enum Outcome {
     Unknown,
 }
 
-/// A pod's position in the queue: priority (highest first), then creation time (oldest first), then uid.
-type QueuePosition = (Reverse<i32>, i64, Arc<str>);
+/// A pod's position in the queue: priority (highest first), then creation time and arrival (oldest first), then uid.
+///
+/// Several schedulers decide on the same new pods, and the first binding of each pod wins. With the arrival, they all
+/// take the pods in one order, however the watch divides them. Otherwise each might give another replica the best node.
+type QueuePosition = (Reverse<i32>, (i64, u64), Arc<str>);
 
 /// The waiting pods of one class.
 #[derive(Debug)]
@@ -275,8 +278,12 @@ impl Planner {
         }
     }
 
-    fn observe_pod(&mut self, info: PodInfo) {
+    fn observe_pod(&mut self, mut info: PodInfo) {
         let uid = Arc::clone(&info.uid);
+        let known = self.core.pod_id(&uid);
+        if let Some(before) = known.and_then(|pod| self.core.pod(pod)) {
+            info.arrival = before.arrival;
+        }
         let mine = self.is_mine(&info) && info.node.is_none() && !info.terminal && !info.terminating;
         if !mine {
             // If a proposed pod was deleted before its binding, free its resources now: the API server will refuse the
@@ -298,12 +305,12 @@ impl Planner {
             self.apply_nomination(&uid);
             return;
         }
-        let before = self.core.pod_id(&uid).and_then(|pod| self.core.pod(pod));
+        let before = known.and_then(|pod| self.core.pod(pod));
         let same = before.is_some_and(|before| {
             (&before.needs, &before.gates, &before.group) == (&info.needs, &info.gates, &info.group)
         });
         let before = before.filter(|_| !same).cloned();
-        let placed = self.core.pod_id(&uid).is_some_and(|pod| self.core.node_of(pod).is_some());
+        let placed = known.is_some_and(|pod| self.core.node_of(pod).is_some());
         if !same {
             self.unqueue(&uid);
         }
@@ -720,7 +727,7 @@ impl Planner {
 }
 
 fn queue_position(info: &PodInfo) -> QueuePosition {
-    (Reverse(info.needs.priority), info.created_ms, Arc::clone(&info.uid))
+    (Reverse(info.needs.priority), (info.created_ms, info.arrival), Arc::clone(&info.uid))
 }
 
 /// The shard of a pod. All pods of a group are in one shard, because one scheduler must see the whole gang.
