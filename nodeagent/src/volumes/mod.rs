@@ -5,6 +5,8 @@
 pub mod account;
 pub mod claims;
 mod mounts;
+pub mod nested;
+mod pinned;
 pub mod projection;
 mod publish;
 pub mod removal;

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown, symlink};
-use std::path::{Component, Path};
+use std::path::Path;
+
+use super::pinned;
 
 /// Name of the symbolic link to the directory with the present files. The names that containers see are symbolic links
 /// through it, such as `key` → `..data/key`.
@@ -75,6 +77,18 @@ pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
         }
     }
     Ok(true)
+}
+
+/// Creates a mount point at `path` in the volume `dir`, which later calls of [`publish`] keep.
+///
+/// # Errors
+/// When a file operation fails.
+pub fn make_mount_point(dir: &Path, path: &Path, is_dir: bool) -> io::Result<()> {
+    // Names that begin with two dots belong to this module. The supervisor refuses such a mount.
+    if path.as_os_str().as_encoded_bytes().starts_with(b"..") {
+        return Ok(());
+    }
+    pinned::pin(dir, &dir.join(DATA), path, is_dir)
 }
 
 /// Whether [`publish`] has written files into the directory.
@@ -151,10 +165,10 @@ fn read_all(root: &Path, below: &Path) -> io::Result<Files> {
 }
 
 /// Creates a symbolic link through `..data` for the first component of each path, and removes links that are not needed
-/// any more.
+/// any more. Mount points stay, and mirror the files of their name.
 fn show_names(dir: &Path, files: &Files) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
-    for name in &wanted {
+    for name in wanted.iter().filter(|name| !pinned::is_pinned(&dir.join(name))) {
         let (target, place) = (Path::new(DATA).join(name), dir.join(name));
         match symlink(&target, &place) {
             // A container was started with a subPath of this name before the file existed. So an empty directory was
@@ -173,6 +187,8 @@ fn show_names(dir: &Path, files: &Files) -> io::Result<()> {
         let stale = name.to_str().is_none_or(|name| !name.starts_with("..") && !wanted.contains(name));
         if stale && entry.file_type()?.is_symlink() {
             std::fs::remove_file(entry.path())?;
+        } else if pinned::is_pinned(&entry.path()) {
+            pinned::mirror(dir, &dir.join(DATA).join(&name), &entry.path())?;
         }
     }
     Ok(())
@@ -182,8 +198,7 @@ fn show_names(dir: &Path, files: &Files) -> io::Result<()> {
 /// does not count.
 #[must_use]
 pub fn shows(dir: &Path, path: &str) -> bool {
-    let first = Path::new(path).components().find(|part| matches!(part, Component::Normal(_)));
-    first.is_none_or(|first| dir.join(first).is_symlink()) && dir.join(path).exists()
+    dir.join(DATA).join(path).exists()
 }
 
 /// The names at the top of the volume in this directory, sorted.
@@ -204,6 +219,35 @@ mod tests {
             ((*path).to_owned(), File { bytes: text.as_bytes().to_vec(), mode: *mode })
         };
         pairs.iter().map(file).collect()
+    }
+
+    /// The kernel ends a mount when its mount point is removed, so each must keep its inode.
+    #[test]
+    fn mount_points_outlive_updates_and_hide_no_file() {
+        use std::os::unix::fs::MetadataExt;
+        let temporary = tempfile::tempdir().expect("tempdir");
+        let dir = temporary.path();
+        let update = |files: &[(&str, &str, u32)]| publish(dir, &some(files), Owner::default()).expect("publish");
+        let read = |name: &str| std::fs::read_to_string(dir.join(name)).unwrap_or_else(|_| "none".to_owned());
+        update(&[("key", "1", 0o644), ("d/e", "1", 0o644), ("d/sub/f", "1", 0o644), ("d/over", "1", 0o640)]);
+        let points = [("more", true), ("x/y/file", false), ("key", false), ("d/in", true), ("d/over", false)];
+        for (path, is_dir) in points.iter().chain(&points) {
+            make_mount_point(dir, Path::new(path), *is_dir).expect(path);
+            assert_eq!(dir.join(path).metadata().expect(path).is_dir(), *is_dir, "{path}");
+        }
+        // Open files keep their inodes from being used again.
+        let open = points.map(|(path, _)| std::fs::File::open(dir.join(path)).expect(path));
+        let shown = || ["key", "d/e", "d/sub/f", "d/over", "d/new"].map(read).join(",");
+        assert_eq!(shown(), "1,1,1,1,none");
+        assert_eq!(dir.join("d/over").metadata().expect("there").mode() & 0o777, 0o640);
+        assert!(!update(&[("key", "1", 0o644), ("d/e", "1", 0o644), ("d/sub/f", "1", 0o644), ("d/over", "1", 0o640)]));
+        update(&[("key", "2", 0o644), ("d/e", "2", 0o644), ("d/new", "2", 0o644), ("more", "2", 0o644)]);
+        assert_eq!(shown(), "2,2,none,,2");
+        update(&[]);
+        assert_eq!(shown(), ",none,none,,none");
+        for ((path, _), before) in points.iter().zip(open) {
+            assert_eq!(dir.join(path).metadata().expect(path).ino(), before.metadata().expect(path).ino(), "{path}");
+        }
     }
 
     #[test]

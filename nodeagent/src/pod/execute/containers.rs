@@ -131,6 +131,7 @@ fn prepare_run(job: &Job, name: &str, attempt: u32) -> Result<(ContainerSpec, Bo
     make_run_dirs(job, name, attempt)?;
     std::fs::write(&paths.termination_log, b"").map_err(file_error("create", &paths.termination_log))?;
     set_mode(&paths.termination_log, 0o666)?;
+    volumes::nested::prepare(&job.pod, &pod_paths, &spec.mounts, &job.host.sources.writing)?;
     let user = spec.user.clone().unwrap_or_default();
     let stop_signal = stop_signal(&container, Some(image));
     let process = Box::new(ProcessSettings { uid: user.uid, gid: user.gid, groups: user.groups, stop_signal });

@@ -1,0 +1,126 @@
+//! Keeps mount points within a volume of generated files, while the files change.
+//!
+//! Each update of such a volume removes the directory with its former files, and the kernel ends every mount on a
+//! removed file. So a mount point and the directories above it are *pinned*: they are real entries of the volume
+//! instead of links into that directory, and no update removes them. The sticky bit marks them, which no manifest can
+//! set.
+//!
+//! If the volume has files at or below a pinned entry, the entry mirrors them. These files change one after the other.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs::{DirBuilder, Metadata, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown};
+use std::path::Path;
+
+const STICKY: u32 = 0o1000;
+/// Temporary name of a mirrored file. No path of a volume's file begins with two dots.
+const DRAFT: &str = "..mirror";
+
+/// Whether the entry at this path is pinned.
+pub fn is_pinned(place: &Path) -> bool {
+    place.symlink_metadata().is_ok_and(|meta| meta.mode() & STICKY != 0)
+}
+
+/// Pins `path` in the volume `dir`, as a directory or as a file. `data` has the volume's present files. If one of them
+/// is in the way with the other type, the function stops there, and the supervisor reports the conflict.
+///
+/// # Errors
+/// When a file operation fails.
+pub fn pin(dir: &Path, data: &Path, path: &Path, ends_in_dir: bool) -> io::Result<()> {
+    let mut place = dir.to_owned();
+    let mut source = data.to_owned();
+    let mut names = path.iter().peekable();
+    while let Some(name) = names.next() {
+        place.push(name);
+        source.push(name);
+        let is_dir = ends_in_dir || names.peek().is_some();
+        if place.metadata().is_ok_and(|meta| meta.is_dir() != is_dir) {
+            return Ok(());
+        }
+        if is_pinned(&place) {
+            continue;
+        }
+        if !place.symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
+            remove(&place)?;
+            if is_dir {
+                DirBuilder::new().mode(STICKY | 0o755).create(&place)?;
+            } else {
+                OpenOptions::new().write(true).create_new(true).mode(STICKY | 0o600).open(&place)?;
+            }
+        }
+        if is_dir {
+            std::fs::set_permissions(&place, Permissions::from_mode(STICKY | 0o755))?;
+        }
+        mirror(dir, &source, &place)?;
+    }
+    Ok(())
+}
+
+/// Makes `place`, in the volume `dir`, show the file or the directory `source`, which may be missing. Pinned entries
+/// stay, and keep their type.
+///
+/// # Errors
+/// When a file operation fails.
+pub fn mirror(dir: &Path, source: &Path, place: &Path) -> io::Result<()> {
+    let wanted = source.symlink_metadata().ok();
+    let present = place.symlink_metadata().ok();
+    if is_pinned(place) {
+        return match present {
+            Some(present) if present.is_dir() => mirror_entries(dir, source, place),
+            _ => overwrite(place, source, wanted.filter(Metadata::is_file)),
+        };
+    }
+    let Some(wanted) = wanted else { return remove(place) };
+    if present.as_ref().is_some_and(|present| present.is_dir() != wanted.is_dir()) {
+        remove(place)?;
+    }
+    if wanted.is_dir() {
+        std::fs::create_dir_all(place)?;
+        copy_owner_and_mode(&wanted, place, 0)?;
+        return mirror_entries(dir, source, place);
+    }
+    if present.is_some_and(|present| present.ino() == wanted.ino()) {
+        return Ok(());
+    }
+    // A symbolic link would lead out of a directory that a container mounts with `subPath`.
+    let draft = dir.join(DRAFT);
+    remove(&draft)?;
+    std::fs::hard_link(source, &draft)?;
+    std::fs::rename(&draft, place)
+}
+
+fn mirror_entries(dir: &Path, source: &Path, place: &Path) -> io::Result<()> {
+    let mut names: BTreeSet<OsString> = BTreeSet::new();
+    for side in [source, place].into_iter().filter(|side| side.is_dir()) {
+        for entry in std::fs::read_dir(side)? {
+            names.insert(entry?.file_name());
+        }
+    }
+    names.iter().try_for_each(|name| mirror(dir, &source.join(name), &place.join(name)))
+}
+
+/// Writes the file `source` into a pinned file, or empties the pinned file if `wanted` is `None`.
+fn overwrite(place: &Path, source: &Path, wanted: Option<Metadata>) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    if let Some(wanted) = &wanted {
+        copy_owner_and_mode(wanted, place, STICKY)?;
+        bytes = std::fs::read(source)?;
+    }
+    if std::fs::read(place)? == bytes { Ok(()) } else { std::fs::write(place, bytes) }
+}
+
+fn copy_owner_and_mode(from: &Metadata, place: &Path, more_bits: u32) -> io::Result<()> {
+    chown(place, Some(from.uid()), Some(from.gid()))?;
+    std::fs::set_permissions(place, Permissions::from_mode(from.mode() & 0o2777 | more_bits))
+}
+
+fn remove(place: &Path) -> io::Result<()> {
+    match place.symlink_metadata() {
+        Ok(meta) if meta.is_dir() => std::fs::remove_dir_all(place),
+        Ok(_) => std::fs::remove_file(place),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
