@@ -52,3 +52,4 @@ pub mod up;
 pub mod version;
 pub mod wait;
 pub mod why;
+mod why_placement;

@@ -52,6 +52,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         Some(_) if pod.is_terminal() => None,
         Some(node) => Some(node_problems(connection, &pod, node).await?),
     };
+    let reasons = super::why_placement::with_lost_claims(connection, &pod, reasons).await;
     print(&why::why(&pod, reasons.as_deref(), &events, SystemTime::now().into()))
 }
 
@@ -82,6 +83,7 @@ async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<
     let events = events::about(connection, &object).await?;
     let mut lines = why_workload::lines(kind, &json, &pods, &events);
     why_held::add_to(&mut lines, kind, &json, &pods, &events);
+    lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     print(&lines.iter().map(|line| format!("{}\n", text::line(line))).collect::<String>())
 }
 

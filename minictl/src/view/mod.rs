@@ -11,6 +11,7 @@ pub mod timeline;
 pub mod usage;
 pub mod why;
 pub mod why_held;
+pub mod why_placement;
 pub mod why_workload;
 
 pub use minipod_columns::{age, pod_status};

@@ -5,6 +5,7 @@ mod copies;
 mod init_order;
 mod kernel;
 mod ledgers;
+mod placement;
 mod quotas;
 mod services;
 mod settings;
@@ -47,6 +48,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     quotas::judge(facts, &mut out);
     kernel::judge(facts, &pods, &mut out.findings);
     twice::judge(facts, &pods, &mut out.findings);
+    placement::judge(facts, &mut out);
     for (node, answer) in &facts.kernels {
         if let Err(why) = answer {
             let (source, text) = (Source::Node(node.clone()), format!("node {node}: {}", why.reason));

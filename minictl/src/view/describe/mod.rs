@@ -375,6 +375,9 @@ pub fn claim(claim: &PersistentVolumeClaim, pods: &[Pod], events: &[Event], now:
     page.meta(claim.meta(), now);
     page.field("Status", &columns::claim_status(claim));
     page.field("Node", claim.node().unwrap_or("<none>: that of the first pod that uses it"));
+    if claim.node().is_some() {
+        page.field("Directory", &super::why_placement::directory(claim));
+    }
     page.field("Size", claims::size(claim).unwrap_or_default());
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
     let users = pods.iter().filter(|pod| claims::of_pod(pod).contains(claim.name()));

@@ -1,0 +1,87 @@
+//! Finds lost volume claims, and warns of workloads whose replicas all run on one node.
+
+use std::collections::BTreeMap;
+
+use minipod_proto::v1::{Object, Pod};
+use minipod_proto::{Kind, Resource, claims, scheduling};
+
+use crate::check::facts::Facts;
+use crate::check::finding::{Finding, Invariant, Judgement, Proof};
+use crate::view::why_placement;
+
+pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+    for claim in facts.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
+        if let Some(node) = claim.node().filter(|_| claim.is_lost()) {
+            let text = format!("{}; minictl why POD says what to do", claims::lost(&claim.key(), node));
+            out.findings.push(Finding::new(Invariant::Volumes, Proof::Twice, text));
+        }
+    }
+    let mut workloads: BTreeMap<String, Vec<&Pod>> = BTreeMap::new();
+    for pod in &facts.store.pods {
+        if let Some(workload) = workload_of(pod) {
+            workloads.entry(workload).or_default().push(pod);
+        }
+    }
+    for (workload, pods) in workloads {
+        if let Some(text) = why_placement::one_node(&pods, facts.store.nodes.values()) {
+            out.warnings.push(format!("{workload}: {text}"));
+        }
+    }
+}
+
+/// The kind and the key of the pod's workload. The name of a Deployment's ReplicaSet ends in the hash of its template.
+fn workload_of(pod: &Pod) -> Option<String> {
+    let owner = scheduling::replicating_owner(pod)?;
+    let hash = pod.meta().labels.get("pod-template-hash").filter(|_| owner.kind == Kind::ReplicaSet.name());
+    Some(match hash.and_then(|hash| owner.name.strip_suffix(hash.as_str())?.strip_suffix('-')) {
+        Some(deployment) => format!("deployment {}/{deployment}", pod.namespace()),
+        None => format!("{} {}/{}", owner.kind.to_ascii_lowercase(), pod.namespace(), owner.name),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{Node, OwnerReference, PersistentVolumeClaim, Time};
+
+    use super::*;
+
+    #[test]
+    fn a_lost_claim_is_a_finding_and_replicas_on_one_node_are_a_warning() {
+        let mut facts = Facts::default();
+        for name in ["a", "b"] {
+            let mut node = Node::default();
+            node.meta_mut().name = name.into();
+            node.status_mut().set_condition("Ready", "True", "", "", Time::from_unix(0, 0));
+            facts.store.nodes.insert(name.into(), node);
+        }
+        for (kind, name, node) in [
+            ("ReplicaSet", "web-h", "a"),
+            ("ReplicaSet", "web-h", "a"),
+            ("StatefulSet", "db", "a"),
+            ("StatefulSet", "db", "b"),
+            ("Job", "batch", "a"),
+            ("Job", "batch", "a"),
+        ] {
+            let mut pod = Pod::default();
+            pod.spec_mut().node_name = node.into();
+            let meta = pod.meta_mut();
+            meta.namespace = "shop".into();
+            meta.labels.insert("pod-template-hash".into(), "h".into());
+            let owner = OwnerReference { kind: kind.into(), name: name.into(), ..OwnerReference::default() };
+            meta.owner_references.push(OwnerReference { controller: Some(true), ..owner });
+            facts.store.pods.push(pod);
+        }
+        let mut bound = PersistentVolumeClaim::default();
+        bound.bind("a");
+        let mut lost = bound.clone();
+        lost.meta_mut().name = "data".into();
+        lost.mark_lost();
+        facts.objects.insert(Kind::PersistentVolumeClaim, Ok(vec![bound.into(), lost.into()]));
+        let mut out = Judgement::default();
+        judge(&facts, &mut out);
+        let [finding] = &out.findings[..] else { panic!("{:?}", out.findings) };
+        assert!(finding.invariant == Invariant::Volumes && finding.text.contains("\"data\" is Lost"), "{finding:?}");
+        let [warning] = &out.warnings[..] else { panic!("{:?}", out.warnings) };
+        assert!(warning.starts_with("deployment shop/web: all 2 replicas run on node a"), "{warning}");
+    }
+}

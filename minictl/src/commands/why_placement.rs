@@ -1,0 +1,33 @@
+//! Reads the claims and nodes for the lines of `minictl why` about the places of pods and their data. A user who may
+//! not read them still gets the rest of the answer.
+
+use minipod_client::Query;
+use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod};
+use minipod_proto::{Kind, Resource, claims};
+
+use crate::connection::Connection;
+use crate::view::why_placement;
+
+/// Adds the lost claims of a pod to the `reasons` why it does not run. For a pod without a node they replace the
+/// reasons, because no node would help.
+pub async fn with_lost_claims(connection: &Connection, pod: &Pod, reasons: Option<String>) -> Option<String> {
+    let mut own = Vec::new();
+    for name in claims::of_pod(pod) {
+        own.extend(connection.client.get::<PersistentVolumeClaim>(pod.namespace(), name).await.ok());
+    }
+    let lost = why_placement::lost_claims(pod, &own);
+    if lost.is_empty() || pod.is_terminal() {
+        return reasons;
+    }
+    Some(lost + &reasons.filter(|_| pod.node_name().is_some()).unwrap_or_default())
+}
+
+/// The warning for a workload or a Service whose `pods` all run on one node, although others exist.
+pub async fn one_node(connection: &Connection, kind: Kind, pods: &[Pod]) -> Option<String> {
+    let pods: Vec<&Pod> = pods.iter().collect();
+    if kind == Kind::Job || why_placement::only_node(&pods).is_none() {
+        return None;
+    }
+    let nodes = connection.client.list::<Node>(&Query::all()).await.ok()?;
+    why_placement::one_node(&pods, &nodes.items).map(|text| format!("  warning: {text}"))
+}

@@ -1,0 +1,148 @@
+//! Texts about the places of pods and their data, for `minictl why` and `minictl check`: lost volume claims, and
+//! replicas that all run on one node.
+
+use minipod_proto::claims::{self, Directory};
+use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod};
+use minipod_proto::{Resource, scheduling};
+
+/// Explains the lost claims of a pod, with the two ways out. Empty if no claim is lost. `all` has claims of the pod's
+/// namespace.
+#[must_use]
+pub fn lost_claims(pod: &Pod, all: &[PersistentVolumeClaim]) -> String {
+    let own = claims::of_pod(pod);
+    let lost = all.iter().filter(|claim| claim.is_lost() && own.contains(claim.name()));
+    lost.map(|claim| lost_claim(pod, claim)).collect()
+}
+
+fn lost_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> String {
+    let node = claim.node().unwrap_or_default();
+    let directory = directory(claim);
+    let delete = format!("minictl delete -n {} pvc/{} pod/{}", claim.namespace(), claim.name(), pod.name());
+    [
+        claims::lost(claim.name(), node),
+        format!("can the disk of {node} come back? Then the claim is Bound again, with its data"),
+        format!("  it needs a node named {node}, with an agent of 0.1.2 or later, that has {directory}"),
+        "if not, delete the claim, create it again, and restore the data from your backup".to_owned(),
+        format!("  {delete}"),
+        "  a StatefulSet creates both again by itself, with an empty directory\n".to_owned(),
+    ]
+    .join("\n")
+}
+
+/// The path of a bound claim's directory. Until the node has reported it, the path begins with `DATA-DIR`.
+#[must_use]
+pub fn directory(claim: &PersistentVolumeClaim) -> String {
+    match claim.directory() {
+        Directory::At(path) => path.to_owned(),
+        _ => format!("DATA-DIR/claims/{}", claims::directory_name(claim.namespace(), claim.name(), claim.uid())),
+    }
+}
+
+/// The node of these replicas, if there are several, all on one node. Pods that have ended or are ending do not count.
+/// `None` also for pods that share a volume claim, because they must be together.
+#[must_use]
+pub fn only_node<'a>(pods: &[&'a Pod]) -> Option<&'a str> {
+    let live = live(pods);
+    let [first, second, ..] = live[..] else { return None };
+    let node = first.node_name()?;
+    let shares_claim = !claims::of_pod(first).is_disjoint(&claims::of_pod(second));
+    (!shares_claim && live.iter().all(|pod| pod.node_name() == Some(node))).then_some(node)
+}
+
+fn live<'a>(pods: &[&'a Pod]) -> Vec<&'a Pod> {
+    pods.iter().copied().filter(|pod| !pod.is_terminal() && !pod.is_terminating()).collect()
+}
+
+/// Says that all these replicas run on one node, if they do although another of the `nodes` admits them.
+#[must_use]
+pub fn one_node<'a>(pods: &[&Pod], nodes: impl IntoIterator<Item = &'a Node>) -> Option<String> {
+    let name = only_node(pods)?;
+    let live = live(pods);
+    let first = live.first()?;
+    let spec = first.spec();
+    let admits = |node: &&Node| {
+        node.name() != name
+            && node.is_ready()
+            && !node.spec().unschedulable
+            && scheduling::untolerated(&node.spec().taints, &spec.tolerations).is_none()
+            && scheduling::node_matches(spec, &node.meta().labels, node.name())
+    };
+    let other = nodes.into_iter().filter(|_| !has_pod_affinity(first)).find(admits)?;
+    let remedy = if claims::of_pod(first).is_empty() {
+        "delete one of the pods, and the scheduler places its replacement anew"
+    } else {
+        "the data of their volume claims keeps them there"
+    };
+    Some(format!(
+        "all {} replicas run on node {name} and fail with it, although {} is ready too: {remedy}",
+        live.len(),
+        other.name()
+    ))
+}
+
+/// Whether the pod's author requires it to be near other pods.
+fn has_pod_affinity(pod: &Pod) -> bool {
+    let near = pod.spec().affinity.as_ref().and_then(|affinity| affinity.pod_affinity.as_ref());
+    near.is_some_and(|near| !near.required_during_scheduling_ignored_during_execution.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+    use minipod_proto::v1::Time;
+
+    use super::*;
+
+    const WITH_CLAIM: &str = "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]";
+
+    fn pod(node: &str, spec: &str) -> Pod {
+        let text =
+            format!("{{apiVersion: v1, kind: Pod, metadata: {{name: db-0}}, spec: {{nodeName: '{node}', {spec}}}}}");
+        let mut objects = manifest::parse(&text).unwrap_or_else(|problems| panic!("{problems}"));
+        Pod::try_from(objects.remove(0)).expect("a pod")
+    }
+
+    #[test]
+    fn replicas_on_one_node_are_named_if_another_node_would_take_them() {
+        let nodes = ["a", "b"].map(|name| {
+            let mut node = Node::default();
+            node.meta_mut().name = name.into();
+            node.status_mut().set_condition("Ready", "True", "", "", Time::from_unix(0, 0));
+            node
+        });
+        let mut cordoned = nodes.clone();
+        cordoned[1].spec_mut().unschedulable = true;
+        for (places, spec, nodes, is_named) in [
+            (&["a", "a", "a"][..], "", &nodes[..], true),
+            (&["a", "a", "b"], "", &nodes, false),
+            (&["a"], "", &nodes, false),
+            (&["", ""], "", &nodes, false),
+            (&["a", "a"], "", &nodes[..1], false),
+            (&["a", "a"], "", &cordoned, false),
+            (&["a", "a"], "nodeSelector: {disk: ssd}", &nodes, false),
+            (&["a", "a"], WITH_CLAIM, &nodes, false),
+        ] {
+            let pods: Vec<Pod> = places.iter().map(|node| pod(node, spec)).collect();
+            let text = one_node(&pods.iter().collect::<Vec<_>>(), nodes);
+            assert_eq!(text.is_some(), is_named, "{places:?} {spec}");
+            assert!(
+                text.is_none_or(|text| text.starts_with("all 3 replicas run on node a and fail with it, although b"))
+            );
+        }
+    }
+
+    #[test]
+    fn a_lost_claim_asks_for_the_disk_before_it_advises_the_deletion() {
+        let mut claim = PersistentVolumeClaim::default();
+        let meta = claim.meta_mut();
+        (meta.namespace, meta.name, meta.uid) = ("shop".into(), "data".into(), "u".into());
+        claim.bind("m2");
+        assert_eq!(lost_claims(&pod("", WITH_CLAIM), &[claim.clone()]), "");
+        claim.mark_lost();
+        assert_eq!(lost_claims(&pod("", ""), &[claim.clone()]), "");
+        let text = lost_claims(&pod("", WITH_CLAIM), &[claim]);
+        let parts =
+            ["can the disk of m2 come back?", "DATA-DIR/claims/shop_data_u", "delete -n shop pvc/data pod/db-0"];
+        assert!(parts.map(|part| text.find(part).expect(part)).is_sorted(), "{text}");
+    }
+}
