@@ -25,6 +25,7 @@ mod calls;
 mod client;
 mod cluster_keys;
 pub mod daemon;
+mod discovery;
 mod error;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
@@ -50,10 +51,13 @@ pub use calls::{Created, DeleteOptions, EvictOptions, List, Objects, Query};
 pub use client::Client;
 pub use error::{ClientError, Operation};
 pub use http::HttpRequest;
-pub use login::{KUBECONFIG_VARIABLE, LOCAL_ADMIN, config_path, find as find_login, local_server};
+pub use login::{
+    KUBECONFIG_VARIABLE, LOCAL_ADMIN, config_path, find as find_login, find_context, local_server, local_servers,
+};
 pub use minipod_identity::credentials::Credentials;
-pub use minipod_identity::kubeconfig::{Kubeconfig, KubeconfigError, Login};
-pub use options::{DEFAULT_SERVER, Impersonation, Options, SERVER_VARIABLE};
+pub use minipod_identity::kubeconfig::{Impersonation, Kubeconfig, KubeconfigError, Login, ResolvedContext};
+pub use minipod_identity::proxy::Proxy;
+pub use options::{DEFAULT_SERVER, Options, SERVER_VARIABLE};
 pub use servers::Servers;
 pub use store::StoreSnapshot;
 pub use watch::{Change, ChangeKind, ObjectChange, Watch};

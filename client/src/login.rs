@@ -3,13 +3,13 @@
 //!
 //! The search for a login looks in the file that `MINIPOD_KUBECONFIG` names, in the kubeconfig files of minictl's
 //! contexts, and then in the file that an API server on this machine has written for its administrator. It never reads
-//! `~/.kube/config`, which may be for a production cluster.
+//! `KUBECONFIG` or `~/.kube/config`, which may be for a production cluster.
 
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use minipod_identity::kubeconfig::{Kubeconfig, Login};
+use minipod_identity::kubeconfig::{Kubeconfig, KubeconfigError, Login, ResolvedContext};
 use minipod_proto::manifest;
 
 use crate::options::DEFAULT_SERVER;
@@ -21,40 +21,59 @@ pub const LOCAL_ADMIN: &str = "/var/lib/minipod/store/pki/admin.conf";
 /// Time limit for a connection within this machine.
 const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The login for a server, from the first file that has one. `config` overrides the path of minictl's configuration.
+/// The login of [`find_context`]. `None` also if that context has `as` or `proxy-url`, which a [`Login`] cannot hold.
 #[must_use]
 pub fn find(server: &str, config: Option<&Path>) -> Option<Login> {
-    let in_file = |path: &Path| logins(path).into_iter().find(|login| is_same_server(&login.server, server));
-    let of_context = |(servers, path): (String, PathBuf)| {
-        if servers.split(',').any(|own| is_same_server(own, server)) {
-            logins(&path).into_iter().next()
-        } else {
-            in_file(&path)
-        }
-    };
-    // The login of the local API server also applies to `localhost` with the same port, whichever host its file names.
-    let is_local = |login: &Login| {
-        let port = login.server.rsplit(':').next().unwrap_or_default();
-        is_same_server(&login.server, server) || is_same_server(&format!("localhost:{port}"), server)
-    };
-    variable(KUBECONFIG_VARIABLE)
-        .and_then(|path| in_file(&path))
-        .or_else(|| contexts(&config_path(config)?)?.into_iter().find_map(of_context))
-        .or_else(|| logins(Path::new(LOCAL_ADMIN)).into_iter().find(is_local))
+    let found = find_context(server, config, None).ok()??;
+    (found.impersonation.is_none() && found.proxy.is_none()).then_some(found.login)
 }
 
-/// The address of the API server on this machine, normally [`DEFAULT_SERVER`], which has no TLS. If nothing listens
-/// there, this returns the address in [`LOCAL_ADMIN`], provided that it accepts connections. The function blocks while
-/// it tries to connect.
+/// The context for a server, from the first file that has one. `config` overrides the path of minictl's configuration.
+/// `token` replaces the credentials of the file.
+///
+/// # Errors
+/// When the context of that file cannot be used. The search does not go on then, because a later file may give more
+/// rights.
+pub fn find_context(
+    server: &str,
+    config: Option<&Path>,
+    token: Option<&str>,
+) -> Result<Option<ResolvedContext>, KubeconfigError> {
+    let names_server = |context: &ResolvedContext| context.servers().iter().any(|own| is_same_server(own, server));
+    let of_context = |(servers, path): (String, PathBuf)| {
+        let is_paired = servers.split(',').any(|own| is_same_server(own, server));
+        in_file(&path, token, |context| is_paired || names_server(context))
+    };
+    // The login of the local API server also applies to `localhost` with the same port, whichever host its file names.
+    let is_local = |context: &ResolvedContext| {
+        let port = context.login.server.rsplit(':').next().unwrap_or_default();
+        names_server(context) || is_same_server(&format!("localhost:{port}"), server)
+    };
+    variable(KUBECONFIG_VARIABLE)
+        .and_then(|path| in_file(&path, token, names_server))
+        .or_else(|| contexts(&config_path(config)?)?.into_iter().find_map(of_context))
+        .or_else(|| in_file(Path::new(LOCAL_ADMIN), token, is_local))
+        .transpose()
+}
+
+/// The first address of [`local_servers`], or else [`DEFAULT_SERVER`].
 #[must_use]
 pub fn local_server() -> String {
-    let is_open = |url: &str| {
-        let mut addresses = authority(url).to_socket_addrs().into_iter().flatten();
-        addresses.any(|address| TcpStream::connect_timeout(&address, LOCAL_CONNECT_TIMEOUT).is_ok())
-    };
-    match logins(Path::new(LOCAL_ADMIN)).into_iter().next() {
-        Some(login) if !is_open(DEFAULT_SERVER) && is_open(&login.server) => login.server,
-        _ => DEFAULT_SERVER.to_owned(),
+    local_servers().into_iter().next().unwrap_or_else(|| DEFAULT_SERVER.to_owned())
+}
+
+/// The addresses for the cluster of this machine's API server. If a program listens at [`DEFAULT_SERVER`], which has no
+/// TLS, that is the only one. Otherwise they are those of [`LOCAL_ADMIN`], whether they answer or not. Empty if the
+/// caller cannot read that file. The function blocks while it tries to connect.
+#[must_use]
+pub fn local_servers() -> Vec<String> {
+    let mut addresses = authority(DEFAULT_SERVER).to_socket_addrs().into_iter().flatten();
+    if addresses.any(|address| TcpStream::connect_timeout(&address, LOCAL_CONNECT_TIMEOUT).is_ok()) {
+        return vec![DEFAULT_SERVER.to_owned()];
+    }
+    match in_file(Path::new(LOCAL_ADMIN), None, |_| true) {
+        Some(Ok(context)) => context.servers(),
+        _ => Vec::new(),
     }
 }
 
@@ -83,11 +102,19 @@ fn contexts(config: &Path) -> Option<Vec<(String, PathBuf)>> {
     Some(found.collect())
 }
 
-/// The logins of a kubeconfig file. The login of the current context comes first.
-fn logins(path: &Path) -> Vec<Login> {
-    let file = Kubeconfig::read(path).inspect_err(|error| tracing::debug!(%error, "no login from this file"));
-    let Ok(file) = file else { return Vec::new() };
-    [None].into_iter().chain(file.contexts().map(Some)).filter_map(|name| file.login(name, path).ok()).collect()
+/// The context of a file whose cluster `is_wanted`: the current context, or else the first usable one.
+fn in_file(
+    path: &Path,
+    token: Option<&str>,
+    is_wanted: impl Fn(&ResolvedContext) -> bool,
+) -> Option<Result<ResolvedContext, KubeconfigError>> {
+    let file = Kubeconfig::read(path).inspect_err(|error| tracing::debug!(%error, "no login from this file")).ok()?;
+    let matches = |name: Option<&str>| file.resolve_anonymous(name, path).is_ok_and(|context| is_wanted(&context));
+    if matches(None) {
+        return Some(file.resolve(None, path, token));
+    }
+    let wanted = file.contexts().filter(|name| matches(Some(name)));
+    wanted.map(|name| file.resolve(Some(name), path, token)).min_by_key(Result::is_err)
 }
 
 /// Whether two URLs name the same server.

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use minipod_identity::credentials::{Credentials, Secret};
+use minipod_identity::kubeconfig::Impersonation;
+use minipod_identity::proxy::Proxy;
 
 use crate::servers::Servers;
 
@@ -32,8 +34,10 @@ pub struct Options {
     pub config: Option<PathBuf>,
     /// A bearer token that replaces the login of the credentials. The client sends it only with TLS.
     pub token: Option<Secret>,
-    /// The user to act as.
+    /// The user to act as. `None`: the user that the field `as` names, if the client finds its login by itself.
     pub impersonation: Option<Impersonation>,
+    /// The proxy for `https://` servers. `None`: that of `proxy-url`, if the client finds its login by itself.
+    pub proxy: Option<Proxy>,
     /// The trace that the client's requests belong to, as a traceparent of W3C Trace Context. Pods that the client
     /// creates join this trace.
     pub traceparent: Option<String>,
@@ -53,6 +57,7 @@ impl Default for Options {
             config: None,
             token: None,
             impersonation: None,
+            proxy: None,
             traceparent: None,
             on_warning: |warning| tracing::warn!(warning, "the API server warns"),
         }
@@ -81,13 +86,4 @@ impl Options {
             _ => Options::default(),
         }
     }
-}
-
-/// The user that a client acts as. The client's own user must be allowed the RBAC verb `impersonate`.
-#[derive(Debug, Clone)]
-pub struct Impersonation {
-    /// The name of the user.
-    pub user: String,
-    /// The groups of the user.
-    pub groups: Vec<String>,
 }

@@ -2,9 +2,10 @@
 
 use minipod_daemon::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::{
-    IMPERSONATE_GROUP, IMPERSONATE_USER,
+    IMPERSONATE_GROUP, IMPERSONATE_USER, connect,
     credentials::Credentials,
-    tls::{TlsError, Trust},
+    kubeconfig::Impersonation,
+    tls::{self, TlsError, Trust},
 };
 use tonic::{
     Request, Status,
@@ -13,10 +14,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{
-    error::ClientError,
-    options::{Impersonation, Options},
-};
+use crate::{error::ClientError, login::find_context, options::Options};
 
 /// The header with a bearer token.
 const AUTHORIZATION: &str = "authorization";
@@ -64,21 +62,33 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
             .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
     };
+    let is_secure = address.starts_with("https://");
+    let found = if is_secure && options.credentials.is_none() {
+        let token = options.token.as_ref().map(|token| token.0.as_str());
+        find_context(address, options.config.as_deref(), token).map_err(|error| bad(error.to_string()))?
+    } else {
+        None
+    };
+    let impersonation = options.impersonation.as_ref().or_else(|| found.as_ref()?.impersonation.as_ref());
+    let proxy = options.proxy.as_ref().or_else(|| found.as_ref()?.proxy.as_ref());
     let mut headers = Headers::default();
-    if let Some(Impersonation { user, groups }) = &options.impersonation {
+    if let Some(Impersonation { user, groups }) = impersonation {
         headers.add(IMPERSONATE_USER, user).map_err(bad)?;
         groups.iter().try_for_each(|group| headers.add(IMPERSONATE_GROUP, group)).map_err(bad)?;
     }
     if let Some(traceparent) = &options.traceparent {
         headers.add(minipod_daemon::trace::HEADER, traceparent).map_err(bad)?;
     }
-    if !address.starts_with("https://") {
+    if !is_secure {
+        if proxy.is_some() {
+            return Err(bad("only an https:// address goes through a proxy".to_owned()));
+        }
         let endpoint = Endpoint::from_shared(address.to_owned()).map_err(|error| bad(error.to_string()))?;
         return Ok(InterceptedService::new(set_up(endpoint).connect_lazy(), headers));
     }
     let unusable = |error: TlsError| bad(format!("its login cannot be used: {error}"));
-    let found = || crate::login::find(address, options.config.as_deref()).as_ref().map(Credentials::of);
-    let credentials = options.credentials.clone().map(Ok).or_else(found).transpose().map_err(unusable)?;
+    let of_found = || found.as_ref().map(|found| Credentials::of(&found.login));
+    let credentials = options.credentials.clone().map(Ok).or_else(of_found).transpose().map_err(unusable)?;
     let mut credentials = credentials.unwrap_or_else(|| Credentials::none(Trust::System));
     if let Some(token) = &options.token {
         // The token in the options must decide who the user is. The client drops its certificate, because the server
@@ -88,5 +98,13 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
     if let Some(token) = &credentials.token {
         headers.add(AUTHORIZATION, &format!("Bearer {}", token.0)).map_err(bad)?;
     }
-    Ok(InterceptedService::new(credentials.channel(address, set_up).map_err(unusable)?, headers))
+    let channel = match proxy {
+        Some(proxy) => {
+            let config = tls::client(&credentials.trust, credentials.own).map_err(unusable)?;
+            let channel = connect::proxied_channel(address, config, credentials.server_name, proxy.clone(), set_up);
+            channel.map_err(|error| bad(error.to_string()))?
+        }
+        None => credentials.channel(address, set_up).map_err(unusable)?,
+    };
+    Ok(InterceptedService::new(channel, headers))
 }

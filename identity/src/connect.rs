@@ -18,6 +18,8 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
+use crate::proxy::Proxy;
+
 /// Makes a channel to an `https://` address. The channel connects when the first call is made. `set_up` sets the
 /// endpoint's timeouts and HTTP/2 window sizes. `server_name` is the name in the server's certificate, if that name
 /// differs from the host in `address`.
@@ -43,6 +45,29 @@ pub fn changing_channel(
     server_name: Option<String>,
     set_up: impl FnOnce(Endpoint) -> Endpoint,
 ) -> Result<Channel, tonic::transport::Error> {
+    open(address, Connector { config: Arc::new(config), server_name, proxy: None }, set_up)
+}
+
+/// Like [`channel`], but all connections go through `proxy`.
+///
+/// # Errors
+/// When the address is invalid.
+pub fn proxied_channel(
+    address: &str,
+    config: Arc<ClientConfig>,
+    server_name: Option<String>,
+    proxy: Proxy,
+    set_up: impl FnOnce(Endpoint) -> Endpoint,
+) -> Result<Channel, tonic::transport::Error> {
+    let config = Arc::new(move || Arc::clone(&config));
+    open(address, Connector { config, server_name, proxy: Some(proxy) }, set_up)
+}
+
+fn open(
+    address: &str,
+    connector: Connector,
+    set_up: impl FnOnce(Endpoint) -> Endpoint,
+) -> Result<Channel, tonic::transport::Error> {
     // tonic refuses an https:// endpoint unless tonic itself does the TLS. So the endpoint gets http://, and `origin`
     // puts https:// back into the requests.
     let plain = address.strip_prefix("https://").map_or_else(|| address.to_owned(), |rest| format!("http://{rest}"));
@@ -51,13 +76,14 @@ pub fn changing_channel(
         Ok(origin) => endpoint.origin(origin),
         Err(_) => endpoint,
     };
-    Ok(set_up(endpoint).connect_with_connector_lazy(Connector { config: Arc::new(config), server_name }))
+    Ok(set_up(endpoint).connect_with_connector_lazy(connector))
 }
 
 #[derive(Clone)]
 struct Connector {
     config: Arc<dyn Fn() -> Arc<ClientConfig> + Send + Sync>,
     server_name: Option<String>,
+    proxy: Option<Proxy>,
 }
 
 impl Service<Uri> for Connector {
@@ -71,11 +97,15 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let (config, server_name) = ((self.config)(), self.server_name.clone());
+        let proxy = self.proxy.clone();
         Box::pin(async move {
             let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
             let name = server_name.unwrap_or_else(|| host.clone());
             let name = ServerName::try_from(name).map_err(io::Error::other)?;
-            let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await?;
+            let stream = match proxy {
+                Some(proxy) => proxy.connect(uri).await?,
+                None => TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await?,
+            };
             stream.set_nodelay(true)?;
             let connected = TlsConnector::from(config).connect(name, stream).await;
             connected.map(TokioIo::new).map_err(with_advice)

@@ -9,7 +9,8 @@
 //! - [`members`]: the certificates of API servers as members of the embedded store.
 //! - [`front_proxy`]: the certificates of API servers as clients of the servers of APIServices.
 //! - [`private_file`]: writes files with keys or logins.
-//! - [`credentials`]: the certificate or token of a client. [`connect`] makes gRPC channels with TLS.
+//! - [`credentials`]: the certificate or token of a client. [`connect`] makes gRPC channels with TLS, also
+//!   through a [`proxy`].
 //! - [`join`]: tokens with which new machines join a cluster.
 //! - [`token`]: the tokens with which service accounts log in.
 //! - [`kubeconfig`]: files with the addresses of a cluster and the credentials of a user.
@@ -27,6 +28,7 @@ pub mod join;
 pub mod kubeconfig;
 pub mod members;
 pub mod private_file;
+pub mod proxy;
 pub mod rbac;
 pub mod reload;
 pub mod tls;

@@ -62,7 +62,9 @@ impl KubernetesApi {
                 return Ok(answer::whole(200, media_type, everything(&all, path == "/api", version).to_string()));
             }
             ("/api", None) => {
-                Some(json!({"kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": []}))
+                let entry = |address| json!({"clientCIDR": "0.0.0.0/0", "serverAddress": address});
+                let servers: Json = self.identities.servers().into_iter().flatten().map(entry).collect();
+                Some(json!({"kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": servers}))
             }
             ("/apis", None) => {
                 Some(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups(&all).collect::<Json>()}))

@@ -21,6 +21,7 @@
 //! | [`api_services`] | checks whether the servers of APIServices answer |
 //! | [`settings`] | stores the settings that all API servers share, and follows their changes |
 //! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
+//! | [`logins`] | keeps the list of all API servers in `admin.conf` |
 //! | [`memory`] | gives unused memory back to the operating system |
 //!
 //! Every API server runs all of these tasks. So each step must be harmless if another server performs it too. The task
@@ -35,6 +36,7 @@ pub mod compaction;
 pub mod contact;
 pub mod events;
 pub mod health;
+pub mod logins;
 pub mod lost;
 pub mod memory;
 pub mod namespaces;

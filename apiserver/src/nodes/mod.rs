@@ -268,6 +268,11 @@ impl Sessions {
         }
     }
 
+    /// Follows the addresses of the running API servers.
+    pub(crate) fn watch_servers(&self) -> watch::Receiver<Vec<String>> {
+        self.servers.subscribe()
+    }
+
     /// If the set of running API servers has changed, sends it to all agents with a session here. Returns the addresses
     /// of the servers that are no longer running.
     pub(crate) fn tell_servers(&self) -> Vec<String> {

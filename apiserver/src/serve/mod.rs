@@ -239,6 +239,9 @@ impl Parts {
             certify.await;
         };
         loops::spawn(certify, shutdown);
+        if config.secure.is_some() {
+            loops::spawn(loops::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
+        }
         loops::spawn(pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
         loops::spawn(accounts::run(Arc::clone(&self.registry), self.pki.clone()), shutdown);
     }

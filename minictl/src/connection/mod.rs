@@ -1,21 +1,27 @@
 //! Connects commands to the API servers. [`open`] makes the connection of a command from its flags, the environment and
-//! the contexts of the configuration file ([`config_file`]).
+//! the contexts of the configuration file ([`config_file`]). The last source is `KUBECONFIG` ([`kubectl`]).
 
 pub mod config_file;
+mod kubectl;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use minipod_client::{
     Client, ClientError, Credentials, DEFAULT_SERVER, Impersonation, KUBECONFIG_VARIABLE, Kubeconfig, LOCAL_ADMIN,
-    Options, SERVER_VARIABLE, find_login, local_server,
+    Options, ResolvedContext, SERVER_VARIABLE, find_context, local_servers,
 };
 use minipod_daemon::trace;
 use minipod_identity::credentials::Secret;
+use minipod_identity::{Certificate, user::MASTERS};
 
 use crate::console::print_stderr;
 use crate::error::CliError;
 use config_file::ConfigFile;
+
+/// Time limit for the question whether the server of `KUBECONFIG` is minipod. It allows for two dead API servers.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Options of all commands.
 #[derive(Debug, Clone, Default, Args)]
@@ -70,34 +76,75 @@ pub struct Connection {
     /// Whether the namespace comes from `--namespace`.
     pub has_namespace_flag: bool,
     options: Options,
-    /// The login from `--kubeconfig` or from the context.
-    chosen_login: Option<minipod_client::Login>,
+    /// The context of the kubeconfig that a flag, a variable or minictl's own context names.
+    chosen: Option<ResolvedContext>,
 }
 
 /// Prepares the connection for a command. The network connection is opened only by the first call to an API server.
+/// With `KUBECONFIG`, this function blocks while it asks whether that server is minipod.
 ///
 /// # Errors
 /// When the configuration file, the kubeconfig, the login options or the address of a server is invalid, or the context
 /// does not exist.
 pub fn open(args: &ConnectionArgs) -> Result<Connection, CliError> {
+    open_within(args, PROBE_TIMEOUT)
+}
+
+/// As [`open`], with another time limit for the server of `KUBECONFIG`.
+pub fn open_within(args: &ConnectionArgs, timeout: Duration) -> Result<Connection, CliError> {
+    open_or(args, || kubectl::context(args.bearer_token.as_deref(), timeout))
+}
+
+/// As [`open`], for a command that sends nothing and needs only the namespace. It works whatever `KUBECONFIG` names.
+pub fn open_for_namespace(args: &ConnectionArgs) -> Result<Connection, CliError> {
+    open_or(args, || Ok(kubectl::context(args.bearer_token.as_deref(), PROBE_TIMEOUT).unwrap_or_default()))
+}
+
+/// `last_source` is called only if nothing else names a server.
+fn open_or(
+    args: &ConnectionArgs,
+    last_source: impl FnOnce() -> Result<Option<ResolvedContext>, CliError>,
+) -> Result<Connection, CliError> {
     let config = ConfigFile::load_for_connection(args.config.as_deref())?;
     let found = settings(args, std::env::var(SERVER_VARIABLE).ok(), &config)?;
-    let login = found.kubeconfig.as_ref().map(Login::read).transpose()?;
-    let namespace = found.namespace.or_else(|| login.as_ref().and_then(|login| login.namespace.clone()));
-    let servers = match (found.servers, &login) {
+    let mut chosen = found.kubeconfig.map(|context| context.read(args.bearer_token.as_deref())).transpose()?;
+    let servers = match (found.servers, &chosen) {
+        (Some(servers), Some(context)) if has_limited_rights(context) => with_tls(&servers),
         (Some(servers), _) => servers,
-        (None, Some(login)) => login.server.clone(),
-        (None, None) => local_server(),
+        (None, Some(context)) => context.servers().join(","),
+        (None, None) => {
+            let mut servers = local_servers();
+            if servers.is_empty() {
+                chosen = last_source()?;
+                servers = chosen.as_ref().map_or_else(|| vec![DEFAULT_SERVER.to_owned()], ResolvedContext::servers);
+            }
+            servers.join(",")
+        }
     };
-    let (credentials, chosen_login) = login.map(|login| (login.credentials, login.whole)).unzip();
-    let options = options(args, &servers, credentials)?;
+    let of_context = chosen.as_ref().map(|context| context.login.namespace.clone()).filter(|name| !name.is_empty());
+    let options = options(args, &servers, chosen.as_ref())?;
     Ok(Connection {
         client: Client::new(&options)?,
-        namespace: namespace.unwrap_or_else(|| "default".to_owned()),
+        namespace: found.namespace.or(of_context).unwrap_or_else(|| "default".to_owned()),
         has_namespace_flag: namespace_flag(args).is_some(),
         options,
-        chosen_login,
+        chosen,
     })
+}
+
+/// Whether the context logs in as somebody else than an administrator.
+fn has_limited_rights(context: &ResolvedContext) -> bool {
+    match &context.login.certificate {
+        Some(own) => !Certificate::from_pem(&own.certificate).is_ok_and(|own| own.user.is_in(MASTERS)),
+        None => context.login.token.is_some(),
+    }
+}
+
+/// The addresses with `https://`. A port without TLS never sees the login, and makes its caller an administrator.
+fn with_tls(servers: &str) -> String {
+    // The client reports a wrong address.
+    let Ok(servers) = servers.parse::<minipod_client::Servers>() else { return servers.to_owned() };
+    servers.to_string().replace("http://", "https://")
 }
 
 /// Makes a client of API servers. `servers` has their URLs, separated by commas.
@@ -109,10 +156,14 @@ pub fn client(servers: &str) -> Result<Client, ClientError> {
 }
 
 /// The settings of a client with the login of the command line.
-fn options(args: &ConnectionArgs, servers: &str, credentials: Option<Credentials>) -> Result<Options, CliError> {
-    if args.as_user.is_none() && !args.as_groups.is_empty() {
-        return Err(CliError::usage("--as-group needs a user", "add --as USER"));
-    }
+fn options(args: &ConnectionArgs, servers: &str, context: Option<&ResolvedContext>) -> Result<Options, CliError> {
+    let groups = args.as_groups.clone();
+    let impersonation = match (&args.as_user, context.and_then(|context| context.impersonation.clone())) {
+        (Some(user), _) => Some(Impersonation { user: user.clone(), groups }),
+        (None, of_file) if groups.is_empty() => of_file,
+        (None, Some(of_file)) => Some(Impersonation { groups, ..of_file }),
+        (None, None) => return Err(CliError::usage("--as-group needs a user", "add --as USER")),
+    };
     // The client sends a token only with TLS. Without TLS, the command would run with an administrator's rights instead
     // of the token's.
     if args.bearer_token.is_some() && servers.split(',').any(|server| !server.trim().starts_with("https://")) {
@@ -120,10 +171,11 @@ fn options(args: &ConnectionArgs, servers: &str, credentials: Option<Credentials
         return Err(CliError::usage(message, "name it with --kubeconfig FILE or --server https://HOST:6443"));
     }
     Ok(Options {
-        credentials,
+        credentials: context.map(|context| Credentials::of(&context.login)).transpose().map_err(unusable)?,
         config: args.config.clone(),
         token: args.bearer_token.clone().map(Secret),
-        impersonation: args.as_user.clone().map(|user| Impersonation { user, groups: args.as_groups.clone() }),
+        impersonation,
+        proxy: context.and_then(|context| context.proxy.clone()),
         traceparent: traceparent(),
         on_warning: |warning| print_stderr!("warning: {warning}"),
         ..Options::servers(servers)
@@ -142,21 +194,29 @@ fn traceparent() -> Option<String> {
 }
 
 impl Connection {
-    /// The login that this connection uses. If the connection goes to the local port that needs no login, the result is
-    /// the login of this machine's administrator.
-    pub fn login(&self) -> Option<minipod_client::Login> {
-        let (server, admin) = (self.options.servers.first()?, Path::new(LOCAL_ADMIN));
-        let found = self.chosen_login.clone().or_else(|| find_login(server, self.options.config.as_deref()));
-        let local = || Kubeconfig::read(admin).ok()?.login(None, admin).ok().filter(|_| server == DEFAULT_SERVER);
-        let mut login = found.or_else(local)?;
+    /// The servers and the login that this connection uses. If the connection goes to the local port that needs no
+    /// login, the result is the login of this machine's administrator.
+    pub fn context(&self) -> Option<ResolvedContext> {
+        let servers = self.client.servers();
+        let server = servers.split(',').next()?;
+        let token = self.options.token.as_ref().map(|token| token.0.as_str());
+        let admin = Path::new(LOCAL_ADMIN);
+        let local = || Kubeconfig::read(admin).ok()?.resolve(None, admin, token).ok();
+        let mut context = match &self.chosen {
+            Some(chosen) => chosen.clone(),
+            None => match find_context(server, self.options.config.as_deref(), token).ok()? {
+                None if server == DEFAULT_SERVER => local()?,
+                found => found?,
+            },
+        };
         if server.starts_with("https://") {
-            login.server.clone_from(server);
+            server.clone_into(&mut context.login.server);
+            context.other_servers.clear();
+            context.add_servers(servers.split(',').filter(|url| url.starts_with("https://")).map(str::to_owned));
         }
-        if let Some(token) = &self.options.token {
-            (login.certificate, login.token) = (None, Some(token.0.clone()));
-        }
-        login.namespace.clone_from(&self.namespace);
-        Some(login)
+        context.impersonation = self.options.impersonation.clone().or(context.impersonation);
+        context.login.namespace.clone_from(&self.namespace);
+        Some(context)
     }
 
     /// The namespace to list. Empty: all namespaces.
@@ -176,28 +236,17 @@ impl Connection {
     }
 }
 
-/// The login of a kubeconfig file.
-struct Login {
-    server: String,
-    credentials: Credentials,
-    namespace: Option<String>,
-    whole: minipod_client::Login,
+impl KubeconfigContext {
+    /// `token` replaces the credentials of the file.
+    fn read(&self, token: Option<&str>) -> Result<ResolvedContext, CliError> {
+        let file = Kubeconfig::read(&self.path).map_err(unusable)?;
+        file.resolve(self.context.as_deref(), &self.path, token).map_err(unusable)
+    }
 }
 
-impl Login {
-    fn read(found: &KubeconfigContext) -> Result<Login, CliError> {
-        let wrong = |error: &dyn std::fmt::Display| {
-            CliError::usage(
-                error.to_string(),
-                "name another file with --kubeconfig, or another of its contexts with --context",
-            )
-        };
-        let file = Kubeconfig::read(&found.path).map_err(|error| wrong(&error))?;
-        let login = file.login(found.context.as_deref(), &found.path).map_err(|error| wrong(&error))?;
-        let credentials = Credentials::of(&login).map_err(|error| wrong(&error))?;
-        let namespace = Some(login.namespace.clone()).filter(|namespace| !namespace.is_empty());
-        Ok(Login { server: login.server.clone(), credentials, namespace, whole: login })
-    }
+fn unusable(error: impl std::fmt::Display) -> CliError {
+    let hint = "name another file with --kubeconfig, or another of its contexts with --context";
+    CliError::usage(error.to_string(), hint)
 }
 
 /// The servers and the namespace of a command.
@@ -222,8 +271,7 @@ struct KubeconfigContext {
 /// Finds the settings of a command. `variable` is the value of `MINIPOD_SERVER`.
 ///
 /// The first of these sources that is set gives the servers: `--server`; `--kubeconfig` or the context that `--context`
-/// names; `MINIPOD_SERVER`; the current context; the local server. The namespace comes from `--namespace`, else from
-/// the context.
+/// names; `MINIPOD_SERVER`; the current context. The namespace comes from `--namespace`, else from the context.
 fn settings(args: &ConnectionArgs, variable: Option<String>, config: &ConfigFile) -> Result<Settings, CliError> {
     let is_set = |servers: &String| !servers.trim().is_empty();
     let flag = args.server.clone().filter(is_set);

@@ -1,0 +1,210 @@
+//! Turns a context of a kubeconfig into the settings of a client. A field that the client cannot honour is an error,
+//! because the client must not act with more rights, or by another way, than the file asks for.
+
+use std::path::Path;
+
+use minipod_proto::base64;
+use serde::Deserialize as _;
+
+use super::{
+    Impersonation, Kubeconfig, KubeconfigError, Login, ResolvedContext, content,
+    format::{ClusterFields, ContextFields, SERVERS, ServerList, UserFields},
+};
+use crate::{authority::KeyAndCertificate, tls::Trust};
+
+impl Kubeconfig {
+    /// The login of `context`, or of the current context if `context` is `None`. `path` is the path of the kubeconfig
+    /// file. Relative paths in the kubeconfig start from that file's directory.
+    ///
+    /// # Errors
+    /// As [`Kubeconfig::resolve`]. Also when the context has `as` or `proxy-url`, which a [`Login`] cannot hold.
+    pub fn login(&self, context: Option<&str>, path: &Path) -> Result<Login, KubeconfigError> {
+        let field = match self.resolve(context, path, None)? {
+            ResolvedContext { impersonation: Some(_), .. } => "as",
+            ResolvedContext { proxy: Some(_), .. } => "proxy-url",
+            resolved => return Ok(resolved.login),
+        };
+        Err(content(path, format!("this program does not support the field {field}: use a login without it")))
+    }
+
+    /// All that a context says, as in [`Kubeconfig::login`]. `token` replaces the credentials of the context's user.
+    ///
+    /// # Errors
+    /// When the context does not exist, is incomplete, names a file that cannot be read, or has a field that minipod
+    /// cannot honour.
+    pub fn resolve(
+        &self,
+        context: Option<&str>,
+        path: &Path,
+        token: Option<&str>,
+    ) -> Result<ResolvedContext, KubeconfigError> {
+        let mut resolved = self.resolve_anonymous(context, path)?;
+        let name = &self.context(context, path)?.user;
+        let nobody = UserFields::default();
+        let user = match only(self.users.iter().filter(|user| user.name == *name), "user", name, path)? {
+            Some(user) => &user.user,
+            None if name.is_empty() => &nobody,
+            None => return Err(content(path, format!("there is no user {name:?}"))),
+        };
+        let wrong = |why: &str| content(path, format!("user {name:?} {why}"));
+        resolved.impersonation = impersonation(user).map_err(wrong)?;
+        if let Some(token) = token {
+            resolved.login.token = Some(token.to_owned());
+            return Ok(resolved);
+        }
+        let files = Files { config: path };
+        let certificate = files.content(
+            ("client-certificate", &user.client_certificate),
+            ("client-certificate-data", &user.client_certificate_data),
+        )?;
+        let key = files.content(("client-key", &user.client_key), ("client-key-data", &user.client_key_data))?;
+        let login = &mut resolved.login;
+        login.certificate = match (certificate, key) {
+            (Some(certificate), Some(key)) => Some(KeyAndCertificate { certificate, key }),
+            (None, None) => None,
+            (Some(_), None) => return Err(wrong("has no client-key")),
+            (None, Some(_)) => return Err(wrong("has no client-certificate")),
+        };
+        let token =
+            if user.token_file.is_empty() { user.token.clone() } else { files.read("tokenFile", &user.token_file)? };
+        login.token = Some(token.trim().to_owned()).filter(|token| !token.is_empty());
+        if login.certificate.is_none() && login.token.is_none() {
+            if user.exec.is_some() || user.auth_provider.is_some() {
+                return Err(wrong(
+                    "logs in with another program, which minipod does not run; give minictl its --token",
+                ));
+            }
+            if !user.username.is_empty() || !user.password.is_empty() {
+                return Err(wrong(
+                    "logs in with a password, which minipod does not take; use a token or a certificate",
+                ));
+            }
+        }
+        Ok(resolved)
+    }
+
+    /// The cluster and the namespace of a context, without a look at its user.
+    ///
+    /// # Errors
+    /// When the context or its cluster does not exist or is invalid.
+    pub fn resolve_anonymous(&self, context: Option<&str>, path: &Path) -> Result<ResolvedContext, KubeconfigError> {
+        let context = self.context(context, path)?;
+        let name = &context.cluster;
+        let cluster = only(self.clusters.iter().filter(|cluster| cluster.name == *name), "cluster", name, path)?;
+        let cluster = &cluster.ok_or_else(|| content(path, format!("there is no cluster {name:?}")))?.cluster;
+        let wrong = |why: String| content(path, format!("cluster {name:?}: {why}"));
+        let authority = Files { config: path }.content(
+            ("certificate-authority", &cluster.certificate_authority),
+            ("certificate-authority-data", &cluster.certificate_authority_data),
+        )?;
+        let trust = match authority {
+            _ if cluster.insecure_skip_tls_verify => Trust::Everybody,
+            Some(authority) => Trust::Authorities(authority),
+            None => Trust::System,
+        };
+        let proxy = match cluster.proxy_url.as_str() {
+            "" => None,
+            url => Some(url.parse().map_err(|why| wrong(format!("proxy-url: {why}")))?),
+        };
+        let login = Login {
+            server_name: Some(cluster.tls_server_name.clone()).filter(|name| !name.is_empty()),
+            namespace: context.namespace.clone(),
+            ..Login::anonymous(&with_port(&cluster.server), trust)
+        };
+        let mut resolved = ResolvedContext { login, other_servers: Vec::new(), impersonation: None, proxy };
+        resolved.add_servers(listed_servers(cluster).map_err(wrong)?);
+        Ok(resolved)
+    }
+
+    fn context(&self, name: Option<&str>, path: &Path) -> Result<&ContextFields, KubeconfigError> {
+        let name = match name.unwrap_or(&self.current_context) {
+            "" => return Err(content(path, "current-context is empty: name a context with --context".to_owned())),
+            name => name,
+        };
+        match only(self.contexts.iter().filter(|known| known.name == name), "context", name, path)? {
+            Some(context) => Ok(&context.context),
+            None => {
+                let known: Vec<&str> = self.contexts().collect();
+                Err(content(path, format!("there is no context {name:?}, only: {}", known.join(", "))))
+            }
+        }
+    }
+}
+
+/// The entry with a name. Two entries are an error, because other clients would take the second one.
+fn only<T>(
+    mut found: impl Iterator<Item = T>,
+    what: &str,
+    name: &str,
+    path: &Path,
+) -> Result<Option<T>, KubeconfigError> {
+    let first = found.next();
+    match found.next() {
+        Some(_) => Err(content(path, format!("the {what} {name:?} is defined twice: remove or rename one"))),
+        None => Ok(first),
+    }
+}
+
+fn impersonation(user: &UserFields) -> Result<Option<Impersonation>, &'static str> {
+    if !user.as_uid.is_empty() {
+        return Err("has as-uid, but minipod impersonates only names and groups: remove the field");
+    }
+    if !user.as_user_extra.is_empty() {
+        return Err("has as-user-extra, but minipod impersonates only names and groups: remove the field");
+    }
+    match user.as_user.as_str() {
+        "" if user.as_groups.is_empty() => Ok(None),
+        "" => Err("has as-groups without a user: add the field as"),
+        name => Ok(Some(Impersonation { user: name.to_owned(), groups: user.as_groups.clone() })),
+    }
+}
+
+/// The servers of the extension [`SERVERS`]. The list counts only if it has the entry's own server. Otherwise the user
+/// has pointed the entry elsewhere, perhaps at another cluster.
+fn listed_servers(cluster: &ClusterFields) -> Result<Vec<String>, String> {
+    let Some(found) = cluster.extensions.iter().find(|extension| extension.name == SERVERS) else {
+        return Ok(Vec::new());
+    };
+    let list = ServerList::deserialize(&found.extension).map_err(|error| format!("{SERVERS}: {error}"))?;
+    if let Some(plain) = list.servers.iter().find(|server| !server.starts_with("https://")) {
+        return Err(format!("{SERVERS}: found {plain:?}, want https://HOST:PORT"));
+    }
+    if !list.servers.contains(&cluster.server) {
+        return Ok(Vec::new());
+    }
+    Ok(list.servers.iter().map(|server| with_port(server)).collect())
+}
+
+/// In a kubeconfig, `https://HOST` means the port 443. Other addresses of minipod have the default 6443.
+fn with_port(server: &str) -> String {
+    match server.strip_prefix("https://").map(|rest| rest.trim_end_matches('/')) {
+        // Colons inside the brackets of an IPv6 address do not begin a port.
+        Some(host) if !host.contains('/') && host.rfind(':') <= host.rfind(']') => format!("https://{host}:443"),
+        _ => server.to_owned(),
+    }
+}
+
+/// Reads values that the kubeconfig either contains itself or refers to by a file name.
+struct Files<'a> {
+    config: &'a Path,
+}
+
+impl Files<'_> {
+    /// Reads a value that either of two fields can give. `file` has a path. `data` has the content in base64, and takes
+    /// precedence. Each argument is the field's name and the field's value.
+    fn content(&self, file: (&str, &str), data: (&str, &str)) -> Result<Option<String>, KubeconfigError> {
+        if !data.1.is_empty() {
+            let decoded = base64::decode(data.1).and_then(|bytes| String::from_utf8(bytes).ok());
+            let decoded =
+                decoded.ok_or_else(|| content(self.config, format!("{} is no base64 of a PEM text", data.0)))?;
+            return Ok(Some(decoded));
+        }
+        if file.1.is_empty() { Ok(None) } else { self.read(file.0, file.1).map(Some) }
+    }
+
+    fn read(&self, field: &str, file: &str) -> Result<String, KubeconfigError> {
+        let path = self.config.parent().unwrap_or(Path::new("")).join(file);
+        std::fs::read_to_string(&path)
+            .map_err(|error| content(self.config, format!("{field}: read {}: {error}", path.display())))
+    }
+}
