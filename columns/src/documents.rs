@@ -24,7 +24,7 @@ enum Cell {
     Count(&'static str),
     /// Two numbers: `2/3`.
     Share(&'static str, &'static str),
-    /// The time since a timestamp, such as `3m20s`.
+    /// The time since a timestamp, such as `3m20s`, or `<none>`.
     Since(&'static str),
     /// A label selector, or a map of labels.
     Selector(&'static str),
@@ -95,10 +95,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::ControllerRevision => {
             (&[("CONTROLLER", Any(".metadata.ownerReferences[*].name")), ("REVISION", Count(".revision")), AGE], &[])
         }
-        Kind::Job => (
-            &[("STATUS", With(job_status)), ("COMPLETIONS", Share(".status.succeeded", ".spec.completions")), AGE],
-            TEMPLATE,
-        ),
+        Kind::Job => (&[("STATUS", With(job_status)), ("COMPLETIONS", With(completions)), AGE], TEMPLATE),
         Kind::CronJob => (
             &[
                 ("SCHEDULE", Text(".spec.schedule")),
@@ -131,7 +128,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             ],
             &[SELECTOR],
         ),
-        Kind::Endpoints => (&[("ENDPOINTS", Any(".subsets[*].addresses[*].ip")), AGE], &[]),
+        Kind::Endpoints => (&[("ENDPOINTS", With(endpoints)), AGE], &[]),
         Kind::EndpointSlice => (
             &[
                 ("ADDRESSTYPE", Text(".addressType")),
@@ -170,6 +167,28 @@ fn external_addresses(service: &Json) -> String {
         none if none.is_empty() && service["spec"]["type"] == "LoadBalancer" => "<pending>".to_owned(),
         addresses => or_none(&addresses),
     }
+}
+
+/// The ready addresses with their ports: `10.42.0.5:80,10.42.1.7:80`.
+fn endpoints(object: &Json) -> String {
+    let mut all = Vec::new();
+    for subset in elements(&object["subsets"]) {
+        let addresses = || elements(&subset["addresses"]).filter_map(|address| address["ip"].as_str());
+        if elements(&subset["ports"]).next().is_none() {
+            all.extend(addresses().map(str::to_owned));
+        }
+        for port in elements(&subset["ports"]).map(|port| &port["port"]) {
+            let join = |ip: &str| if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") };
+            all.extend(addresses().map(join));
+        }
+    }
+    or_none(&all.join(","))
+}
+
+/// A Job without `completions` is complete when one pod has succeeded.
+fn completions(job: &Json) -> String {
+    let succeeded = job["status"]["succeeded"].as_i64().unwrap_or(0);
+    format!("{succeeded}/{}", job["spec"]["completions"].as_i64().unwrap_or(1))
 }
 
 /// The current and the target value of each metric of an autoscaler: `cpu: 35%/80%`.
@@ -223,6 +242,7 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
         Any(path) => or_none(&text(path)),
         Count(path) => count(path).to_string(),
         Share(part, all) => format!("{}/{}", count(part), count(all)),
+        Since(path) if text(path).is_empty() => or_none(""),
         Since(path) => age::since(text(path).parse().ok(), now),
         Selector(path) => or_none(&find(path).first().and_then(|value| selector(value)).unwrap_or_default()),
         With(make) => make(&object),

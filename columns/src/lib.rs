@@ -6,6 +6,10 @@ pub mod age;
 mod documents;
 pub mod jsonpath;
 pub mod pod_status;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
 
 use minipod_proto::selector::LabelSelector;
 use minipod_proto::v1::{
@@ -26,6 +30,19 @@ pub struct Columns<'a> {
     pub keys: &'a [String],
     /// Whether the last column is LABELS.
     pub labels: bool,
+    /// Whether each name begins with its kind, as in `pod/web`.
+    pub kind: bool,
+    /// For the column ROLES of nodes: the `HOST:PORT` of each API server. `None` leaves the column out, because scripts
+    /// count the columns of minictl.
+    pub api_servers: Option<&'a [String]>,
+}
+
+/// The warning that goes with objects of a kind that minipod only stores. Kinds that an ingress controller or a
+/// provisioner serves have none: a reader would get it also while that program works. The writer of such an
+/// object still gets it.
+#[must_use]
+pub fn warning(kind: Kind) -> Option<String> {
+    kind.idle_warning().filter(|_| !matches!(kind, Kind::Ingress | Kind::IngressClass | Kind::StorageClass))
 }
 
 /// The titles of the columns for objects of a kind.
@@ -40,7 +57,11 @@ pub fn titles(kind: Kind, columns: Columns<'_>) -> Vec<String> {
             (&["NAME", "READY", "STATUS", "RESTARTS", "AGE"], &["IP", "NODE", "NOMINATED NODE", "READINESS GATES"])
         }
         Kind::Node => (
-            &["NAME", "STATUS", "AGE", "VERSION"],
+            if columns.api_servers.is_some() {
+                &["NAME", "STATUS", "ROLES", "AGE", "VERSION"]
+            } else {
+                &["NAME", "STATUS", "AGE", "VERSION"]
+            },
             &["INTERNAL-IP", "POD-CIDR", "CPU", "MEMORY", "OS-IMAGE", "KERNEL-VERSION"],
         ),
         Kind::Namespace => (&["NAME", "STATUS", "AGE"], &[]),
@@ -78,17 +99,23 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
     if columns.namespace && object.kind_of().is_some_and(Kind::namespaced) {
         cells.push(meta.namespace.clone());
     }
-    let name = meta.name.clone();
+    let name = match object.kind_of() {
+        Some(kind) if columns.kind => format!("{}/{}", kind.name().to_ascii_lowercase(), meta.name),
+        _ => meta.name.clone(),
+    };
     let old = age::since(meta.creation_timestamp, now);
     let wide = match &object.kind {
         Some(object::Kind::Pod(pod)) => {
+            cells.push(name);
             cells.extend(pod_cells(pod, now));
             let status = pod.status();
             let nodes = [&status.pod_ip, &pod.spec().node_name, &status.nominated_node_name];
             nodes.into_iter().map(|text| or_none(text)).chain([gates(pod)]).collect()
         }
         Some(object::Kind::Node(node)) => {
-            cells.extend([name, node_status(node), old, or_none(&node_info(node, |info| &info.kubelet_version))]);
+            cells.extend([name, node_status(node)]);
+            cells.extend(columns.api_servers.map(|servers| roles(node, servers)));
+            cells.extend([old, or_none(&node_info(node, |info| &info.kubelet_version))]);
             node_wide(node)
         }
         Some(object::Kind::Namespace(namespace)) => {
@@ -159,10 +186,9 @@ fn gates(pod: &Pod) -> String {
     if gates.is_empty() { "<none>".to_owned() } else { format!("{open}/{}", gates.len()) }
 }
 
-fn pod_cells(pod: &Pod, now: Time) -> [String; 5] {
+fn pod_cells(pod: &Pod, now: Time) -> [String; 4] {
     let summary = summary(pod);
     [
-        pod.name().to_owned(),
         format!("{}/{}", summary.ready, summary.total),
         summary.status.clone(),
         summary.restarts_text(now),
@@ -180,6 +206,19 @@ pub fn node_status(node: &Node) -> String {
         None => "Unknown",
     };
     if node.spec().unschedulable { format!("{ready},SchedulingDisabled") } else { ready.to_owned() }
+}
+
+/// The roles of a node: those of its labels, and `control-plane` if an API server has one of its addresses.
+fn roles(node: &Node, api_servers: &[String]) -> String {
+    let labels = &node.meta().labels;
+    let mut roles: BTreeSet<&str> =
+        labels.keys().filter_map(|key| key.strip_prefix("node-role.kubernetes.io/")).collect();
+    roles.extend(labels.get("kubernetes.io/role").map(String::as_str));
+    let mut hosts = api_servers.iter().filter_map(|server| Some(server.rsplit_once(':')?.0.trim_matches(['[', ']'])));
+    if hosts.any(|host| host == node.name() || node.status().addresses.iter().any(|own| own.address == host)) {
+        roles.insert("control-plane");
+    }
+    or_none(&roles.into_iter().filter(|role| !role.is_empty()).collect::<Vec<_>>().join(","))
 }
 
 fn node_info(node: &Node, field: impl Fn(&minipod_proto::v1::NodeSystemInfo) -> &String) -> String {

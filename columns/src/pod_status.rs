@@ -5,6 +5,9 @@ use minipod_proto::v1::{Container, ContainerState, ContainerStateTerminated, Con
 
 use super::age;
 
+/// The reason that the API server gives the condition Ready of a pod whose node is silent.
+const NODE_NOT_READY: &str = "NodeNotReady";
+
 /// The values of the three columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
@@ -55,6 +58,12 @@ pub fn summary(pod: &Pod) -> Summary {
     let initializing = init_containers(pod, &mut summary);
     if !initializing || pod.condition_true("Initialized") {
         app_containers(pod, &mut summary);
+    }
+    // The states of the containers are those of the node's last report. Unlike kubectl, the columns do not trust them.
+    let is_on_silent_node = pod.condition("Ready").is_some_and(|ready| ready.reason == NODE_NOT_READY);
+    if is_on_silent_node && !pod.is_terminal() {
+        summary.ready = 0;
+        summary.status = NODE_NOT_READY.to_owned();
     }
     // For the user, the eviction is more important than how the containers ended.
     if status.reason == "Evicted" {
@@ -167,7 +176,7 @@ mod tests {
     /// Each line has a pod and the columns that minictl shows for it. These words describe the pod:
     ///
     /// - `phase=P`, `reason=R`: fields of its status.
-    /// - `deleted`: it is terminating. `gated`: it has a scheduling gate.
+    /// - `deleted`: it is terminating. `gated`: it has a scheduling gate. `silent`: its node is silent.
     /// - `Initialized`, `Ready`: conditions that are true.
     /// - `init:STATE`, `~init:STATE`, `app:STATE`: an init container, a sidecar, an app container.
     ///
@@ -203,6 +212,9 @@ mod tests {
         phase=Running Initialized deleted Ready app:ready                   | 1/1 Terminating 0
         phase=Succeeded Initialized deleted app:end=0/Completed             | 0/1 Completed 0
         phase=Running reason=NodeLost deleted app:ready                     | 1/1 Unknown 0
+        phase=Running Initialized silent app:ready^1                        | 0/1 NodeNotReady 1
+        phase=Running Initialized silent deleted app:ready                  | 0/1 Terminating 0
+        phase=Succeeded Initialized silent app:end=0/Completed              | 0/1 Completed 0
     ";
 
     fn container(text: &str) -> (bool, ContainerStatus) {
@@ -269,6 +281,7 @@ mod tests {
             } else {
                 match word {
                     "deleted" => pod.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0)),
+                    "silent" => status.conditions.push(condition("Ready", "False", "NodeNotReady")),
                     "gated" => status.conditions.push(condition("PodScheduled", "False", "SchedulingGated")),
                     kind => status.conditions.push(condition(kind, "True", "")),
                 }
@@ -281,7 +294,7 @@ mod tests {
     #[test]
     fn the_table_of_states() {
         let lines: Vec<&str> = TABLE.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-        assert_eq!(lines.len(), 29);
+        assert_eq!(lines.len(), 32);
         for line in lines {
             let (text, expected) = line.split_once('|').unwrap();
             let summary = summary(&pod(text));

@@ -136,9 +136,13 @@ pub fn write(out: &mut Vec<u8>, value: &impl serde::Serialize) {
     let _ = serde_json::to_writer(out, value);
 }
 
+fn shown(target: &Target, wide: bool) -> Columns<'_> {
+    Columns { wide, api_servers: Some(&target.api_servers), ..Columns::default() }
+}
+
 fn cells(target: &Target, object: &Object, now: Time) -> Json {
     let Some(version) = target.custom() else {
-        return minipod_columns::row(object, Columns { wide: true, ..Columns::default() }, now).into();
+        return minipod_columns::row(object, shown(target, true), now).into();
     };
     let json = object.to_json();
     [json["metadata"]["name"].clone()]
@@ -153,8 +157,8 @@ fn columns(target: &Target) -> Json {
         return [name].into_iter().chain(version.columns.iter().map(|column| column.description.clone())).collect();
     }
     let kind = target.kind;
-    let narrow = minipod_columns::titles(kind, Columns::default()).len();
-    let titles = minipod_columns::titles(kind, Columns { wide: true, ..Columns::default() }).into_iter().enumerate();
+    let narrow = minipod_columns::titles(kind, shown(target, false)).len();
+    let titles = minipod_columns::titles(kind, shown(target, true)).into_iter().enumerate();
     let column = |(position, title): (usize, String)| {
         // kubectl prints the kind before the cells of a column with the format `name`. It shows columns of priority 1
         // only with `-o wide`.

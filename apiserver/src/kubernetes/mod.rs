@@ -82,9 +82,12 @@ impl KubernetesApi {
         let served = self.extensions.served(&call.api_version, &call.resource).await?;
         resources::check(&call, served.as_ref(), request.uri().path())?;
         // The rarer futures are boxed, so that they do not enlarge every request.
-        let Some(target) = Target::of(&call, served) else {
+        let Some(mut target) = Target::of(&call, served) else {
             return Box::pin(self.without_objects(call, request)).await;
         };
+        if target.kind == minipod_proto::Kind::Node {
+            target.api_servers = self.identities.servers().unwrap_or_default();
+        }
         match (call.verb, call.subresource) {
             (_, "log") => Box::pin(self.logs(call, request)).await,
             (_, "exec" | "attach") => Box::pin(self.exec(&call, request)).await,

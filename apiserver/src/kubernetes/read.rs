@@ -39,7 +39,7 @@ impl KubernetesApi {
 
     pub(super) async fn get(&self, target: &Target, call: &Call, request: Request) -> Result<Answer, Failure> {
         let (form, object) = (Form::wanted(request.headers(), &call.query), self.read(target, call).await?);
-        target.warn_if_idle();
+        target.warn_reader();
         Ok(form.answer(200, target, object, self.registry.now()))
     }
 
@@ -49,7 +49,7 @@ impl KubernetesApi {
         let accepts_gzip = accepted.is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip"));
         let list = self.select(&target, &call).await?;
         if !list.items.is_empty() {
-            target.warn_if_idle();
+            target.warn_reader();
         }
         self.list_answer(target, list, form, accepts_gzip).await
     }

@@ -43,6 +43,8 @@ pub struct Target {
     pub kind: Kind,
     /// For custom resources: the version that the client uses.
     pub served: Option<Served>,
+    /// For the table of nodes: the addresses of the API servers.
+    pub api_servers: Vec<String>,
     is_new_event: bool,
 }
 
@@ -75,7 +77,7 @@ impl Target {
         notes::add(|notes| notes.warnings.extend(served.as_ref().and_then(|served| served.version().warning.clone())));
         let kind =
             served.as_ref().map(|_| Kind::Custom).or(is_new_event.then_some(Kind::Event)).or_else(|| call.kind())?;
-        Some(Target { kind, served, is_new_event })
+        Some(Target { kind, served, api_servers: Vec::new(), is_new_event })
     }
 
     /// The client's version of a custom kind; `None` for a built-in kind.
@@ -150,6 +152,11 @@ impl Target {
     /// Converts the error of a write into the failure for the client. `name` is the object's name.
     pub fn failure(&self, error: ApiError, name: &str) -> Failure {
         Failure::of_write(error, (self.api_version().split_once('/').map_or("", |(group, _)| group), self.name()), name)
+    }
+
+    /// As [`Target::warn_if_idle`], for a read.
+    pub fn warn_reader(&self) {
+        notes::add(|notes| notes.warnings.extend(minipod_columns::warning(self.kind)));
     }
 
     /// Adds a warning to the answer if minipod stores objects of this kind but does not act on them.

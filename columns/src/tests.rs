@@ -1,0 +1,63 @@
+//! Tests of single cells. The tests of minictl compare whole tables.
+
+use minipod_proto::v1::{Document, NodeAddress};
+use serde_json::json;
+
+use super::*;
+
+fn cell(object: &Object, columns: Columns<'_>, title: &str) -> Option<String> {
+    let titles = titles(object.kind_of().expect("a known kind"), columns);
+    let cells = row(object, columns, Time::from_unix(60, 0));
+    assert_eq!(titles.len(), cells.len());
+    titles.iter().zip(cells).find(|(own, _)| *own == title).map(|(_, cell)| cell)
+}
+
+#[test]
+fn cells_are_those_of_kubectl() {
+    let subsets = json!([
+        {"addresses": [{"ip": "10.0.0.1"}, {"ip": "fd00::1"}], "ports": [{"port": 80}, {"port": 53}]},
+        {"addresses": [{"ip": "10.0.0.2"}]},
+        {"notReadyAddresses": [{"ip": "10.0.0.3"}], "ports": [{"port": 80}]},
+    ]);
+    for (kind, mut json, title, expected) in [
+        (
+            Kind::Endpoints,
+            json!({"subsets": subsets}),
+            "ENDPOINTS",
+            "10.0.0.1:80,[fd00::1]:80,10.0.0.1:53,[fd00::1]:53,10.0.0.2",
+        ),
+        (Kind::Endpoints, json!({}), "ENDPOINTS", "<none>"),
+        (Kind::CronJob, json!({}), "LAST SCHEDULE", "<none>"),
+        (Kind::CronJob, json!({"status": {"lastScheduleTime": "1970-01-01T00:00:10Z"}}), "LAST SCHEDULE", "50s"),
+        (Kind::Job, json!({"spec": {"parallelism": 3}}), "COMPLETIONS", "0/1"),
+        (Kind::Job, json!({"spec": {"completions": 4}, "status": {"succeeded": 2}}), "COMPLETIONS", "2/4"),
+        (Kind::Service, json!({"spec": {"type": "LoadBalancer"}}), "EXTERNAL-IP", "<pending>"),
+        (Kind::Service, json!({"spec": {"type": "ClusterIP"}}), "EXTERNAL-IP", "<none>"),
+    ] {
+        json["apiVersion"] = kind.api_version().into();
+        json["kind"] = kind.name().into();
+        json["metadata"] = json!({"name": "x"});
+        let object = Document::from_json(json).expect("a document").into();
+        assert_eq!(cell(&object, Columns::default(), title).as_deref(), Some(expected), "{kind} {title}");
+    }
+}
+
+#[test]
+fn only_kubectl_gets_the_roles_of_nodes() {
+    for (server, label, expected) in [
+        ("10.0.0.1:6443", "zone", "control-plane"),
+        ("10.0.0.11:6443", "zone", "<none>"),
+        ("10.0.0.2:6443", "node-role.kubernetes.io/worker", "worker"),
+        ("m1:6443", "node-role.kubernetes.io/worker", "control-plane,worker"),
+    ] {
+        let mut node = Node::default();
+        node.meta_mut().name = "m1".into();
+        node.meta_mut().labels.insert(label.into(), String::new());
+        node.status_mut().addresses = vec![NodeAddress { r#type: "InternalIP".into(), address: "10.0.0.1".into() }];
+        let node = Object::from(node);
+        let servers = [server.to_owned()];
+        let columns = Columns { api_servers: Some(&servers), ..Columns::default() };
+        assert_eq!(cell(&node, columns, "ROLES").as_deref(), Some(expected), "{server} {label}");
+        assert_eq!(cell(&node, Columns::default(), "ROLES"), None);
+    }
+}
