@@ -59,6 +59,17 @@ pub fn print_object(format: &Format, object: &Object) -> Result<(), CliError> {
     }
 }
 
+/// Prints objects as one `List`, or by their names. With `is_single`, the user has asked for exactly one object, which
+/// is printed by itself.
+pub fn print_objects(format: &Format, found: &[Object], is_single: bool) -> Result<(), CliError> {
+    match format {
+        Format::Simple(SimpleFormat::Json) if !is_single => print(&format!("{:#}\n", objects::json_list(found))),
+        Format::Simple(SimpleFormat::Yaml) if !is_single => print(&manifest::value_to_yaml(objects::json_list(found))),
+        Format::Path(template) if !is_single => print_escaped(&template.render(&objects::json_list(found))),
+        _ => found.iter().try_for_each(|object| print_object(format, object)),
+    }
+}
+
 /// Asks the user a question on standard error. Returns whether the answer is yes.
 pub fn confirm(question: &str) -> bool {
     print_stderr!("{question}");

@@ -13,6 +13,9 @@ use minipod_store::tool::ToolError;
 
 use crate::local::{self, LocalError};
 
+/// kubectl's variable with the paths of kubeconfig files.
+pub const KUBECTL_VARIABLE: &str = "KUBECONFIG";
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
@@ -127,6 +130,14 @@ pub enum CliError {
         /// Why it is gone, such as `it was deleted`.
         why: String,
     },
+    /// A workload or a Service has no pod that the command could use.
+    #[error("{owner} has no pod")]
+    NoPod {
+        /// The object, such as `deployment/web`.
+        owner: String,
+        /// Its namespace.
+        namespace: String,
+    },
     /// A command in a container ended with this code. minictl exits with the same code.
     #[error("the command ended with exit code {0}")]
     Exit(i32),
@@ -197,6 +208,10 @@ impl CliError {
                 if let Some(cluster) = local::kept().into_iter().find(|cluster| cluster.server != *servers) {
                     hint += &format!("; a cluster of this machine is at MINIPOD_SERVER={}", cluster.server);
                 }
+                if std::env::var_os(KUBECTL_VARIABLE).is_some_and(|files| !files.is_empty()) {
+                    hint += "; KUBECONFIG counts only for a minipod cluster, and only if no flag, MINIPOD_ variable, \
+                             context or API server of this machine applies";
+                }
                 Some(hint)
             }
             CliError::Client(ClientError::Refused { operation, message }) if has_not_started(message) => {
@@ -212,6 +227,9 @@ impl CliError {
                 Some("check that an API server runs, and that this machine reaches its port".to_owned())
             }
             CliError::Manifest { .. } => Some("nothing was sent; correct the file and try again".to_owned()),
+            CliError::NoPod { owner, namespace } => Some(format!(
+                "see the reason: minictl why {owner} -n {namespace}; or wait for one: --pod-running-timeout=1m"
+            )),
             CliError::Usage { hint, .. } => Some(hint.clone()),
             CliError::StoreMember(RemoteError::Connect { .. }) => Some(
                 "the API server serves its store where --store-listen says; without --endpoints minictl asks the API server".to_owned(),

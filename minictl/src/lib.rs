@@ -7,6 +7,7 @@
 //!
 //! resources    finds custom resources, and sends requests to Kubernetes' HTTP API
 //! targets      finds the objects that a command line names, such as `pod/web`
+//! pod_choice   chooses a pod of a workload or a Service, for words such as `deploy/web`
 //! manifests    reads objects from files
 //! containers   chooses the container that a command uses, and connects the user to it
 //! waiting      waits until an object reaches a state
@@ -39,6 +40,7 @@ mod error;
 pub mod local;
 mod manifests;
 mod objects;
+mod pod_choice;
 mod resources;
 mod services;
 mod targets;

@@ -108,7 +108,8 @@ pub async fn custom(connection: &Connection, words: &[String]) -> Option<(Resour
 }
 
 impl Resource {
-    fn of(kind: Kind) -> Resource {
+    /// The resource of a built-in kind.
+    pub fn of(kind: Kind) -> Resource {
         let [api_version, plural, name] = [kind.api_version(), kind.plural(), kind.name()].map(str::to_owned);
         Resource { api_version, plural, kind: name, is_namespaced: kind.namespaced(), ..Resource::default() }
     }

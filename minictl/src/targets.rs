@@ -44,7 +44,7 @@ pub struct Target {
 impl Target {
     /// Warns if minipod does not act on objects of this kind.
     pub fn warn_if_idle(&self) {
-        if let Some(warning) = self.kind.idle_warning() {
+        if let Some(warning) = minipod_columns::warning(self.kind) {
             print_stderr!("warning: {warning}");
         }
     }
@@ -77,7 +77,8 @@ pub fn parse(words: &[String]) -> Result<Vec<Target>, CliError> {
 }
 
 fn kind_of(word: &str) -> Result<Kind, CliError> {
-    // kubectl's "all" also means the objects that manage pods. In minictl it means only pods, as in earlier releases.
+    // kubectl's "all" also means the objects that manage pods. In minictl it means only pods, as in earlier releases,
+    // except in the tables of `get`.
     let all = word.eq_ignore_ascii_case("all").then_some(Kind::Pod);
     let with_group =
         word.split_once('.').and_then(|(name, group)| Kind::parse(name).filter(|kind| kind.group() == group));

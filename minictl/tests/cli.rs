@@ -56,6 +56,20 @@ async fn apply_tells_created_configured_and_unchanged() {
 }
 
 #[tokio::test]
+async fn apply_prints_the_objects_that_result() {
+    let fake = fake().await;
+    let apply = async |value: &str, format: &str| {
+        let manifest = format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: a}}, data: {{k: {value}}}}}");
+        minictl_with_input(&fake, &["apply", "-f", "-", "-o", format], manifest.as_bytes()).await
+    };
+    for value in ["new", "new", "changed"] {
+        assert_eq!(ok(&apply(value, "jsonpath={.kind} {.data.k}").await), format!("ConfigMap {value}"));
+    }
+    assert_eq!(ok(&apply("changed", "name").await), "configmap/a\n");
+    assert_eq!(apply("other", "wide").await.code, Some(2));
+}
+
+#[tokio::test]
 async fn applying_to_what_ends_is_told() {
     let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
     fake.put(running("a"));

@@ -14,7 +14,7 @@ use minipod_proto::v1::Pod;
 use crate::commands::completion::VARIABLE;
 use crate::connection::config_file::ConfigFile;
 use crate::connection::{self, Connection, ConnectionArgs};
-use crate::{local, targets};
+use crate::{local, pod_choice, targets};
 
 /// How long a completion waits for the cluster before it gives up. It is short because the user is waiting.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ enum Values {
 fn values_of(command: &str, id: &str) -> Option<Values> {
     Some(match (command, id) {
         ("up", _) => return None,
-        (_, "targets" | "about") | ("label" | "annotate", "words") => Values::Targets,
+        (_, "targets" | "about") | ("label" | "annotate" | "taint", "words") => Values::Targets,
         (_, "pod" | "pods") => Values::Names(Kind::Pod),
         (_, "node" | "nodes") => Values::Names(Kind::Node),
         (_, "namespace") => Values::Names(Kind::Namespace),
@@ -145,8 +145,11 @@ impl Typed {
             Values::Names(_) if start.contains('/') => self.values(Values::Targets, start),
             Values::Names(kind) => self.names(kind),
             Values::Containers => {
-                let name = targets::pod_name(self.pod.as_deref()?).ok()?;
-                let pod: Pod = self.ask(async |cluster| cluster.client.get(&cluster.namespace, name).await.ok())?;
+                let word = self.pod.as_deref()?;
+                let pod: Pod = self.ask(async |cluster| {
+                    let name = pod_choice::name(cluster, word, None).await.ok()?;
+                    cluster.client.get(&cluster.namespace, &name).await.ok()
+                })?;
                 let added = pod.spec().ephemeral_containers.iter().map(|container| container.name.clone());
                 Some(pod.spec().all_containers().map(|container| container.name.clone()).chain(added).collect())
             }
@@ -174,7 +177,7 @@ impl Typed {
     fn ask<T>(&self, question: impl AsyncFnOnce(&Connection) -> Option<T>) -> Option<T> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
         let answer = runtime.block_on(async {
-            let cluster = connection::open(&self.connection).ok()?;
+            let cluster = connection::open_within(&self.connection, TIMEOUT).ok()?;
             tokio::time::timeout(TIMEOUT, question(&cluster)).await.ok()?
         });
         // Shuts down without waiting, because a thread may still be blocked in a DNS lookup.

@@ -12,7 +12,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("Look at objects", "get describe events top wait api-resources explain"),
     ("Find a fault", "why timeline fit check"),
     ("Work in containers", "logs exec attach cp port-forward debug"),
-    ("Manage nodes", "node cordon uncordon drain evict image"),
+    ("Manage nodes", "node cordon uncordon taint drain evict image"),
     ("Manage the cluster", "init token join uninstall auth secrets store"),
     ("Set up minictl", "config kubeconfig completion version"),
 ];

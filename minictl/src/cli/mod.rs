@@ -15,6 +15,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use crate::args::DryRun;
 use crate::commands::annotate;
 use crate::commands::api_resources::{self, ApiResourcesArgs};
 use crate::commands::apply::{self, ApplyArgs};
@@ -57,6 +58,7 @@ use crate::commands::run::{self as run_pod, RunArgs};
 use crate::commands::scale::{self, ScaleArgs};
 use crate::commands::secrets::{self, SecretsCommand};
 use crate::commands::store::{self, StoreCommand};
+use crate::commands::taint::{self, TaintArgs};
 use crate::commands::timeline::{self, TimelineArgs};
 use crate::commands::token::{self, TokenCommand};
 use crate::commands::top::{self, TopCommand};
@@ -85,7 +87,7 @@ struct Cli {
 enum Command {
     /// Create or update objects from files.
     Apply(ApplyArgs),
-    /// Create the objects of manifests, or without one a namespace, ConfigMap, Secret, role, binding or login.
+    /// Create objects from manifests, or without one a Deployment, namespace, ConfigMap, Secret, role or login.
     Create(CreateArgs),
     /// Show objects.
     Get(GetArgs),
@@ -145,7 +147,7 @@ enum Command {
     Cp(CopyArgs),
     /// Debug a running pod with an extra container, a copy of a pod, or a node.
     Debug(DebugArgs),
-    /// Forward a local port to a pod.
+    /// Forward a local port to a pod, or to one pod of a workload or a Service.
     PortForward(ForwardArgs),
     /// Images in the nodes' stores.
     #[command(subcommand)]
@@ -157,6 +159,8 @@ enum Command {
     Cordon(NodesArgs),
     /// Give nodes back to scheduling.
     Uncordon(NodesArgs),
+    /// Set taints of nodes, or remove them. A taint keeps away the pods that do not tolerate it.
+    Taint(TaintArgs),
     /// End pods, if their disruption budgets allow that now. Only pods with a controller are created again.
     Evict(EvictArgs),
     /// Take nodes out of scheduling and evict their pods as the disruption budgets allow it; wait until they are gone.
@@ -253,9 +257,15 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
     let connect = || connection::open(args);
     match &cli.command {
         Command::Apply(options) => apply::run(&connect()?, options).await,
+        Command::Create(options) if options.is_offline() => {
+            create::run(&connection::open_for_namespace(args)?, options).await
+        }
         Command::Create(options) => create::run(&connect()?, options).await,
         Command::Get(options) => get::run(&connect()?, options).await,
         Command::Replace(options) => replace::run(&connect()?, options).await,
+        Command::Run(options) if options.dry_run == DryRun::Client => {
+            run_pod::run(&connection::open_for_namespace(args)?, options).await
+        }
         Command::Run(options) => run_pod::run(&connect()?, options).await,
         Command::Label(options) => label::run(&connect()?, options).await,
         Command::Annotate(options) => annotate::run(&connect()?, options).await,
@@ -266,7 +276,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Describe(options) => describe::run(&connect()?, options).await,
         Command::ApiResources(options) => api_resources::run(&connect()?, options).await,
         Command::Explain(options) => explain::run(&connect()?, options).await,
-        Command::Kubeconfig(options) => kubeconfig::run(&connect()?, options),
+        Command::Kubeconfig(options) => kubeconfig::run(&connect()?, options).await,
         Command::Rollout(command) => rollout::run(&connect()?, command).await,
         Command::Scale(options) => scale::run(&connect()?, options).await,
         Command::Autoscale(options) => autoscale::run(&connect()?, options).await,
@@ -287,6 +297,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Node(command) => node::run(&connect()?, command).await,
         Command::Cordon(options) => cordon::run(&connect()?, options).await,
         Command::Uncordon(options) => uncordon::run(&connect()?, options).await,
+        Command::Taint(options) => taint::run(&connect()?, options).await,
         Command::Evict(options) => evict::run(&connect()?, options).await,
         Command::Drain(options) => drain::run(&connect()?, options).await,
         Command::Auth(command) => auth::run(&connect()?, command).await,

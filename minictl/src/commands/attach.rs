@@ -7,11 +7,11 @@ use crate::connection::Connection;
 use crate::containers::streams::{self, AttachOptions};
 use crate::containers::{self, ContainerArgs};
 use crate::error::CliError;
-use crate::targets;
+use crate::pod_choice;
 
 #[derive(Debug, Args)]
 pub struct AttachArgs {
-    /// The pod.
+    /// The pod, or a workload or Service whose best pod is meant, such as deploy/web.
     pub pod: String,
     #[command(flatten)]
     pub choice: ContainerArgs,
@@ -25,7 +25,7 @@ pub struct AttachArgs {
 
 /// Connects to the input and output of the container's main process.
 pub async fn run(connection: &Connection, options: &AttachArgs) -> Result<(), CliError> {
-    let name = targets::pod_name(&options.pod)?;
+    let name = &pod_choice::name(connection, &options.pod, options.choice.pod_running_timeout).await?;
     let container = containers::choose(connection, (&connection.namespace, name), &(&options.choice).into()).await?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
     let is_quiet = options.choice.quiet;

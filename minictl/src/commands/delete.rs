@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use clap::{ArgAction, Args};
+use clap::{ArgAction, Args, ValueEnum};
 use minipod_client::{DeleteOptions, HttpRequest};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Document, Node, Object, ObjectMeta};
@@ -12,7 +12,7 @@ use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{self, print, print_stderr};
 use crate::error::CliError;
-use crate::resources::{self, Catalog};
+use crate::resources::{self, Catalog, Resource};
 use crate::targets::{self, ChosenObject, SelectArgs};
 use crate::view::text;
 use crate::{manifests, waiting};
@@ -45,6 +45,10 @@ pub struct DeleteArgs {
     /// Remove the objects at once, even if their nodes do not answer.
     #[arg(long)]
     pub force: bool,
+    /// The fate of the objects that these objects own, such as the pods of a Deployment.
+    #[arg(long, value_enum, value_name = "HOW", num_args = 0..=1, require_equals = true,
+        default_value = "background", default_missing_value = "background")]
+    pub cascade: Cascade,
     /// Wait until they are gone.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
         default_missing_value = "true", value_name = "BOOL")]
@@ -55,6 +59,30 @@ pub struct DeleteArgs {
     /// No error if an object does not exist.
     #[arg(long)]
     pub ignore_not_found: bool,
+}
+
+/// Kubernetes' `propagationPolicy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Cascade {
+    /// They are deleted after their owner.
+    #[value(alias = "true")]
+    Background,
+    /// They are deleted first, and the owner stays until they are gone.
+    Foreground,
+    /// They stay, without an owner.
+    #[value(alias = "false")]
+    Orphan,
+}
+
+impl Cascade {
+    fn parameter(self) -> (&'static str, &'static str) {
+        let policy = match self {
+            Cascade::Background => "Background",
+            Cascade::Foreground => "Foreground",
+            Cascade::Orphan => "Orphan",
+        };
+        ("propagationPolicy", policy)
+    }
 }
 
 /// Deletes all objects, then waits for all of them.
@@ -76,18 +104,16 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
             deleted => errors.extend(deleted.err()),
         }
     }
-    for ChosenObject { kind, namespace, name, .. } in objects {
-        let how = DeleteOptions { grace_seconds, ..DeleteOptions::default() };
-        match connection.client.delete_object(kind, &namespace, &name, &how).await {
-            Ok((object, is_gone)) => {
+    for chosen in objects {
+        let kind = chosen.kind;
+        match delete_built_in(connection, &chosen, grace_seconds, options.cascade).await {
+            Ok(left) => {
                 let how = if options.force { " (force)" } else { "" };
-                print(&format!("{} {:?} deleted{how}\n", kind.name().to_ascii_lowercase(), text::line(&name)))?;
-                if !is_gone {
-                    ending.push((kind, object));
-                }
+                print(&format!("{} {:?} deleted{how}\n", kind.name().to_ascii_lowercase(), text::line(&chosen.name)))?;
+                ending.extend(left.map(|object| (kind, object)));
             }
-            Err(error) if error.is_not_found() && options.ignore_not_found => {}
-            Err(error) => errors.push(error.into()),
+            Err(CliError::Client(error)) if error.is_not_found() && options.ignore_not_found => {}
+            Err(error) => errors.push(error),
         }
     }
     if options.wait {
@@ -141,6 +167,31 @@ async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<Ch
     Ok(chosen)
 }
 
+/// Deletes an object of a built-in kind. Returns the object if it is not gone yet.
+async fn delete_built_in(
+    connection: &Connection,
+    chosen: &ChosenObject,
+    grace_seconds: Option<i64>,
+    cascade: Cascade,
+) -> Result<Option<Object>, CliError> {
+    let ChosenObject { kind, namespace, name, .. } = chosen;
+    if cascade == Cascade::Background {
+        let how = DeleteOptions { grace_seconds, ..DeleteOptions::default() };
+        let (object, is_gone) = connection.client.delete_object(*kind, namespace, name, &how).await?;
+        return Ok((!is_gone).then_some(object));
+    }
+    // Only Kubernetes' HTTP API has the other policies. There, a path without a name means all objects.
+    if name.is_empty() {
+        return Err(CliError::usage(format!("a {kind} has no name"), "name the object that you want to delete"));
+    }
+    let resource = Resource::of(*kind);
+    let grace = grace_seconds.map(|seconds| seconds.to_string()).unwrap_or_default();
+    let path = resource.path(namespace, name, &[cascade.parameter(), ("gracePeriodSeconds", &grace)]);
+    let request = HttpRequest { method: "DELETE", ..HttpRequest::get(path) };
+    let left = resource.send(connection, "delete", name, &request).await?;
+    if left["metadata"]["deletionTimestamp"].is_null() { Ok(None) } else { resources::object(&left).map(Some) }
+}
+
 /// Deletes a custom resource. Unless `--wait` is false, waits until its finalizers are done.
 async fn delete_custom(
     connection: &Connection,
@@ -153,7 +204,9 @@ async fn delete_custom(
         return Err(CliError::usage(format!("a {} has no name", resource.kind), "give it one in metadata.name"));
     }
     let get = HttpRequest::get(resource.path(&namespace, name, &[]));
-    let mut left = resource.send(connection, "delete", name, &HttpRequest { method: "DELETE", ..get.clone() }).await?;
+    let path = resource.path(&namespace, name, &[options.cascade.parameter()]);
+    let delete = HttpRequest { method: "DELETE", ..HttpRequest::get(path) };
+    let mut left = resource.send(connection, "delete", name, &delete).await?;
     let (what, start) = (format!("{} {:?}", resource.kind.to_ascii_lowercase(), text::line(name)), Instant::now());
     print(&format!("{what} deleted\n"))?;
     while options.wait && !left["metadata"]["deletionTimestamp"].is_null() {

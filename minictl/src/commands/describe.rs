@@ -40,27 +40,32 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
     let now = SystemTime::now().into();
     for (index, object) in objects.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n\n" };
-        let events = match events::about(connection, object).await {
-            Err(CliError::Client(denied @ ClientError::Denied { .. })) => {
-                print_stderr!("warning: the events are left out: {}", text::line(&denied.to_string()));
-                Vec::new()
-            }
-            events => events?,
-        };
+        let events = events::readable(connection, object).await?;
         let text = match &object.kind {
             Some(object::Kind::Pod(pod)) => describe::pod(pod, &events, now),
             Some(object::Kind::Node(node)) => {
                 let query = Query::all().with_fields(format!("spec.nodeName={}", node.name()));
-                describe::node(node, &connection.client.list::<Pod>(&query).await?.items, &events, now)
+                describe::node(node, &readable_pods(connection, &query).await?, &events, now)
             }
             Some(object::Kind::PodDisruptionBudget(budget)) => describe::budget(budget, &events, now),
             Some(object::Kind::PersistentVolumeClaim(claim)) => {
                 let query = Query::namespace(claim.namespace());
-                describe::claim(claim, &connection.client.list::<Pod>(&query).await?.items, &events, now)
+                describe::claim(claim, &readable_pods(connection, &query).await?, &events, now)
             }
             _ => describe::other(object, &events, now),
         };
         print(&format!("{gap}{text}"))?;
     }
     Ok(())
+}
+
+/// The pods of a node or a claim. A user who may not list them gets a warning, and no pods.
+async fn readable_pods(connection: &Connection, query: &Query) -> Result<Vec<Pod>, CliError> {
+    match connection.client.list::<Pod>(query).await {
+        Err(denied @ ClientError::Denied { .. }) => {
+            print_stderr!("warning: the pods and their requests are left out: {}", text::line(&denied.to_string()));
+            Ok(Vec::new())
+        }
+        list => Ok(list?.items),
+    }
 }

@@ -1,15 +1,17 @@
 //! `events`: shows what has happened. It is a short form of `get events`.
 
 use clap::Args;
-use minipod_client::Query;
+use minipod_client::{ClientError, Query};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Event, Object};
 
 use super::get::{self, GetArgs};
 use crate::args::Format;
 use crate::connection::Connection;
+use crate::console::print_stderr;
 use crate::error::CliError;
 use crate::targets::{self, SelectArgs, Target, TargetArgs};
+use crate::view::text;
 
 #[derive(Debug, Args)]
 pub struct EventsArgs {
@@ -67,6 +69,17 @@ pub async fn run(connection: &Connection, options: &EventsArgs) -> Result<(), Cl
         ..GetArgs::default()
     };
     get::run(connection, &options).await
+}
+
+/// As [`about`]. A user who may not list the events gets a warning, and no events.
+pub async fn readable(connection: &Connection, object: &Object) -> Result<Vec<Event>, CliError> {
+    match about(connection, object).await {
+        Err(CliError::Client(denied @ ClientError::Denied { .. })) => {
+            print_stderr!("warning: the events are left out: {}", text::line(&denied.to_string()));
+            Ok(Vec::new())
+        }
+        events => events,
+    }
 }
 
 /// The events about an object.

@@ -10,11 +10,11 @@ use crate::connection::Connection;
 use crate::console::print_stderr;
 use crate::containers::{self, ContainerArgs, streams, terminal};
 use crate::error::CliError;
-use crate::{manifests, targets};
+use crate::{manifests, pod_choice};
 
 #[derive(Debug, Args)]
 pub struct ExecArgs {
-    /// The pod.
+    /// The pod, or a workload or Service whose best pod is meant, such as deploy/web.
     #[arg(required_unless_present = "file")]
     pub pod: Option<String>,
     /// The pod of this manifest instead; - for standard input.
@@ -46,7 +46,9 @@ pub async fn run(connection: &Connection, options: &ExecArgs) -> Result<(), CliE
         return Err(CliError::usage(format!("unexpected argument {word:?}"), hint));
     }
     let (namespace, name) = match (&options.pod, &options.file) {
-        (Some(pod), _) => (connection.namespace.clone(), targets::pod_name(pod)?.to_owned()),
+        (Some(pod), _) => {
+            (connection.namespace.clone(), pod_choice::name(connection, pod, options.choice.pod_running_timeout).await?)
+        }
         (None, file) => pod_of_file(connection, file.as_slice())?,
     };
     let tty = options.tty && options.stdin && std::io::stdin().is_terminal();

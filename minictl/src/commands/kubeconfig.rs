@@ -23,12 +23,14 @@ pub struct KubeconfigArgs {
 }
 
 /// Prints or writes the kubeconfig.
-pub fn run(connection: &Connection, options: &KubeconfigArgs) -> Result<(), CliError> {
+pub async fn run(connection: &Connection, options: &KubeconfigArgs) -> Result<(), CliError> {
     let missing = || format!("minictl has no login for {}", connection.client.servers());
-    let login = connection
-        .login()
+    let mut context = connection
+        .context()
         .ok_or_else(|| CliError::usage(missing(), "name the administrator's admin.conf with --kubeconfig"))?;
-    let text = Kubeconfig::of_login(&login).to_yaml();
+    // The command also works while no server answers. The file then has the servers that minictl knows.
+    context.add_servers(connection.client.cluster_servers().await.unwrap_or_default());
+    let text = Kubeconfig::of_context(&context).to_yaml();
     let Some(path) = &options.file else { return print(&text) };
     if path.exists() && !options.force {
         return Err(CliError::usage(format!("{} exists already", path.display()), "name another file, or say --force"));

@@ -43,6 +43,7 @@ pub mod run;
 pub mod scale;
 pub mod secrets;
 pub mod store;
+pub mod taint;
 pub mod timeline;
 pub mod token;
 pub mod top;

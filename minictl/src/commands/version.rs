@@ -25,8 +25,8 @@ pub async fn run(args: &ConnectionArgs, options: &VersionArgs) -> Result<(), Cli
     if options.client {
         return print(&own);
     }
-    let connection = connection::open(args)?;
     print(&own)?;
+    let connection = connection::open(args)?;
     print(&format!("server:  {}\n", connection.client.servers()))?;
     let of_server = match connection.client.server_version().await {
         Err(ClientError::Unsupported { .. }) => "0.1.0, which does not tell its version".to_owned(),

@@ -44,7 +44,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
             None
         }
     };
-    let events = events::about(connection, &pod.clone().into()).await?;
+    let events = events::readable(connection, &pod.clone().into()).await?;
     let is_wide = options.output == Some(ExplanationFormat::Wide);
     let reasons = match pod.node_name() {
         None => answer.map(|answer| explanation::text(&answer, is_wide)),
@@ -80,7 +80,7 @@ async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<
         }
         None => Vec::new(),
     };
-    let events = events::about(connection, &object).await?;
+    let events = events::readable(connection, &object).await?;
     let mut lines = why_workload::lines(kind, &json, &pods, &events);
     why_held::add_to(&mut lines, kind, &json, &pods, &events);
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
@@ -92,6 +92,10 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
     let node = match connection.client.get::<Node>("", name).await {
         Ok(node) => Some(node),
         Err(error) if error.is_not_found() => None,
+        Err(minipod_client::ClientError::Denied { .. }) => {
+            print_stderr!("note: you may not read nodes, so the state of node {} is left out", text::line(name));
+            return Ok(String::new());
+        }
         Err(error) => return Err(error.into()),
     };
     let now = SystemTime::now().into();

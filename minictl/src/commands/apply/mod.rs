@@ -16,7 +16,7 @@ use minipod_proto::v1::Object;
 use minipod_proto::{Kind, manifest, validate};
 use serde_json::Value;
 
-use crate::args::dry_run;
+use crate::args::{Format, SimpleFormat, dry_run};
 use crate::connection::Connection;
 use crate::console::{self, print, print_stderr};
 use crate::error::CliError;
@@ -49,6 +49,27 @@ pub struct ApplyArgs {
     /// The name under which the server records who has set the fields.
     #[arg(long, value_name = "NAME", default_value = "minictl")]
     pub field_manager: String,
+    /// Print the objects as they are afterwards: json, yaml, name or jsonpath=TEMPLATE [default: one line each].
+    #[arg(short, long, value_name = "FORMAT", value_parser = format)]
+    pub output: Option<Format>,
+}
+
+fn format(text: &str) -> Result<Format, String> {
+    match text.parse() {
+        Err(problem) if text.starts_with("jsonpath=") => Err(problem),
+        Err(_) | Ok(Format::Simple(SimpleFormat::Wide) | Format::Columns(_)) => {
+            Err("want json, yaml, name or jsonpath=TEMPLATE".to_owned())
+        }
+        format => format,
+    }
+}
+
+/// The result for one object.
+struct Applied {
+    /// `created`, `configured` or `unchanged`.
+    word: &'static str,
+    /// The object as the server has it now, or would have it after a dry run.
+    object: Object,
 }
 
 /// Applies every object. Continues after an error, and fails at the end.
@@ -61,10 +82,12 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
     let is_unstored = |object: &&Object| options.dry_run && object.kind_of() == Some(Kind::ServiceAccount);
     let unstored_accounts: HashSet<String> = objects.iter().filter(is_unstored).map(Object::key).collect();
     let (mut errors, mut catalog) = (Vec::new(), Catalog::default());
+    let mut results = Vec::new();
     for group in manifests::creation_groups(objects) {
         // Several new pods are created in one call. A dry run cannot use this shortcut, because its creation may
         // succeed for a pod that exists already. `apply_one` then reads each object to find out whether it exists.
-        let created = match options.dry_run {
+        // Nor can `-o`, because that call returns only names.
+        let created = match options.dry_run || options.output.is_some() {
             false if group.len() > 1 && !options.server_side => create_missing(connection, &group).await,
             _ => vec![false; group.len()],
         };
@@ -72,25 +95,36 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
             let name = objects::name(&object);
             let is_server_side = options.server_side || object.kind_of().is_none_or(Kind::is_open);
             let done = match created {
-                true => Ok("created"),
+                true => Ok(Applied { word: "created", object: object.clone() }),
                 false if is_server_side => server_side::apply(connection, &mut catalog, &object, options).await,
                 false => apply_one(connection, &object, options.dry_run).await,
             };
-            match done {
-                Ok(word) => {
+            let applied = match done {
+                Ok(applied) => {
                     // The server sends the warnings about a manifest itself if the apply is server-side.
-                    if word != "unchanged" && !is_server_side {
+                    if applied.word != "unchanged" && !is_server_side {
                         manifests::warn(&object);
                     }
-                    print(&format!("{name} {word}{}\n", if options.dry_run { " (dry run)" } else { "" }))?;
+                    applied
                 }
                 Err(error) if missing_account(&object, &error).is_some_and(|key| unstored_accounts.contains(&key)) => {
-                    print(&format!("{name} created (dry run)\n"))?;
+                    Applied { word: "created", object }
                 }
-                Err(error) if is_server_side => errors.push(error),
-                Err(error) => errors.push(explain(connection, &object, error).await),
+                Err(error) => {
+                    errors.push(if is_server_side { error } else { explain(connection, &object, error).await });
+                    continue;
+                }
+            };
+            match options.output {
+                Some(_) => results.push(applied.object),
+                None => {
+                    print(&format!("{name} {}{}\n", applied.word, if options.dry_run { " (dry run)" } else { "" }))?
+                }
             }
         }
+    }
+    if let Some(format) = &options.output {
+        console::print_objects(format, &results, all == 1)?;
     }
     console::report_all(errors, all)
 }
@@ -112,8 +146,8 @@ async fn create_missing(connection: &Connection, pods: &[Object]) -> Vec<bool> {
     connection.client.create_many(annotated, false).await.iter().map(Result::is_ok).collect()
 }
 
-/// Applies one object. Returns `created`, `configured` or `unchanged`.
-async fn apply_one(connection: &Connection, object: &Object, dry_run: bool) -> Result<&'static str, CliError> {
+/// Applies one object.
+async fn apply_one(connection: &Connection, object: &Object, dry_run: bool) -> Result<Applied, CliError> {
     let Some(kind) = object.kind_of() else {
         return Err(CliError::usage("an object of unknown kind", "compare the versions: minictl version"));
     };
@@ -128,7 +162,7 @@ async fn apply_one(connection: &Connection, object: &Object, dry_run: bool) -> R
             // all problems of the object, not only the name.
             Err(error) if error.is_not_found() || matches!(error, ClientError::Invalid { .. }) => {
                 match connection.client.create_object(manifest.annotated(object), dry_run).await {
-                    Ok(_) => return Ok("created"),
+                    Ok(object) => return Ok(Applied { word: "created", object }),
                     // Another client has created the object in between.
                     Err(error) if error.is_already_exists() && retries < CONFLICT_RETRIES => {
                         retries += 1;
@@ -145,9 +179,9 @@ async fn apply_one(connection: &Connection, object: &Object, dry_run: bool) -> R
                 "warning: {name} is being deleted, and nothing will make it anew: apply it again when it is gone"
             );
         }
-        let Some(patch) = manifest.patch(&live) else { return Ok("unchanged") };
+        let Some(patch) = manifest.patch(&live) else { return Ok(Applied { word: "unchanged", object: live }) };
         match send(connection, kind, &live, &patch, dry_run).await {
-            Ok(()) => return Ok("configured"),
+            Ok(object) => return Ok(Applied { word: "configured", object }),
             Err(error) if (error.is_conflict() || error.is_not_found()) && retries < CONFLICT_RETRIES => retries += 1,
             Err(error) => return Err(error.into()),
         }
@@ -169,14 +203,14 @@ async fn send(
     live: &Object,
     patch: &Value,
     dry_run: bool,
-) -> Result<(), ClientError> {
+) -> Result<Object, ClientError> {
     let (meta, patch) = (live.meta(), patch.to_string());
     if !dry_run {
-        return connection.client.patch_object(kind, &meta.namespace, &meta.name, &patch).await.map(|_| ());
+        return connection.client.patch_object(kind, &meta.namespace, &meta.name, &patch).await;
     }
     // The server has a dry run for updates, but not for patches. So minictl applies the patch itself.
     match manifest::merge_patch(live, patch.as_bytes()) {
-        Ok(patched) => connection.client.update_object(patched, true).await.map(|_| ()),
+        Ok(patched) => connection.client.update_object(patched, true).await,
         Err(problems) => {
             let operation = Operation::new("patch", objects::name(live));
             Err(ClientError::Invalid { operation, problems: problems.list.iter().map(ToString::to_string).collect() })

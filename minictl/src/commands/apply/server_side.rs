@@ -5,19 +5,19 @@ use minipod_client::{ClientError, HttpRequest};
 use minipod_proto::v1::Object;
 use serde_json::Value;
 
-use super::ApplyArgs;
+use super::{Applied, ApplyArgs};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::objects::{self, remove_field};
-use crate::resources::Catalog;
+use crate::resources::{self, Catalog};
 
-/// Applies one object. Returns `created`, `configured` or `unchanged`.
-pub async fn apply(
+/// Applies one object.
+pub(super) async fn apply(
     connection: &Connection,
     catalog: &mut Catalog,
     object: &Object,
     options: &ApplyArgs,
-) -> Result<&'static str, CliError> {
+) -> Result<Applied, CliError> {
     super::check_name(object)?;
     let ((resource, namespace), name) = (catalog.place(connection, object).await?, &object.meta().name);
     let before =
@@ -44,11 +44,13 @@ pub async fn apply(
         ),
         _ => error.into(),
     })?;
-    Ok(match before.map(|before| users_part(before) == users_part(after)) {
+    let object = resources::object(&after)?;
+    let word = match before.map(|before| users_part(before) == users_part(after)) {
         None => "created",
         Some(true) => "unchanged",
         Some(false) => "configured",
-    })
+    };
+    Ok(Applied { word, object })
 }
 
 /// An object without the fields that can change without an apply: the status, the resourceVersion and managedFields.

@@ -51,7 +51,8 @@ pub struct KubeconfigArgs {
     /// How long the login is valid, at least 10m.
     #[arg(long, value_parser = duration, default_value = "720h")]
     duration: Duration,
-    /// The https:// address of the API server in the file [default: the one that this command uses].
+    /// The https:// addresses in the file, separated by commas [default: the one that this command uses, and those of
+    /// the other API servers].
     #[arg(long, value_name = "URL")]
     address: Option<String>,
 }
@@ -113,9 +114,16 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
         let message = format!("a kubeconfig needs the secure port, not {plain}");
         return Err(CliError::usage(message, "name it: --address=https://HOST:6443"));
     }
+    let mut servers = servers.as_slice().to_vec();
+    if options.address.is_none() {
+        // The login works with one server too, so a server that does not name the others is no error.
+        let mut others = client.cluster_servers().await.unwrap_or_default();
+        others.retain(|other| !servers.contains(other));
+        servers.extend(others);
+    }
     let issued = client.create_token(&request(connection, &options.name, options.duration)).await?;
     let authority = authority(connection).await?;
     let (name, end) = (&options.name, issued.expires.unwrap_or_default());
     print_stderr!("the login ends at {end}, or with: minictl delete serviceaccount {name} -n {namespace}");
-    Ok(Kubeconfig::with_token(servers.as_slice(), &authority, name, issued.token, namespace).to_yaml())
+    Ok(Kubeconfig::with_token(&servers, &authority, name, issued.token, namespace).to_yaml())
 }

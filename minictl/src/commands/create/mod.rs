@@ -1,6 +1,7 @@
 //! `create`: creates the objects of manifests, or one object that the command line describes. It also prints logins for
 //! service accounts.
 
+mod deployment;
 mod login;
 mod object;
 mod roles;
@@ -16,6 +17,7 @@ use crate::console::{self, print};
 use crate::error::CliError;
 use crate::resources::{self, Catalog};
 use crate::{manifests, objects};
+use deployment::DeploymentArgs;
 use login::NewLogin;
 use object::NewObject;
 use roles::NewAccess;
@@ -51,9 +53,20 @@ pub struct CreateArgs {
     pub new: Option<New>,
 }
 
+impl CreateArgs {
+    /// Whether nothing is sent. `--dry-run=client` skips the server only for an object that the command line describes.
+    /// Objects from manifests always go to the server, which checks them.
+    pub fn is_offline(&self) -> bool {
+        self.new.is_some() && self.dry_run == DryRun::Client
+    }
+}
+
 /// The objects that `create` makes without a manifest.
 #[derive(Debug, Subcommand)]
 pub enum New {
+    /// A Deployment, which keeps a number of equal pods running.
+    #[command(visible_alias = "deploy")]
+    Deployment(DeploymentArgs),
     #[command(flatten)]
     Object(NewObject),
     #[command(flatten)]
@@ -73,15 +86,13 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
         }
         Some(New::Login(new)) => return login::run(connection, new, options.output).await,
         Some(New::Access(new)) => vec![roles::make(new, &connection.namespace)?],
+        Some(New::Deployment(new)) => vec![deployment::make(new, &connection.namespace)?],
         Some(New::Object(new)) => vec![object::make(new, &connection.namespace)?],
         None => manifests::read_with_custom(connection, &options.files, options.recursive)?,
     };
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
     objects.iter().for_each(manifests::warn);
     let all = objects.len();
-    // `--dry-run=client` skips the server only for an object that the command line describes. Objects from manifests
-    // always go to the server, which checks them.
-    let is_sent = options.new.is_none() || options.dry_run != DryRun::Client;
     let mut printer = Printer { format: options.output, dry_run: options.dry_run.is_on(), has_printed: false };
     let (mut errors, mut catalog) = (Vec::new(), Catalog::default());
     for group in manifests::creation_groups(objects) {
@@ -98,7 +109,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
         }
         for object in group {
             let created = match object.kind_of() {
-                _ if !is_sent => Ok(object),
+                _ if options.is_offline() => Ok(object),
                 Some(_) => connection.client.create_object(object, printer.dry_run).await.map_err(CliError::from),
                 None => create_custom(connection, &mut catalog, &object, printer.dry_run).await,
             };

@@ -65,6 +65,17 @@ impl GetArgs {
         Ok(())
     }
 
+    /// Whether the word `all` has kubectl's meaning: pods, Services and workloads. It has that meaning only for the
+    /// built-in tables. Elsewhere it means pods, because scripts of earlier releases rely on that.
+    pub fn shows_all_kinds(&self) -> bool {
+        let is_table = matches!(self.output, None | Some(Format::Simple(SimpleFormat::Wide)));
+        let has_all = |kinds: &str| kinds.split(',').any(|kind| kind.eq_ignore_ascii_case("all"));
+        is_table
+            && !self.watch
+            && !self.watch_only
+            && matches!(self.target.targets.as_slice(), [kinds] if has_all(kinds))
+    }
+
     /// The column options for the built-in tables (not for `-o custom-columns`).
     pub fn columns(&self) -> Columns<'_> {
         Columns {
@@ -72,6 +83,7 @@ impl GetArgs {
             wide: self.output == Some(Format::Simple(SimpleFormat::Wide)),
             keys: &self.label_columns,
             labels: self.show_labels,
+            kind: self.shows_all_kinds(),
         }
     }
 }

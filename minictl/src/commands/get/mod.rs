@@ -8,23 +8,25 @@ mod watch;
 
 pub use args::GetArgs;
 
+use minipod_client::ClientError;
+use minipod_proto::Kind;
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, manifest};
 
 use crate::args::{Format, SimpleFormat};
 use crate::connection::Connection;
-use crate::console::{self, print, print_stderr};
+use crate::console::{self, print_stderr};
 use crate::error::CliError;
+use crate::resources;
 use crate::targets::{self, Target};
 use crate::view::text;
-use crate::{objects, resources};
 
 /// Prints the chosen objects, or watches them.
 pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliError> {
     if let Some((resource, names)) = resources::custom(connection, &options.target.targets).await {
         return custom::run(connection, options, &resource, &names).await;
     }
-    let targets = targets::parse(&options.target.targets)?;
+    let named = targets::parse(&options.target.targets)?;
+    let targets = if options.shows_all_kinds() { with_all_kinds(&named) } else { named.clone() };
     targets.iter().for_each(Target::warn_if_idle);
     if options.watch || options.watch_only {
         let [target] = targets.as_slice() else {
@@ -42,7 +44,15 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
     for target in &targets {
         if target.names.is_empty() {
             let query = options.query(connection, target.kind);
-            found.extend(connection.client.list_objects(target.kind, &query).await?.items);
+            match connection.client.list_objects(target.kind, &query).await {
+                Ok(list) => found.extend(list.items),
+                // A kind that only `all` has added does not make the command fail. The user may lack the right, the
+                // kind may lack the field of a selector, and a server of version 0.1.0 lacks the kind.
+                Err(error @ (ClientError::Denied { .. } | ClientError::Invalid { .. })) if !named.contains(target) => {
+                    print_stderr!("warning: {} are left out: {}", target.kind.plural(), text::line(&error.to_string()));
+                }
+                Err(error) => return Err(error.into()),
+            }
             continue;
         }
         options.check_names_only()?;
@@ -80,6 +90,12 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
     console::report_all(missing, all)
 }
 
+/// The kinds of kubectl's `all`, and then the other kinds of the command line.
+fn with_all_kinds(named: &[Target]) -> Vec<Target> {
+    let all = Kind::ALL.into_iter().filter(|kind| kind.is_in_all()).map(|kind| Target { kind, names: Vec::new() });
+    all.chain(named.iter().filter(|target| !target.kind.is_in_all()).cloned()).collect()
+}
+
 /// Prints the objects in the format that `-o` asks for. `is_single` is true if the user has named exactly one object.
 /// That object is then printed by itself, not as a list.
 fn show(
@@ -90,15 +106,6 @@ fn show(
     is_single: bool,
 ) -> Result<(), CliError> {
     match &options.output {
-        Some(format @ (Format::Simple(SimpleFormat::Json | SimpleFormat::Yaml) | Format::Path(_))) if is_single => {
-            found.iter().try_for_each(|object| console::print_object(format, object))
-        }
-        Some(Format::Simple(SimpleFormat::Json)) => print(&format!("{:#}\n", objects::json_list(found))),
-        Some(Format::Simple(SimpleFormat::Yaml)) => print(&manifest::value_to_yaml(objects::json_list(found))),
-        Some(Format::Path(template)) => console::print_escaped(&template.render(&objects::json_list(found))),
-        Some(format @ Format::Simple(SimpleFormat::Name)) => {
-            found.iter().try_for_each(|object| console::print_object(format, object))
-        }
         Some(Format::Simple(SimpleFormat::Wide) | Format::Columns(_)) | None => {
             tables::print_all(options, targets, found)?;
             if found.is_empty() && targets.iter().all(|target| target.names.is_empty()) {
@@ -112,5 +119,6 @@ fn show(
             }
             Ok(())
         }
+        Some(format) => console::print_objects(format, found, is_single),
     }
 }

@@ -13,6 +13,8 @@ use crate::connection::Connection;
 use crate::console::print_stderr;
 use crate::containers::{self, ContainerChoice};
 use crate::error::CliError;
+use crate::pod_choice::{self, Purpose, Selection};
+use crate::view::text;
 use crate::{targets, waiting};
 
 /// With a selector and without `--tail`, `logs` prints this many lines from the end of each log, as kubectl does.
@@ -22,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct LogsArgs {
-    /// The pod.
+    /// The pod, or a workload or Service whose best pod is meant, such as deploy/web.
     pub pod: Option<String>,
     /// The container, as with -c.
     #[arg(value_name = "CONTAINER", conflicts_with_all = ["container", "all_containers"])]
@@ -30,8 +32,8 @@ pub struct LogsArgs {
     /// Print the logs of the pods with these labels instead, such as app=web.
     #[arg(short = 'l', long, value_name = "SELECTOR", default_value = "", hide_default_value = true)]
     pub selector: String,
-    /// Print the logs of all pods of the namespace, or of all that -l selects; with --prefix.
-    #[arg(long, conflicts_with = "pod")]
+    /// Print the logs of all pods of the workload, of all that -l selects, or else of the namespace; with --prefix.
+    #[arg(long)]
     pub all_pods: bool,
     /// Print the logs of every container: init containers, the others, debug containers.
     #[arg(long, conflicts_with = "container")]
@@ -83,6 +85,9 @@ pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<Logs
     let has_selection = options.all_pods || !options.selector.is_empty();
     let named = options.named.as_ref().unwrap_or(&options.container);
     let pods = match (&options.pod, has_selection) {
+        (Some(word), _) if options.selector.is_empty() && targets::pod_name(word).is_err() => {
+            workload_pods(connection, options, word, named).await?
+        }
         (Some(_), true) | (None, false) => {
             return Err(CliError::usage(
                 "logs are of a pod, or of the pods of a selector",
@@ -123,6 +128,30 @@ fn all_containers(pod: &Pod) -> impl Iterator<Item = &str> {
     let spec = pod.spec();
     let own = spec.init_containers.iter().chain(&spec.containers).map(|container| container.name.as_str());
     own.chain(spec.ephemeral_containers.iter().map(|container| container.name.as_str()))
+}
+
+/// The best pod of a workload or a Service, or with `--all-pods` all its pods, sorted by name.
+async fn workload_pods(
+    connection: &Connection,
+    options: &LogsArgs,
+    word: &str,
+    container: &str,
+) -> Result<Vec<Pod>, CliError> {
+    let timeout = options.pod_running_timeout;
+    let Selection { first, mut others, .. } = pod_choice::select(connection, word, Purpose::Logs, timeout).await?;
+    if options.all_pods {
+        others.push(first);
+        others.sort_by(|a, b| a.name().cmp(b.name()));
+        return Ok(others);
+    }
+    if !others.is_empty() {
+        print_stderr!("pod {} of {} pods; --all-pods prints all", text::line(first.name()), others.len() + 1);
+    }
+    if !options.all_containers {
+        let choice = ContainerChoice { name: container, is_quiet: false, start_timeout: timeout };
+        containers::choose(connection, (first.namespace(), first.name()), &choice).await?;
+    }
+    Ok(vec![first])
 }
 
 /// The selected pods, sorted by name. With `--pod-running-timeout` it waits until one of them has started.

@@ -1,6 +1,7 @@
 //! `port-forward`: forwards local TCP ports to ports of a pod.
 
 mod ports;
+mod service;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -10,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use minipod_client::{Client, ClientError, PortEvent, PortReader, PortWriter};
-use minipod_proto::Phase;
 use minipod_proto::v1::PortStart;
+use minipod_proto::{Kind, Phase, Resource};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -22,6 +23,7 @@ use crate::args::duration;
 use crate::connection::Connection;
 use crate::console::{print_progress, print_stderr};
 use crate::error::CliError;
+use crate::pod_choice::{self, Purpose};
 use crate::view::pod_status::summary;
 use crate::view::text;
 use crate::{targets, waiting};
@@ -35,10 +37,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub struct ForwardArgs {
-    /// The pod.
+    /// The pod, or a workload or Service whose best pod is meant, such as deploy/web.
     pub pod: String,
     /// LOCAL:REMOTE, REMOTE (the same here), or :REMOTE (any free port here). REMOTE is a number, or a port's name in
-    /// the manifest.
+    /// the manifest. For svc/NAME it is a port of the Service, and leads to its targetPort.
     #[arg(required = true, value_name = "[LOCAL:]REMOTE")]
     pub ports: Vec<Ports>,
     /// Local addresses to listen on: localhost (127.0.0.1 and ::1) or IP addresses, separated by commas. With other
@@ -53,7 +55,16 @@ pub struct ForwardArgs {
 
 /// Listens on this machine and forwards every connection to the pod, until minictl ends or the pod is gone.
 pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), CliError> {
-    let name = targets::pod_name(&options.pod)?;
+    let selection;
+    let (name, service) = match targets::pod_name(&options.pod) {
+        Ok(name) => (name, None),
+        Err(_) => {
+            selection =
+                pod_choice::select(connection, &options.pod, Purpose::Connect, options.pod_running_timeout).await?;
+            let service = selection.object.as_document().filter(|object| object.kind_of() == Some(Kind::Service));
+            (selection.first.name(), service)
+        }
+    };
     // If the pod does not exist or does not run, the command fails before it listens.
     let pod = waiting::for_start(connection, (&connection.namespace, name), "", options.pod_running_timeout).await?;
     if pod.phase() != Phase::Running {
@@ -65,8 +76,10 @@ pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), C
     let (open, mut closed) = mpsc::channel::<()>(1);
     let mut listeners = JoinSet::new();
     for ports in &options.ports {
-        let remote = ports.remote.number(&pod)?;
-        for listener in listen(&options.addresses, ports.local.unwrap_or(remote)).await? {
+        let of_service = service.map(|service| service::port(service, &ports.remote)).transpose()?;
+        let remote = of_service.as_ref().map_or(&ports.remote, |port| &port.target).number(&pod)?;
+        let local = ports.local.or(of_service.map(|port| port.number)).unwrap_or(remote);
+        for listener in listen(&options.addresses, local).await? {
             if let Ok(bound) = listener.local_addr() {
                 print_progress!("Forwarding from {bound} -> {remote}");
             }

@@ -1,0 +1,205 @@
+//! `taint`: sets or removes taints of nodes.
+
+use clap::{ArgAction, Args};
+use minipod_proto::scheduling::{NO_EXECUTE, NO_SCHEDULE, PREFER_NO_SCHEDULE};
+use minipod_proto::v1::{Node, Taint};
+use minipod_proto::{Kind, Resource, names};
+use serde_json::json;
+
+use crate::args::dry_run;
+use crate::connection::Connection;
+use crate::console::{print, print_stderr};
+use crate::error::CliError;
+use crate::targets::{self, SelectArgs};
+use crate::view::text;
+
+/// Maximum number of times that `taint` tries again because the node has changed meanwhile.
+const CONFLICT_RETRIES: usize = 5;
+const FORMS: &str = "KEY=VALUE:EFFECT or KEY:EFFECT sets a taint, KEY:EFFECT- or KEY- removes it";
+
+#[derive(Debug, Args)]
+pub struct TaintArgs {
+    /// node NAME… or node/NAME…, then KEY[=VALUE]:EFFECT to set, KEY[:EFFECT]- to remove. EFFECT is NoSchedule,
+    /// PreferNoSchedule or NoExecute, which also ends the pods that do not tolerate it.
+    #[arg(required = true, value_name = "node [NAME] TAINT")]
+    pub words: Vec<String>,
+    /// The nodes with these labels, such as pool=gpu.
+    #[arg(short = 'l', long, value_name = "SELECTOR", default_value = "", hide_default_value = true)]
+    pub selector: String,
+    /// All nodes.
+    #[arg(long)]
+    pub all: bool,
+    /// A taint with the same key and effect gets the new value.
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Say what would change, and change nothing.
+    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+        default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
+    pub dry_run: bool,
+}
+
+/// One word of the command line. A removal without an effect means all effects.
+#[derive(Debug)]
+struct Change {
+    taint: Taint,
+    is_removal: bool,
+}
+
+/// Changes the taints of the chosen nodes.
+pub async fn run(connection: &Connection, options: &TaintArgs) -> Result<(), CliError> {
+    let (words, changes) = split(&options.words)?;
+    if targets::parse(&words)?.iter().any(|target| target.kind != Kind::Node) {
+        return Err(CliError::usage("only nodes have taints", "minictl taint node NAME KEY=VALUE:NoSchedule"));
+    }
+    let select = SelectArgs { selector: options.selector.trim().to_owned(), ..SelectArgs::default() };
+    let mut nodes = Vec::new();
+    for chosen in targets::choose(connection, &words, &select, options.all).await? {
+        let node: Node = connection.client.get("", &chosen.name).await?;
+        // If one node would need `--overwrite`, no node is changed.
+        changed(&node, &changes, options.overwrite)?;
+        nodes.push(node);
+    }
+    if nodes.is_empty() {
+        print_stderr!("nothing is selected");
+    }
+    for node in nodes {
+        let name = text::line(node.name()).to_string();
+        let result = change_node(connection, options, node, &changes).await?;
+        print(&format!("node/{name} {result}{}\n", if options.dry_run { " (dry run)" } else { "" }))?;
+    }
+    Ok(())
+}
+
+/// Returns the word for the result, such as `tainted`.
+async fn change_node(
+    connection: &Connection,
+    options: &TaintArgs,
+    mut node: Node,
+    changes: &[Change],
+) -> Result<&'static str, CliError> {
+    let result = if changes.iter().all(|change| change.is_removal) { "untainted" } else { "tainted" };
+    let mut retries = 0;
+    loop {
+        let taints = changed(&node, changes, options.overwrite)?;
+        if taints == node.spec().taints {
+            return Ok("unchanged");
+        }
+        if options.dry_run {
+            return Ok(result);
+        }
+        // The patch replaces the whole list, and the API server sets taints too.
+        let patch = json!({"metadata": {"resourceVersion": node.meta().resource_version}, "spec": {"taints": taints}});
+        match connection.client.patch::<Node>("", node.name(), &patch.to_string()).await {
+            Ok(_) => return Ok(result),
+            Err(error) if error.is_conflict() && retries < CONFLICT_RETRIES => retries += 1,
+            Err(error) => return Err(error.into()),
+        }
+        node = connection.client.get("", node.name()).await?;
+    }
+}
+
+/// Separates nodes from changes. A change has a colon or an equals sign, or ends in a dash. No node's name does.
+fn split(words: &[String]) -> Result<(Vec<String>, Vec<Change>), CliError> {
+    let is_change = |word: &&String| word.contains([':', '=']) || word.ends_with('-');
+    let (changes, nodes): (Vec<&String>, Vec<&String>) = words.iter().partition(is_change);
+    if changes.is_empty() {
+        return Err(CliError::usage("there is nothing to change", FORMS));
+    }
+    let changes = changes.into_iter().map(|word| change(word)).collect::<Result<_, _>>()?;
+    Ok((nodes.into_iter().cloned().collect(), changes))
+}
+
+fn change(word: &str) -> Result<Change, CliError> {
+    let wrong =
+        |part: &str, wanted: &str| CliError::usage(format!("the {part} of the taint {word:?}: {wanted}"), FORMS);
+    let (text, is_removal) = word.strip_suffix('-').map_or((word, false), |text| (text, true));
+    let (pair, effect) = text.split_once(':').unwrap_or((text, ""));
+    let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+    names::qualified_name(key).map_err(|wanted| wrong("key", wanted))?;
+    names::label_value(value).map_err(|wanted| wrong("value", wanted))?;
+    let means_all_effects = is_removal && text == key;
+    if !means_all_effects && ![NO_SCHEDULE, PREFER_NO_SCHEDULE, NO_EXECUTE].contains(&effect) {
+        return Err(wrong("effect", "want NoSchedule, PreferNoSchedule or NoExecute"));
+    }
+    let taint = Taint { key: key.to_owned(), value: value.to_owned(), effect: effect.to_owned(), time_added: None };
+    Ok(Change { taint, is_removal })
+}
+
+/// The node's taints after the changes. A taint that stays keeps its `timeAdded`.
+fn changed(node: &Node, changes: &[Change], overwrite: bool) -> Result<Vec<Taint>, CliError> {
+    let mut taints = node.spec().taints.clone();
+    for Change { taint, is_removal } in changes {
+        let is_meant = |own: &Taint| own.key == taint.key && (taint.effect.is_empty() || own.effect == taint.effect);
+        match taints.iter().position(is_meant) {
+            None if *is_removal => {
+                let message = format!("node {} has no such taint {:?}; nothing was changed", node.name(), taint.key);
+                return Err(CliError::usage(message, format!("see its taints: minictl describe node {}", node.name())));
+            }
+            None => taints.push(taint.clone()),
+            Some(_) if *is_removal => taints.retain(|own| !is_meant(own)),
+            Some(at) if taints[at].value == taint.value => {}
+            Some(at) if overwrite => taints[at] = taint.clone(),
+            Some(at) => {
+                let message =
+                    format!("the taint {:?} of node {} is {:?} already", taint.key, node.name(), taints[at].value);
+                return Err(CliError::usage(message, "say --overwrite to change it; nothing was changed"));
+            }
+        }
+    }
+    Ok(taints)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_accepted_word_loses_none_of_its_parts() {
+        const PIECES: [&str; 9] = ["a", "x.io/b", "=", ":", "-", ":NoSchedule", ":NoExecute", "=v", "ü"];
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut accepted = 0;
+        for _ in 0..5_000 {
+            let word: String = (0..random.usize(..5)).map(|_| PIECES[random.usize(..PIECES.len())]).collect();
+            let Ok(Change { taint, is_removal }) = change(&word) else { continue };
+            let parts = [taint.key.as_str(), &taint.value, &taint.effect, if is_removal { "-" } else { "" }];
+            assert_eq!(parts.concat(), word.replace(['=', ':'], ""), "{word}");
+            assert!(is_removal || !taint.effect.is_empty(), "{word}");
+            accepted += 1;
+        }
+        assert!(accepted > 50, "{accepted}");
+    }
+
+    #[test]
+    fn the_table_of_taints() {
+        let mut node = Node::default();
+        node.spec_mut().taints = ["a=1:NoSchedule", "a:NoExecute"].map(|word| change(word).expect(word).taint).into();
+        for (words, overwrite, expected) in [
+            ("x.io/b:NoSchedule", false, "[a=1:NoSchedule a=:NoExecute x.io/b=:NoSchedule]"),
+            ("a=1:NoSchedule", false, "[a=1:NoSchedule a=:NoExecute]"),
+            ("a=2:NoSchedule", false, "is \"1\" already"),
+            ("a=2:NoSchedule", true, "[a=2:NoSchedule a=:NoExecute]"),
+            ("a:NoExecute-", false, "[a=1:NoSchedule]"),
+            ("a=1:NoSchedule-", false, "[a=:NoExecute]"),
+            ("a-", false, "[]"),
+            ("a- a:PreferNoSchedule", false, "[a=:PreferNoSchedule]"),
+            ("b-", false, "no such taint"),
+            ("a:PreferNoSchedule-", false, "no such taint"),
+            ("a=1", false, "the effect of"),
+            ("a=1-", false, "the effect of"),
+            ("a:noschedule", false, "the effect of"),
+            (":NoSchedule", false, "the key of"),
+            ("a=b=c:NoSchedule", false, "the value of"),
+            ("other", false, "nothing to change"),
+        ] {
+            let all: Vec<String> = ["node", "n"].into_iter().chain(words.split(' ')).map(str::to_owned).collect();
+            let found = match split(&all).and_then(|(_, changes)| changed(&node, &changes, overwrite)) {
+                Ok(taints) => {
+                    let show = |taint: &Taint| format!("{}={}:{}", taint.key, taint.value, taint.effect);
+                    format!("[{}]", taints.iter().map(show).collect::<Vec<_>>().join(" "))
+                }
+                Err(error) => error.to_string(),
+            };
+            assert!(found.contains(expected), "{words}: {found}");
+        }
+    }
+}

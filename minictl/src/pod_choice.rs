@@ -1,0 +1,178 @@
+//! Chooses the pod that `logs`, `exec`, `attach` and `port-forward` use for a word such as `deploy/web`. The order of
+//! the pods is kubectl's (`ByLogging` and `ActivePods` in its package `podutils`), but a pod that is being deleted
+//! comes after those that stay.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use minipod_client::Query;
+use minipod_kube_schema::rules::pod_selector;
+use minipod_proto::v1::{Object, Pod};
+use minipod_proto::{Kind, Phase, Resource};
+use tokio::time::{Instant, sleep};
+
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::objects;
+use crate::targets::{self, OneObjectArgs};
+
+/// The kinds whose objects select pods, and Pod itself for the hint about a wrong kind.
+const KINDS: [Kind; 8] = [
+    Kind::Pod,
+    Kind::Deployment,
+    Kind::StatefulSet,
+    Kind::DaemonSet,
+    Kind::ReplicaSet,
+    Kind::ReplicationController,
+    Kind::Job,
+    Kind::Service,
+];
+/// Pause between two checks whether a pod has started.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The use of the pod, which decides the order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// A pod that has ended will do, and the log of a pod with many restarts tells most.
+    Logs,
+    /// The pod must run, and should be steady.
+    Connect,
+}
+
+/// A workload or a Service, with its pods.
+#[derive(Debug)]
+pub struct Selection {
+    /// The object that the user has named.
+    pub object: Object,
+    /// The best pod.
+    pub first: Pod,
+    /// The other pods, in their order.
+    pub others: Vec<Pod>,
+}
+
+/// The name of the pod for `NAME`, `pod/NAME` or `KIND/NAME`. `timeout` is as in [`select`].
+pub async fn name(connection: &Connection, word: &str, timeout: Option<Duration>) -> Result<String, CliError> {
+    match targets::pod_name(word) {
+        Ok(name) => Ok(name.to_owned()),
+        Err(_) => Ok(select(connection, word, Purpose::Connect, timeout).await?.first.name().to_owned()),
+    }
+}
+
+/// The pods of the workload or Service `KIND/NAME`. With a `timeout` it waits that long for a pod that has started.
+pub async fn select(
+    connection: &Connection,
+    word: &str,
+    purpose: Purpose,
+    timeout: Option<Duration>,
+) -> Result<Selection, CliError> {
+    let (kind, object) = OneObjectArgs { object: vec![word.to_owned()] }.get(connection, &KINDS).await?;
+    let name = objects::name(&object);
+    let selector = pod_selector(kind, &object.to_json()["spec"]).ok().filter(|selector| !selector.is_everything());
+    let selector = selector.ok_or_else(|| CliError::usage(format!("{name} selects no pods"), "name a pod instead"))?;
+    let query = Query::namespace(&connection.namespace).with_labels(selector.to_string());
+    let begun = Instant::now();
+    loop {
+        let mut pods = connection.client.list::<Pod>(&query).await?.items;
+        pods.sort_by_cached_key(|pod| Rank::of(pod, purpose));
+        let has_started = pods.first().is_some_and(|pod| pod.phase() != Phase::Pending && !pod.is_terminating());
+        if !has_started && timeout.is_some_and(|timeout| begun.elapsed() < timeout) {
+            sleep(PAUSE).await;
+            continue;
+        }
+        let mut pods = pods.into_iter();
+        return match (pods.next(), timeout) {
+            (Some(first), Some(timeout)) if first.phase() == Phase::Pending && !timeout.is_zero() => {
+                let what = format!("the start of a pod of {name}");
+                Err(CliError::Waited { what, seconds: timeout.as_secs(), last: "all are Pending".to_owned() })
+            }
+            (Some(first), _) => Ok(Selection { object, first, others: pods.collect() }),
+            (None, _) => Err(CliError::NoPod { owner: name, namespace: connection.namespace.clone() }),
+        };
+    }
+}
+
+/// The place of a pod in the order. The smallest is the best, and the order of the fields is the policy.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    has_no_node: bool,
+    phase: u8,
+    is_terminating: bool,
+    /// The pod that has been ready for the longest time is the greatest.
+    ready_since_ms: Reverse<Option<Reverse<i64>>>,
+    restarts: i32,
+    created_ms: i64,
+    name: String,
+}
+
+impl Rank {
+    fn of(pod: &Pod, purpose: Purpose) -> Rank {
+        let ready = pod.condition("Ready").filter(|ready| ready.status == "True");
+        let ready_since = ready.map(|ready| ready.last_transition_time.map_or(i64::MAX, |time| time.unix_ms()));
+        let restarts = pod.status().container_statuses.iter().map(|status| status.restart_count).max().unwrap_or(0);
+        Rank {
+            has_no_node: pod.node_name().is_none(),
+            phase: match (pod.phase(), purpose) {
+                (Phase::Running, _) | (Phase::Succeeded | Phase::Failed, Purpose::Logs) => 0,
+                (Phase::Unknown, _) => 1,
+                (Phase::Pending, _) => 2,
+                (Phase::Succeeded | Phase::Failed, Purpose::Connect) => 3,
+            },
+            is_terminating: pod.is_terminating(),
+            ready_since_ms: Reverse(ready_since.map(Reverse)),
+            restarts: if purpose == Purpose::Logs { restarts.saturating_neg() } else { restarts },
+            created_ms: pod.meta().creation_timestamp.map_or(i64::MAX, |time| time.unix_ms()),
+            name: pod.name().to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{ContainerStatus, Time};
+
+    use super::*;
+
+    /// The first word is the phase. The numbers of `ready=` and `created=` are times.
+    fn pod(words: &str) -> Pod {
+        let mut pod = Pod::default();
+        pod.spec_mut().node_name = "a".into();
+        for word in words.split(' ') {
+            let (key, number) = word.split_once('=').unwrap_or((word, "0"));
+            let number: i32 = number.parse().expect("a number");
+            let time = Time::from_unix(number.into(), 0);
+            match key {
+                "unbound" => pod.spec_mut().node_name.clear(),
+                "deleted" => pod.meta_mut().deletion_timestamp = Some(time),
+                "created" => pod.meta_mut().creation_timestamp = Some(time),
+                "ready" => assert!(pod.status_mut().set_condition("Ready", "True", "", "", time)),
+                "restarts" => {
+                    let status = ContainerStatus { restart_count: number, ..ContainerStatus::default() };
+                    pod.status_mut().container_statuses.push(status);
+                }
+                phase => pod.status_mut().phase = phase.into(),
+            }
+        }
+        pod
+    }
+
+    #[test]
+    fn the_table_of_better_pods() {
+        use Purpose::{Connect, Logs};
+        for (purposes, better, worse) in [
+            (&[Logs, Connect][..], "Pending created=2", "Pending unbound created=1"),
+            (&[Logs, Connect], "Running created=2", "Pending created=1"),
+            (&[Logs, Connect], "Running ready=9 created=2", "Running created=1"),
+            (&[Logs, Connect], "Running ready=5 created=2", "Running ready=9 created=1"),
+            (&[Logs, Connect], "Running created=1", "Running created=2"),
+            (&[Logs, Connect], "Running ready=9", "Running ready=5 deleted"),
+            (&[Logs], "Running restarts=3 created=2", "Running restarts=1 created=1"),
+            (&[Connect], "Running restarts=1 created=2", "Running restarts=3 created=1"),
+            (&[Logs], "Failed created=2", "Pending created=1"),
+            (&[Connect], "Running created=2", "Succeeded created=1"),
+        ] {
+            for purpose in purposes {
+                assert!(Rank::of(&pod(better), *purpose) < Rank::of(&pod(worse), *purpose), "{purpose:?}: {better}");
+            }
+        }
+    }
+}
