@@ -115,3 +115,21 @@ fn the_commands_of_the_manual_work() {
 fn minictl_manages_roles_and_finds_its_login() {
     Site::start().run_page(include_str!("../testdata/logins.md"));
 }
+
+#[test]
+fn minictl_follows_kubeconfig_files() {
+    const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata");
+    let home = tempfile::tempdir().expect("a directory");
+    let output = Command::new("unshare")
+        .args(["--net", "--mount", "--pid", "--kill-child", "--mount-proc", "bash", &format!("{DATA}/kubeconfigs.sh")])
+        .env_clear()
+        .env("PATH", format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", bin_dir().display()))
+        .env("HOME", home.path())
+        .env("DATA", DATA)
+        .current_dir(home.path())
+        .stdin(Stdio::null())
+        .output()
+        .expect("unshare runs");
+    let printed = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&printed));
+}
