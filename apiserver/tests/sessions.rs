@@ -37,12 +37,17 @@ impl Agent {
 
     /// An agent that names the version of its routes. With `None` it is one of version 0.1.0.
     async fn with_routes(server: &Server, node: &str, routes_version: Option<String>) -> Agent {
-        let (send, messages) = mpsc::channel(16);
         let hello = AgentHello { node: node.into(), boot_id: "b".into(), routes_version, ..AgentHello::default() };
+        Agent::with_hello(server, hello).await
+    }
+
+    async fn with_hello(server: &Server, hello: AgentHello) -> Agent {
+        let (send, messages) = mpsc::channel(16);
+        let node = hello.node.clone();
         let first = AgentMessage { message: Some(agent_message::Message::Hello(hello)) };
         send.send(first).await.expect("room");
         let session = server.nodes().await.session(ReceiverStream::new(messages)).await;
-        Agent { node: node.into(), send, receive: session.expect("the session begins").into_inner(), gone: Vec::new() }
+        Agent { node, send, receive: session.expect("the session begins").into_inner(), gone: Vec::new() }
     }
 
     async fn send_message(&self, message: agent_message::Message) {
@@ -278,6 +283,61 @@ async fn a_pod_lives_and_goes_through_a_session() {
     agent.until_pod_gone("early").await;
     let refused = agent.report(&early, "Running", 1, false).await;
     assert!(refused.contains("does not exist"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_comes_before_its_pod_in_the_form_that_the_agent_reads() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let connect = async |name: &str, selects_pods| {
+        register(server, node(name, "4", "4Gi", "50")).await;
+        let hello = AgentHello { node: name.into(), wants_network_rules: true, selects_pods, ..AgentHello::default() };
+        Agent::with_hello(server, hello).await
+    };
+    let add_policy = async |name: &str| {
+        let text = format!(
+            "{{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {{name: {name}, namespace: default}}, \
+             spec: {{podSelector: {{}}, ingress: [{{from: [{{podSelector: {{}}}}]}}]}}}}"
+        );
+        let policy = minipod_proto::manifest::parse(&text).expect("a policy").remove(0);
+        server.objects().await.create(create(policy)).await.expect("created");
+    };
+    let mut agent = connect("new", true).await;
+    let mut known = minipod_proto::policies::PolicySet::default();
+    for number in 1..=20 {
+        let mut pinned = pod(&format!("p{number}"), "1m", "1Mi");
+        pinned.spec_mut().node_name = "new".into();
+        add_policy(&format!("p{number}")).await;
+        create_pod(server, pinned).await;
+        loop {
+            match agent.next_message().await {
+                server_message::Message::NetworkRules(rules) => known.apply(rules.policy_changes.unwrap_or_default()),
+                server_message::Message::PodUpsert(_) => break,
+                server_message::Message::Snapshot(pods) if !pods.items.is_empty() => break,
+                _ => {}
+            }
+        }
+        assert_eq!(known.in_namespace("default").count(), number);
+    }
+
+    // An agent of version 0.1.1 gets the policies of its pod in its first message, with addresses.
+    register(server, node("old", "4", "4Gi", "50")).await;
+    let web = bound_pod(server, "web", "old").await;
+    let mut reporter = Agent::connect(server, "old").await;
+    assert_eq!(reporter.report(&web, "Running", 1, false).await, "");
+    let mut old = connect("old", false).await;
+    let server_message::Message::NetworkRules(first) = old.next_message().await else { panic!("no rules") };
+    assert!(first.is_complete && first.policy_changes.is_none() && first.policies.len() == 20, "{first:?}");
+    assert_eq!(first.policies[0].pods, ["10.42.0.9"]);
+    server.objects().await.delete(delete("NetworkPolicy", "default", "p1")).await.expect("deleted");
+    loop {
+        if let server_message::Message::NetworkRules(rules) = old.next_message().await
+            && !rules.removed_policies.is_empty()
+        {
+            assert_eq!(rules.removed_policies, ["default/p1"]);
+            break;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,7 +17,8 @@
 //! | [`brake`] | which writes wait because they have had no effect |
 //! | [`collector`] | which objects are deleted because their owners are gone |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
-//! | [`network`] | the Services and NetworkPolicies in the form that nodes need |
+//! | [`network`] | the Services in the form that nodes need |
+//! | [`policies`] | the NetworkPolicies in the form that nodes need |
 #![forbid(unsafe_code)]
 
 pub mod autoscaler;

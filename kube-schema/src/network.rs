@@ -95,6 +95,11 @@ pub(crate) fn service(trail: &mut Trail, old: &Json, spec: &Json) {
 pub(crate) fn policy(trail: &mut Trail, spec: &Json) {
     selectors(trail, spec);
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
+        // Each rule may need a list of all pods on each node.
+        let count = elements(&spec[direction]).len();
+        if count > 250 {
+            trail.field(direction, |trail| trail.problem(format!("has {count} rules, want at most 250")));
+        }
         for (index, rule) in elements(&spec[direction]).iter().enumerate() {
             for (number, one) in elements(&rule[peers]).iter().enumerate() {
                 trail.field(&format!("{direction}[{index}].{peers}[{number}]"), |trail| peer(trail, one));

@@ -16,6 +16,7 @@
 //! - [`quantity`] and [`resources`] compute with amounts of resources, [`resize`] with changes of a running pod's
 //!   resources, and [`disruption`] with disruption budgets.
 //! - [`conditions`] merges the conditions that a node reports with those of other writers.
+//! - [`policies`] keeps the NetworkPolicies in the form that API servers send to nodes.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 #![forbid(unsafe_code)]
 
@@ -35,6 +36,7 @@ pub mod manifest;
 pub mod names;
 pub mod node_loss;
 mod objects;
+pub mod policies;
 pub mod problem;
 pub mod quantity;
 pub mod references;

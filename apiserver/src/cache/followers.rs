@@ -1,6 +1,9 @@
 //! Passes the changes of all kinds to tasks of this server, each with the state before it. A watch has neither.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{
+    Arc, Mutex, PoisonError,
+    atomic::{AtomicU64, Ordering::SeqCst},
+};
 
 use minipod_proto::Kind;
 use tokio::sync::Notify;
@@ -22,6 +25,8 @@ pub struct Follower {
     wants: Interest,
     /// `None`: the follower has missed changes.
     waiting: Mutex<Option<Vec<States>>>,
+    /// Changes only while `waiting` is locked.
+    policy_changes: AtomicU64,
     more: Notify,
 }
 
@@ -30,27 +35,46 @@ impl Follower {
         if (self.wants)(kind, has_policies) {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
             waiting.iter_mut().for_each(|waiting| waiting.push((change.before.clone(), change.after.clone())));
+            self.policy_changes.fetch_add(u64::from(kind == Kind::NetworkPolicy), SeqCst);
             waiting.take_if(|waiting| waiting.len() > MAX_WAITING);
             self.more.notify_one();
         }
     }
 
     pub(super) fn miss(&self) {
-        *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        *waiting = None;
+        self.policy_changes.fetch_add(1, SeqCst);
         self.more.notify_one();
     }
 
     /// Waits for changes. `None` says that some are missing, and is the first result. Cancel safe.
     pub async fn next(&self) -> Option<Vec<States>> {
+        self.next_counted().await.0
+    }
+
+    /// As [`Follower::next`], with the value of [`Follower::policy_changes`] that these changes lead to.
+    pub async fn next_counted(&self) -> (Option<Vec<States>>, u64) {
         self.more.notified().await;
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).replace(Vec::new())
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        (waiting.replace(Vec::new()), self.policy_changes())
+    }
+
+    /// How often the follower was offered a change of a NetworkPolicy, or may have missed one.
+    pub fn policy_changes(&self) -> u64 {
+        self.policy_changes.load(SeqCst)
     }
 }
 
 impl Cache {
     /// Adds a follower for the life of the cache.
     pub fn follow(&self, wants: Interest) -> Arc<Follower> {
-        let follower = Arc::new(Follower { wants, waiting: Mutex::default(), more: Notify::new() });
+        let follower = Arc::new(Follower {
+            wants,
+            waiting: Mutex::default(),
+            policy_changes: AtomicU64::new(0),
+            more: Notify::new(),
+        });
         follower.miss();
         self.write().followers.push(Arc::clone(&follower));
         follower

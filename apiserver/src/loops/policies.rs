@@ -6,78 +6,69 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_controllers::policies;
-use minipod_proto::{Kind, v1::NetworkRules};
-use prost::Message;
+use minipod_controllers::policies::{Resolver, address_of};
+use minipod_daemon::shutdown::Shutdown;
+use minipod_proto::Kind;
 use tokio::sync::watch;
 
 use crate::{
-    cache::{Cache, States},
+    cache::{Follower, States},
     entry::Entry,
-    nodes::policies::{PolicyTable, Rows},
+    nodes::policies::{PolicyTable, PolicyTables},
     registry::Registry,
 };
 
 /// The minimum pause between two updates of the table, because each update sends a message to every node.
 const SETTLE: Duration = Duration::from_millis(5);
 
-/// Keeps the table up to date.
-pub async fn run(registry: Arc<Registry>, tables: watch::Sender<Option<Arc<PolicyTable>>>) {
-    let cache = &*registry.cache;
-    super::routes::caught_up(cache, &registry.storage).await;
-    let follower = cache.follow(|kind, has_policies| match kind {
+/// Starts the task that keeps the table up to date.
+pub fn start(registry: Arc<Registry>, shutdown: &Shutdown) -> PolicyTables {
+    let follower = registry.cache.follow(|kind, has_policies| match kind {
         Kind::NetworkPolicy => true,
         Kind::Pod | Kind::Namespace => has_policies,
         _ => false,
     });
-    let (mut rows, mut number) = (Rows::new(), 0);
+    let (sender, table) = watch::channel(PolicyTable::default());
+    super::spawn(run(registry, Arc::clone(&follower), sender), shutdown);
+    PolicyTables { table, follower }
+}
+
+async fn run(registry: Arc<Registry>, follower: Arc<Follower>, table: watch::Sender<PolicyTable>) {
+    let cache = &*registry.cache;
+    super::routes::caught_up(cache, &registry.storage).await;
+    let mut resolver = Resolver::default();
     loop {
-        let (changes, start) = (follower.next().await, Instant::now());
-        let all = |kind: Kind| cache.all(kind).into_iter().map(move |entry| (kind, entry.key.as_str().into()));
-        let mut stale: BTreeSet<(Kind, Arc<str>)> = changes.iter().flatten().flat_map(concerned).collect();
-        if changes.is_none() {
-            stale.extend(rows.keys().cloned());
+        let (changes, policy_changes) = follower.next_counted().await;
+        let start = Instant::now();
+        match changes {
+            Some(changes) => {
+                let stale: BTreeSet<(Kind, &str)> = changes.iter().filter_map(concerned).collect();
+                for (kind, key) in stale {
+                    resolver.refresh(kind, key, cache);
+                    tokio::task::coop::consume_budget().await;
+                }
+            }
+            None => resolver.refresh_all(cache),
         }
-        if changes.is_none_or(|changes| changes.iter().any(may_change_policies)) {
-            stale.extend(all(Kind::NetworkPolicy));
-        }
-        let mut has_changed = number == 0;
-        for key in stale {
-            let row = row(cache, &key.1).map(|row| row.encode_to_vec().into());
-            has_changed |= row.as_ref() != rows.get(&key);
-            match row {
-                Some(row) => rows.insert(key, row),
-                None => rows.remove(&key),
-            };
-            tokio::task::coop::consume_budget().await;
-        }
-        if has_changed {
-            number += 1;
-            tables.send_replace(Some(Arc::new(PolicyTable::new(number, rows.clone()))));
-        }
+        let changes = resolver.take_changes();
+        table.send_if_modified(|table| table.advance(changes, policy_changes));
         // The pause is at least as long as the work, so the task takes at most half of a core.
         tokio::time::sleep(start.elapsed().max(SETTLE)).await;
     }
 }
 
-/// The keys of the table's rows that a change affects directly.
-fn concerned((before, after): &States) -> impl Iterator<Item = (Kind, Arc<str>)> {
-    before.iter().chain(after).filter_map(|entry| match entry.object.kind_of()? {
-        Kind::NetworkPolicy => Some((Kind::NetworkPolicy, entry.key.as_str().into())),
-        _ => None,
-    })
-}
-
-fn may_change_policies((before, after): &States) -> bool {
-    fn selected_by(entry: &Option<Arc<Entry>>) -> Option<impl PartialEq> {
-        let object = &entry.as_ref()?.object;
-        let address = object.as_pod().filter(|pod| !pod.is_terminal()).map(|pod| &pod.status().pod_ip);
-        let is_selectable = address.is_some_and(|ip| !ip.is_empty()) || object.kind_of() == Some(Kind::Namespace);
-        is_selectable.then_some((&object.meta().labels, address))
+/// The object of a change, if the change may matter to a policy.
+fn concerned((before, after): &States) -> Option<(Kind, &str)> {
+    fn selected_by(entry: Option<&Arc<Entry>>) -> Option<impl PartialEq> {
+        let object = &entry?.object;
+        let address = match object.as_pod() {
+            Some(pod) => Some(address_of(pod)?),
+            None => None,
+        };
+        Some((&object.meta().labels, address))
     }
-    selected_by(before) != selected_by(after)
-}
-
-fn row(cache: &Cache, key: &str) -> Option<NetworkRules> {
-    Some(NetworkRules { policies: vec![policies::policy(key, cache)?], ..NetworkRules::default() })
+    let entry = after.as_ref().or(before.as_ref())?;
+    let kind = entry.object.kind_of()?;
+    let matters = kind == Kind::NetworkPolicy || selected_by(before.as_ref()) != selected_by(after.as_ref());
+    matters.then_some((kind, entry.key.as_str()))
 }

@@ -3,7 +3,7 @@
 //! One task runs these loops. When one of them ends, the session ends:
 //! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
 //! - `store` writes the agent's reports into the store.
-//! - `send` sends pods (from the cache's watch) and acknowledgements.
+//! - `send` sends pods (from the cache's watch), their NetworkPolicies, and acknowledgements.
 //! - `send_tables` sends routes, Services and the addresses of API servers.
 //! - `renewals` renews the lease that lets the node run movable pods, see [`super::lease`].
 //! - `grant` grants resizes of pods that wait for free resources.
@@ -41,7 +41,7 @@ use super::{
     lease::Renewals,
     network::{AgentRules, RuleTables},
     outage::{self, CONNECTED},
-    policies::{AgentPolicies, PolicyTables},
+    policies::{AgentPolicies, OldAgent, PolicyTables},
     pressure::follow_pressure,
     register::connected_status,
     reports::{Inbound, InboundStream, Report, Reports, decode_status},
@@ -154,7 +154,12 @@ async fn run(
     let control = slot.sender.clone();
     let mut ended = slot.end.clone();
     let overtaken = Notify::new();
-    let rules = hello.wants_network_rules.then(|| AgentRules::new(shared.rules.clone()));
+    let old_agent = (!hello.selects_pods).then(|| OldAgent::new(Arc::clone(&shared.registry.cache), node.clone()));
+    let tables = AgentTables {
+        routes: AgentRoutes::new(hello.routes_version),
+        rules: hello.wants_network_rules.then(|| AgentRules::new(shared.rules.clone())),
+        policies: hello.wants_network_rules.then(|| AgentPolicies::new(shared.policies.clone(), old_agent)),
+    };
     let session = Session {
         shared: &shared,
         node: &node,
@@ -186,7 +191,7 @@ async fn run(
     // may or may not happen, so the agent repeats its reports in the next session.
     let mut parts: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
     parts.push(Box::pin(session.read(inbound)));
-    parts.push(Box::pin(session.send(&mut slot, pods, (AgentRoutes::new(hello.routes_version), rules))));
+    parts.push(Box::pin(session.send(&mut slot, pods, tables)));
     parts.push(Box::pin(session.store()));
     parts.push(Box::pin(session.grant()));
     parts.push(Box::pin(session.renewals.run(&shared.registry, (&node, &guard), shared.grace, &session.control)));
@@ -215,6 +220,13 @@ async fn must_end(end: &mut watch::Receiver<Option<Ending>>) -> Ending {
         // This does not happen, because the new session sends the reason before it drops the sender.
         Err(_) => Ending::Replaced,
     }
+}
+
+/// What the agent has of the cluster's tables. An agent of version 0.1.0 gets only routes.
+struct AgentTables {
+    routes: AgentRoutes,
+    rules: Option<AgentRules>,
+    policies: Option<AgentPolicies>,
 }
 
 struct Session<'a> {
@@ -299,20 +311,19 @@ impl Session<'_> {
     }
 
     /// Sends the snapshot of the node's pods, and then everything else.
-    async fn send(
-        &self,
-        slot: &mut SessionSlot,
-        mut pods: Subscription,
-        (routes, mut rules): (AgentRoutes, Option<AgentRules>),
-    ) -> Option<Status> {
-        // The first pods must find the names of Services.
-        let mut policies = rules.as_ref().map(|_| AgentPolicies::new(self.shared.policies.clone()));
+    async fn send(&self, slot: &mut SessionSlot, mut pods: Subscription, tables: AgentTables) -> Option<Status> {
+        let AgentTables { routes, mut rules, mut policies } = tables;
+        // The first pods must find the names of Services, and their policies.
         if let (Some(rules), Some(policies)) = (&mut rules, &mut policies) {
-            // The first message makes the agent forget all that it lacks, so it has both tables.
-            let first = (rules.next().await, policies.next().await);
-            if let (EncodedMessage::NetworkRules(services), EncodedMessage::NetworkRules(policies)) = first {
-                self.send_all([EncodedMessage::NetworkRules([services, policies].concat().into())]).await?;
+            let mut first = rules.next().await;
+            // This message makes the agent forget all that it lacks, so it has both tables. Protobuf merges
+            // concatenated messages.
+            if let EncodedMessage::NetworkRules(message) = &mut first {
+                let mut parts = policies.before_pods().await;
+                parts.push(message.clone());
+                *message = parts.concat().into();
             }
+            self.send_all([first]).await?;
         }
         let mut sources = Sources::new(Arc::clone(&self.shared.registry.cache));
         match self.messages_of(pods.next().await, &mut sources, true) {
@@ -322,31 +333,34 @@ impl Session<'_> {
         self.has_sent_snapshot.store(true, Relaxed);
         // As in `run`, only the loop that was woken is polled. So a change of a pod does not poll the tables.
         let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
-        loops.push(Box::pin(self.send_changes(slot, pods, sources)));
+        loops.push(Box::pin(self.send_changes(slot, pods, sources, policies)));
         loops.push(Box::pin(self.send_tables(routes, rules)));
-        if let Some(mut policies) = policies {
-            loops.push(Box::pin(async move {
-                while self.send_all([policies.next().await]).await.is_some() {}
-                None
-            }));
-        }
         loops.next().await.flatten()
     }
 
-    /// Sends the changes of the pods and of their sources, and the messages of other tasks.
+    /// Sends the changes of the pods, of their sources and of the policies, and the messages of other tasks.
     async fn send_changes(
         &self,
         slot: &mut SessionSlot,
         mut pods: Subscription,
         mut sources: Sources,
+        mut policies: Option<AgentPolicies>,
     ) -> Option<Status> {
         loop {
             // All arms are cancel safe.
             let messages = tokio::select! {
                 biased;
-                next = pods.next() => self.messages_of(next, &mut sources, false),
+                next = pods.next() => {
+                    if let Some(policies) = &mut policies {
+                        self.send_all(policies.before_pods().await.into_iter().map(EncodedMessage::NetworkRules)).await?;
+                    }
+                    self.messages_of(next, &mut sources, false)
+                }
                 changed = sources.changed() => changed.map_err(ApiError::from),
                 Some(message) = slot.control.recv() => Ok(vec![EncodedMessage::Plain(message)]),
+                Some(messages) = OptionFuture::from(policies.as_mut().map(AgentPolicies::next)) => {
+                    Ok(messages.into_iter().map(EncodedMessage::NetworkRules).collect())
+                }
             };
             match messages {
                 Ok(messages) => self.send_all(messages).await?,

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use minipod_proto::{apparmor, v1::SeLinuxOptions};
 
 use super::{
-    Rule, Violation,
+    Rule, Violation, hosts,
     subject::{Subject, containers, forbidden_profiles, named, plural, quoted, setters},
 };
 
@@ -19,6 +19,7 @@ pub(super) const RULES: &[Rule] = &[
     Rule { id: "hostNamespaces", since: 0, replaces: None, check: host_namespaces },
     Rule { id: "hostPathVolumes", since: 0, replaces: None, check: host_paths },
     Rule { id: "hostPorts", since: 0, replaces: None, check: host_ports },
+    Rule { id: "hostProbesAndHostLifecycle", since: hosts::SINCE, replaces: None, check: hosts::check },
     Rule { id: "privileged", since: 0, replaces: None, check: privileged },
     Rule { id: "procMount", since: 0, replaces: None, check: proc_mount },
     Rule { id: "seLinuxOptions", since: 0, replaces: None, check: se_linux },

@@ -1,4 +1,4 @@
-//! The Pod Security Standards of Kubernetes 1.33: which pods a namespace allows, by the namespace's labels.
+//! The Pod Security Standards of Kubernetes 1.34: which pods a namespace allows, by the namespace's labels.
 //!
 //! [`Policy::of`] reads the labels, and [`decide`] compares a pod with the policy. [`evaluate`] compares a pod with one
 //! standard. The rules are the tables in `baseline` and `restricted`. All functions are pure.
@@ -7,6 +7,7 @@
 //! order are those of the module k8s.io/pod-security-admission.
 
 mod baseline;
+mod hosts;
 mod policy;
 mod restricted;
 mod subject;
@@ -17,6 +18,7 @@ use std::{collections::BTreeSet, fmt};
 
 use minipod_proto::v1::{ObjectMeta, Pod, PodSpec};
 
+pub use self::hosts::{HostCall, host_calls};
 pub use self::policy::{Level, Policy, Standard, Version};
 use self::subject::{Subject, containers};
 
@@ -85,6 +87,30 @@ pub fn decide(policy: &Policy, pod: &Pod) -> Outcome {
     let would = |standard| violated(standard).map(|what| format!("would violate {what}")).into_iter().collect();
     let warnings = if refuse.is_some() { Vec::new() } else { would(policy.warn) };
     Outcome { refuse, warnings, audit: would(policy.audit) }
+}
+
+/// As [`decide`], but it does not refuse the pod for calls to other hosts that are all in `stored`. The rule against
+/// such calls is newer than some stored pods and workloads, and must not stop their updates or their next pods.
+#[must_use]
+pub fn decide_with_stored(policy: &Policy, pod: &Pod, stored: &BTreeSet<HostCall>) -> Outcome {
+    let mut policy = *policy;
+    let calls = host_calls(pod.spec());
+    if !calls.is_empty() && calls.is_subset(stored) {
+        // That rule is all that this version lacks.
+        policy.enforce.version = Version::Minor(policy.enforce.version.minor().min(hosts::SINCE - 1));
+    }
+    decide(&policy, pod)
+}
+
+/// The reason to refuse a workload whose pods would make calls to other hosts that are not in `stored`.
+#[must_use]
+pub fn refuse_host_calls(enforced: Standard, spec: &PodSpec, stored: &BTreeSet<HostCall>) -> Option<String> {
+    let minor = enforced.version.minor();
+    if enforced.level < Level::Baseline || minor < hosts::SINCE || host_calls(spec).is_subset(stored) {
+        return None;
+    }
+    let violation = hosts::check(&Subject { metadata: &ObjectMeta::default(), spec, minor })?;
+    Some(format!("violates PodSecurity \"{enforced}\": {violation}"))
 }
 
 /// Whether a change of a pod must be checked against the policy. That is so if the change brings a new image or a new

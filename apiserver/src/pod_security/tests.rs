@@ -150,6 +150,57 @@ fn host_ports() {
 }
 
 #[test]
+fn hosts_in_probes_and_hooks() {
+    let http = |host: &str| json!({"httpGet": {"host": host, "port": 80}});
+    let tcp = |host: &str| json!({"tcpSocket": {"host": host, "port": 80}});
+    let with = |field: &str, value: Value| json!({"containers": [{"name": "a", field: value}]});
+    let one = "probe or lifecycle host (container 'a' uses probe or lifecycle host 'h')";
+    check(
+        "hostProbesAndHostLifecycle",
+        &[with("livenessProbe", http("")), with("lifecycle", json!({"preStop": tcp("")}))],
+        &[
+            (with("livenessProbe", http("h")), one),
+            (with("readinessProbe", tcp("h")), one),
+            (with("startupProbe", http("h")), one),
+            (with("lifecycle", json!({"postStart": http("h")})), one),
+            (with("lifecycle", json!({"preStop": tcp("h")})), one),
+            (
+                json!({
+                    "initContainers": [{"name": "b", "startupProbe": tcp("i")}],
+                    "containers": [{"name": "a", "livenessProbe": http("h")}],
+                }),
+                "probe or lifecycle host (containers 'a', 'b' use probe or lifecycle hosts 'h', 'i')",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn only_stored_calls_to_other_hosts_stay_allowed() {
+    let calling = |host: &str, path: &str| {
+        let probe = json!({"httpGet": {"host": host, "port": 80, "path": path}});
+        pod(&json!({"containers": [{"name": "a", "livenessProbe": probe}]}))
+    };
+    let stored = host_calls(calling("h", "").spec());
+    let cases = [
+        ("enforce=baseline", calling("h", "/"), false),
+        ("enforce=baseline", calling("h", "/other"), true),
+        ("enforce=baseline", calling("other", "/"), true),
+        ("enforce=baseline enforce-version=v1.34", calling("other", "/"), true),
+        ("enforce=baseline enforce-version=v1.33", calling("other", "/"), false),
+        ("warn=baseline", calling("other", "/"), false),
+    ];
+    for (text, pod, is_refused) in cases {
+        let (policy, _) = Policy::of(&labels(text), Level::Privileged);
+        let outcome = decide_with_stored(&policy, &pod, &stored);
+        assert_eq!(outcome.refuse.is_some(), is_refused, "{text}: {outcome:?}");
+        assert_eq!(refuse_host_calls(policy.enforce, pod.spec(), &stored), outcome.refuse, "{text}");
+    }
+    let (restricted, _) = Policy::of(&labels("enforce=restricted"), Level::Privileged);
+    assert!(decide_with_stored(&restricted, &calling("h", ""), &stored).refuse.is_some(), "the other rules hold");
+}
+
+#[test]
 fn privileged_containers() {
     let privileged = |value: bool| json!({"privileged": value});
     check(

@@ -1,7 +1,7 @@
 //! Checks new and changed pods against the Pod Security Standard of their namespace. Also reports the pod templates
 //! of workloads, and validates the Pod Security labels of namespaces.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use minipod_proto::{
     Kind, Resource,
@@ -12,7 +12,9 @@ use super::{Registry, admission};
 use crate::{
     error::ApiError,
     notes::{self, Violation},
-    pod_security::{Level, Outcome, Policy, decide, is_significant},
+    pod_security::{
+        HostCall, Level, Outcome, Policy, decide_with_stored, host_calls, is_significant, refuse_host_calls,
+    },
 };
 
 impl Registry {
@@ -44,9 +46,9 @@ impl Registry {
         // A missing namespace is no error here, because the creation of the object will report it.
         let Some(namespace) = namespace else { return Ok(()) };
         if let Some(example) = &example {
-            self.report_template(&namespace.object, object, example);
+            self.check_template(&namespace.object, object, example, None)?;
         }
-        object.as_pod().map_or(Ok(()), |pod| self.check_in(&namespace.object, pod))
+        object.as_pod().map_or(Ok(()), |pod| self.check_in(&namespace.object, pod, &self.calls_of_owner(object, pod)))
     }
 
     /// Checks a change of an object: a pod with a new image or a new debug container, and a namespace with new labels.
@@ -64,31 +66,61 @@ impl Registry {
             && let Some(example) = template_of(new)
             && let Some(namespace) = self.cache.get(Kind::Namespace, &new.meta().namespace)
         {
-            self.report_template(&namespace.object, new, &example);
+            self.check_template(&namespace.object, new, &example, Some(old))?;
         }
         let (Some(old), Some(new)) = (old.as_pod(), new.as_pod()) else { return Ok(()) };
         if !is_significant(old.spec(), new.spec()) {
             return Ok(());
         }
         let namespace = self.cache.get(Kind::Namespace, new.namespace());
-        namespace.map_or(Ok(()), |namespace| self.check_in(&namespace.object, new))
+        namespace.map_or(Ok(()), |namespace| self.check_in(&namespace.object, new, &host_calls(old.spec())))
     }
 
     /// Tells the author and the audit log if the pods of a workload would violate a standard. A controller creates
     /// these pods, so neither would learn of it otherwise.
-    fn report_template(&self, namespace: &Object, workload: &Object, example: &Pod) {
+    ///
+    /// It refuses new calls to other hosts, because the pods of a stored workload may make those of their template.
+    fn check_template(
+        &self,
+        namespace: &Object,
+        workload: &Object,
+        example: &Pod,
+        old: Option<&Object>,
+    ) -> Result<(), ApiError> {
         let (policy, _) = Policy::of(&namespace.meta().labels, self.default_level());
-        let Outcome { refuse, warnings, audit } = decide(&policy, example);
+        let mut stored = self.calls_of_owner(workload, example);
+        if !host_calls(example.spec()).is_empty() {
+            stored.extend(old.into_iter().flat_map(calls_of_template));
+        }
+        if let Some(why) = refuse_host_calls(policy.enforce, example.spec(), &stored) {
+            return Err(ApiError::Forbidden(format!("the pod template of {:?} {why}", workload.meta().name)));
+        }
+        let Outcome { refuse, warnings, audit } = decide_with_stored(&policy, example, &stored);
         if let Some(kind) = workload.kind_of() {
             note_violations(kind, workload.meta(), audit);
         }
         let refusal = refuse.map(|why| format!("its pods are refused: {why}"));
         notes::add(|notes| notes.warnings.extend(warnings.into_iter().chain(refusal)));
+        Ok(())
     }
 
-    fn check_in(&self, namespace: &Object, pod: &Pod) -> Result<(), ApiError> {
+    /// The calls to other hosts in the template of an object's controller. `pod` is the object or its template. If that
+    /// makes no such call, the controller is not read.
+    fn calls_of_owner(&self, object: &Object, pod: &Pod) -> BTreeSet<HostCall> {
+        if host_calls(pod.spec()).is_empty() {
+            return BTreeSet::new();
+        }
+        let meta = object.meta();
+        let owner = meta.owner_references.iter().find(|owner| owner.controller == Some(true)).and_then(|owner| {
+            let key = format!("{}/{}", meta.namespace, owner.name);
+            self.cache.get(Kind::from_name(&owner.kind)?, &key).filter(|stored| stored.object.meta().uid == owner.uid)
+        });
+        owner.map(|owner| calls_of_template(&owner.object)).unwrap_or_default()
+    }
+
+    fn check_in(&self, namespace: &Object, pod: &Pod, stored: &BTreeSet<HostCall>) -> Result<(), ApiError> {
         let (policy, _) = Policy::of(&namespace.meta().labels, self.default_level());
-        let outcome = decide(&policy, pod);
+        let outcome = decide_with_stored(&policy, pod, stored);
         note_violations(Kind::Pod, pod.meta(), outcome.audit);
         notes::add(|notes| notes.warnings.extend(outcome.warnings));
         match outcome.refuse {
@@ -102,6 +134,10 @@ impl Registry {
 fn template_of(object: &Object) -> Option<Box<Pod>> {
     let example = minipod_kube_schema::rules::example_pod(object.as_document()?)?;
     Pod::try_from(example).ok().map(Box::new)
+}
+
+fn calls_of_template(workload: &Object) -> BTreeSet<HostCall> {
+    template_of(workload).map(|example| host_calls(example.spec())).unwrap_or_default()
 }
 
 fn note_violations(kind: Kind, meta: &ObjectMeta, texts: Vec<String>) {

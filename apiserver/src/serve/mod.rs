@@ -282,8 +282,7 @@ impl Parts {
         loops::spawn(routes::run(cache(), storage(), table), shutdown);
         let (tables, rules) = watch::channel(None);
         loops::spawn(network::run(registry(), self.members.clone(), tables), shutdown);
-        let (tables, policies) = watch::channel(None);
-        loops::spawn(loops::policies::run(registry(), tables), shutdown);
+        let policies = loops::policies::start(registry(), shutdown);
         loops::spawn(events::run(registry(), queue), shutdown);
         loops::spawn(health::run(reporter, cache()), shutdown);
         loops::spawn(memory::run(cache()), shutdown);

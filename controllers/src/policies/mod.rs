@@ -1,126 +1,93 @@
-//! Puts a NetworkPolicy into the form that nodes need: addresses and ports instead of selectors and names.
+//! Puts NetworkPolicies into the form that nodes need. A node gets the selector of each policy, and selects its own
+//! pods. It does not know the pods of other nodes, so the API server turns the peers of each rule into a *group* of
+//! addresses.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `spec.rs` | reads a NetworkPolicy |
+//! | `groups.rs` | keeps the members of the groups |
+//! | `resolved.rs` | makes the form that agents of version 0.1.1 need |
 
-use std::collections::{BTreeMap, BTreeSet};
+mod groups;
+mod resolved;
+mod spec;
+#[cfg(test)]
+mod tests;
 
-use minipod_kube_schema::{elements, rules, text};
+use std::{collections::BTreeMap, mem, net::Ipv4Addr};
+
+use groups::Groups;
 use minipod_proto::{
     Kind,
-    selector::LabelSelector,
-    v1::{PodPolicy, pod_policy},
+    v1::{Pod, PolicyChanges, SelectingPolicy},
 };
-use serde_json::Value as Json;
+pub use resolved::resolved;
 
-use crate::{
-    Held, View,
-    owner::{Owner, int},
-    pods,
-};
+use crate::View;
 
-fn number(value: &Json) -> u32 {
-    u32::try_from(int(value)).unwrap_or(0)
-}
-
-fn texts(list: &Json) -> Vec<String> {
-    elements(list).iter().map(|one| text(one).to_owned()).collect()
-}
-
-/// The NetworkPolicy with this key; `None` if it does not exist.
+/// The address by which policies know a pod. A pod has none if it has ended or uses the network of its node.
 #[must_use]
-pub fn policy(key: &str, view: &dyn View) -> Option<PodPolicy> {
-    let policy = view.get(Kind::NetworkPolicy, key).and_then(Owner::of)?;
-    let (spec, namespace) = (policy.spec(), &policy.meta().namespace);
-    let own = select(view, namespace, &spec["podSelector"]);
-    let isolates = |direction: &str| elements(&spec["policyTypes"]).iter().any(|one| one == direction);
-    let permits = |direction: &str, peers: &str| -> Vec<pod_policy::Permit> {
-        let of_rule =
-            |rule: &Json| permits(view, namespace, (&rule[peers], &rule["ports"]), (peers == "from").then_some(&own));
-        elements(&spec[direction]).iter().flat_map(of_rule).collect()
-    };
-    Some(PodPolicy {
-        key: key.to_owned(),
-        pods: addresses(&own).collect(),
-        isolates_ingress: isolates("Ingress"),
-        isolates_egress: isolates("Egress"),
-        ingress: permits("ingress", "from"),
-        egress: permits("egress", "to"),
-    })
+pub fn address_of(pod: &Pod) -> Option<Ipv4Addr> {
+    pod.status().pod_ip.parse().ok().filter(|_| !pod.is_terminal() && !pod.spec().host_network)
 }
 
-/// The pods that a selector matches, without pods that have ended, use the host's network or have no IP address. An
-/// absent selector matches all pods.
-fn select(view: &dyn View, namespace: &str, selector: &Json) -> Vec<Held> {
-    let selector = if selector.is_null() { Ok(LabelSelector::default()) } else { rules::selector(selector) };
-    let mut selected = selector.map(|selector| view.select(Kind::Pod, namespace, &selector)).unwrap_or_default();
-    selected.retain(|it| {
-        it.as_pod().is_some_and(|pod| !pod.is_terminal() && !pod.spec().host_network && !pod.status().pod_ip.is_empty())
-    });
-    selected
+/// Follows the policies, pods and namespaces, and collects the changes for the nodes. Each call reads the present state
+/// of one object, so calls may come late or twice.
+#[derive(Default)]
+pub struct Resolver {
+    policies: BTreeMap<String, SelectingPolicy>,
+    groups: Groups,
+    /// The policies that have changed since [`Resolver::take_changes`]; `None` for one that is gone.
+    changed: BTreeMap<String, Option<SelectingPolicy>>,
 }
 
-fn addresses(selected: &[Held]) -> impl Iterator<Item = String> {
-    pods::pods(selected).map(|(_, pod)| pod.status().pod_ip.clone())
-}
-
-/// The connections that one rule allows. A named port gets its number from the pods in `receivers`. If `receivers` is
-/// `None`, it gets its number from all pods of the cluster.
-fn permits(
-    view: &dyn View,
-    namespace: &str,
-    (peers, ports): (&Json, &Json),
-    receivers: Option<&Vec<Held>>,
-) -> Vec<pod_policy::Permit> {
-    let (mut blocks, mut selected) = (Vec::new(), Vec::new());
-    for peer in elements(peers) {
-        if let Some(block) = peer.get("ipBlock") {
-            blocks.push((vec![text(&block["cidr"]).to_owned()], texts(&block["except"])));
-        } else if let Some(selector) = peer.get("namespaceSelector") {
-            let namespaces =
-                rules::selector(selector).map(|it| view.select(Kind::Namespace, "", &it)).unwrap_or_default();
-            selected.extend(namespaces.iter().flat_map(|it| select(view, &it.meta().name, &peer["podSelector"])));
-        } else {
-            selected.extend(select(view, namespace, &peer["podSelector"]));
+impl Resolver {
+    /// Reads an object again that may have changed.
+    pub fn refresh(&mut self, kind: Kind, key: &str, view: &dyn View) {
+        match kind {
+            Kind::NetworkPolicy => self.refresh_policy(key, view),
+            Kind::Pod => self.groups.refresh_pod(key, view),
+            Kind::Namespace => self.groups.refresh_namespace(key, view),
+            _ => {}
         }
     }
-    blocks.extend((!selected.is_empty()).then(|| (addresses(&selected).collect(), Vec::new())));
-    if elements(peers).is_empty() {
-        blocks.push((vec!["0.0.0.0/0".to_owned()], Vec::new()));
+
+    /// Reads everything again, after changes were missed.
+    pub fn refresh_all(&mut self, view: &dyn View) {
+        self.groups.refresh_all(view);
+        let mut keys: Vec<String> = self.policies.keys().cloned().collect();
+        keys.extend(view.list(Kind::NetworkPolicy, "").iter().map(|policy| policy.key()));
+        for key in keys {
+            self.refresh_policy(&key, view);
+        }
     }
-    let mut targets = Vec::new();
-    for port in elements(ports) {
-        let protocol = text(&port["protocol"]);
-        let range = |first, last, receivers| pod_policy::Permit {
-            protocol: protocol.to_owned(),
-            first_port: first,
-            last_port: last,
-            receivers,
-            ..Default::default()
-        };
-        let Some(name) = port["port"].as_str() else {
-            let first = number(&port["port"]);
-            targets.push(range(
-                first,
-                if first == 0 { u16::MAX.into() } else { first.max(number(&port["endPort"])) },
-                Vec::new(),
-            ));
-            continue;
-        };
-        let mut by_number: BTreeMap<u32, BTreeSet<String>> = BTreeMap::new();
-        for (_, pod) in pods::pods(&receivers.cloned().unwrap_or_else(|| select(view, "", &Json::Null))) {
-            let declared = pod.spec().all_containers().flat_map(|container| &container.ports);
-            for one in declared.filter(|one| one.name == name && one.protocol == protocol) {
-                by_number.entry(one.container_port.unsigned_abs()).or_default().insert(pod.status().pod_ip.clone());
+
+    /// The changes since the last call.
+    pub fn take_changes(&mut self) -> PolicyChanges {
+        let mut changes = self.groups.take_changes();
+        for (key, policy) in mem::take(&mut self.changed) {
+            match policy {
+                Some(policy) => changes.policies.push(policy),
+                None => changes.removed_policies.push(key),
             }
         }
-        targets.extend(by_number.into_iter().map(|(number, ips)| range(number, number, ips.into_iter().collect())));
+        changes
     }
-    if elements(ports).is_empty() {
-        targets.push(pod_policy::Permit::default());
+
+    fn refresh_policy(&mut self, key: &str, view: &dyn View) {
+        let stored = view.get(Kind::NetworkPolicy, key);
+        // The new state takes its groups before the old one gives them up, so that common groups stay.
+        let new = stored.and_then(|stored| spec::read(stored, &mut |query| self.groups.acquire(query, view)));
+        let old = match new.clone() {
+            Some(new) => self.policies.insert(key.to_owned(), new),
+            None => self.policies.remove(key),
+        };
+        for rule in old.iter().flat_map(|old| old.ingress.iter().chain(&old.egress)) {
+            self.groups.release(rule.peer_group);
+            self.groups.release(rule.port_group);
+        }
+        if old != new {
+            self.changed.insert(key.to_owned(), new);
+        }
     }
-    let with_peers = |(peers, except): &(Vec<String>, Vec<String>)| {
-        targets
-            .iter()
-            .map(|target| pod_policy::Permit { peers: peers.clone(), except: except.clone(), ..target.clone() })
-            .collect::<Vec<_>>()
-    };
-    blocks.iter().flat_map(with_peers).collect()
 }

@@ -7,6 +7,7 @@
 //!
 //! The constants are those of linux/netfilter/nfnetlink_conntrack.h.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -59,15 +60,33 @@ pub(super) struct Connection {
 /// # Errors
 /// An error of netlink.
 pub(super) fn delete_entries(is_stale: impl Fn(&Connection) -> bool) -> io::Result<()> {
+    delete_where(|entry| parse_entry(entry).filter(|(connection, _)| is_stale(connection)).map(|(_, tuple)| tuple))
+}
+
+/// Deletes the entries of all protocols in which one of these addresses sends or answers.
+///
+/// # Errors
+/// An error of netlink.
+pub(super) fn delete_entries_of(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()> {
+    let sender = |entry: &[u8], direction| -> Option<Ipv4Addr> {
+        let (pair, _) = attribute(attribute(entry, direction)?.0, CTA_TUPLE_IP)?;
+        <[u8; 4]>::try_from(attribute(pair, CTA_IP_V4_SRC)?.0).ok().map(Ipv4Addr::from)
+    };
+    delete_where(|entry| {
+        let mut senders = [CTA_TUPLE_ORIG, CTA_TUPLE_REPLY].into_iter().filter_map(|it| sender(entry, it));
+        let (_, tuple) = attribute(entry, CTA_TUPLE_ORIG)?;
+        senders.any(|sender| addresses.contains(&sender)).then_some(tuple)
+    })
+}
+
+/// Deletes each entry for which `stale_tuple` returns the attribute that identifies it.
+fn delete_where(stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
     let mut socket = Socket::new(NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
     let mut stale = Vec::new();
     socket.send(&message(GET, NLM_F_DUMP, &[]), 0)?;
-    receive(&socket, |body| {
-        let entry = parse_entry(body).filter(|(connection, _)| is_stale(connection));
-        stale.extend(entry.map(|(_, tuple)| tuple.to_vec()));
-    })?;
+    receive(&socket, |body| stale.extend(stale_tuple(body).map(<[u8]>::to_vec)))?;
     for tuple in stale {
         socket.send(&message(DELETE, NLM_F_ACK, &tuple), 0)?;
         match receive(&socket, |_| {}) {

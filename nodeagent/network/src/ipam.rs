@@ -6,7 +6,7 @@
 //! if another process uses the same directory. The agent does not flush the files to disk: after a power cut no pod of
 //! this node runs, and an empty or unreadable file means a free address.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
 use std::io::{ErrorKind, Write};
 use std::net::Ipv4Addr;
@@ -55,6 +55,11 @@ impl Ipam {
 
     /// Returns the pod's address, or reserves a new one.
     pub(super) fn reserve(&mut self, uid: &str) -> Result<Ipv4Addr, NetError> {
+        self.reserve_except(uid, &BTreeSet::new())
+    }
+
+    /// As [`Ipam::reserve`], but a new address is none of `avoided`.
+    pub(super) fn reserve_except(&mut self, uid: &str, avoided: &BTreeSet<Ipv4Addr>) -> Result<Ipv4Addr, NetError> {
         check_uid(uid)?;
         if let Some(ip) = self.get(uid) {
             return Ok(ip);
@@ -67,7 +72,7 @@ impl Ipam {
             let number = (u64::from(self.cursor) + u64::from(step)) % u64::from(size);
             let number = u32::try_from(number).unwrap_or(0);
             let ip = self.cidr.pod_address(number);
-            if !self.in_use.contains(&ip) && self.claim(ip, uid, &draft)? {
+            if !self.in_use.contains(&ip) && !avoided.contains(&ip) && self.claim(ip, uid, &draft)? {
                 self.cursor = number + 1;
                 return Ok(ip);
             }

@@ -5,7 +5,7 @@
 //!
 //! - [`Network`] sets up the node's side and connects pods to it.
 //! - [`ServiceRules`] makes the packet rules for Services.
-//! - [`PolicyRules`] makes those for NetworkPolicies.
+//! - [`PolicyRules`] makes those for NetworkPolicies, from [`KnownPolicies`].
 //! - [`Changes`] reports that somebody has changed the node's links, addresses or routes.
 //! - [`files`] makes a pod's `hosts`, `hostname` and `resolv.conf`.
 //! - [`remove_from_machine`] removes the network of a stopped agent.
@@ -53,7 +53,7 @@ pub use firewall::{ApiForward, DNS_PORT, NAMESERVER};
 pub use inspect::Attachment;
 pub use netns::Netns;
 pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, remove_from_machine};
-pub use policies::PolicyRules;
+pub use policies::{Isolation, KnownPolicies, PolicyPlan, PolicyRules};
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;
 pub use routes::{NodeRoute, Tunnel};

@@ -28,6 +28,7 @@ const TUNNEL_ID: u64 = 0x6d70;
 /// The settings of a new veth pair.
 pub(super) struct VethPair<'a> {
     pub(super) host_name: &'a str,
+    pub(super) host_group: u32,
     pub(super) bridge_index: u32,
     pub(super) pod_name: &'a str,
     pub(super) pod_mac: [u8; 6],
@@ -44,8 +45,11 @@ pub(super) fn create_pair(pair: &VethPair<'_>, netns: &Netns) -> RouteNetlinkMes
         LinkAttribute::NetNsFd(netns.as_fd().as_raw_fd()),
     ];
     let mut host = up(LinkMessage::default());
-    host.attributes =
-        vec![LinkAttribute::IfName(pair.host_name.to_owned()), LinkAttribute::Controller(pair.bridge_index)];
+    host.attributes = vec![
+        LinkAttribute::IfName(pair.host_name.to_owned()),
+        LinkAttribute::Controller(pair.bridge_index),
+        LinkAttribute::Group(pair.host_group),
+    ];
     if let Some(mtu) = pair.mtu {
         peer.attributes.push(LinkAttribute::Mtu(mtu));
         host.attributes.push(LinkAttribute::Mtu(mtu));
@@ -92,6 +96,13 @@ pub(super) fn set_mtu(index: u32, mtu: u32) -> RouteNetlinkMessage {
 pub(super) fn set_alias(name: &str, alias: &str) -> RouteNetlinkMessage {
     let mut link = LinkMessage::default();
     link.attributes = vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::IfAlias(alias.to_owned())];
+    RouteNetlinkMessage::SetLink(link)
+}
+
+/// Puts a link into a group, which packet rules can test.
+pub(super) fn set_group(name: &str, group: u32) -> RouteNetlinkMessage {
+    let mut link = LinkMessage::default();
+    link.attributes = vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::Group(group)];
     RouteNetlinkMessage::SetLink(link)
 }
 

@@ -20,6 +20,7 @@ use super::cidr::mac_of;
 use super::ipam::{Ipam, check_uid};
 use super::links::{self, Link, VethPair};
 use super::netlink::Netlink;
+use super::policies::frames;
 use super::ports::{PortForward, PortForwards, PortMapping};
 use super::reachability::{ProbedNodes, Reachability};
 use super::requests::{all_links, delete_link, find_link, is_errno, netlink_error};
@@ -185,12 +186,21 @@ impl Network {
         state.rules_outcome = firewall::enable(&config, &state.rules()).map_err(|error| error.to_string());
         let state = Mutex::new(state);
         let shared = Arc::new(Shared { config, bridge_index, state, changed: Condvar::new() });
+        shared.group_veths()?;
         let reaper = thread::Builder::new().name("veth-reaper".to_owned()).spawn({
             let shared = Arc::clone(&shared);
             move || shared.reap()
         });
         let reaper = reaper.map_err(|e| netlink_error("start the reaper of", &shared.config.bridge, e))?;
         Ok(Self { shared, reaper: Some(reaper) })
+    }
+
+    /// Gives the pod an address before [`Network::attach`]. A new address is none of `avoided`.
+    ///
+    /// # Errors
+    /// [`NetError::Exhausted`] when no address is free, or when the address book cannot be written.
+    pub fn reserve(&self, uid: &str, avoided: &BTreeSet<Ipv4Addr>) -> Result<Ipv4Addr, NetError> {
+        self.shared.lock().ipam.reserve_except(uid, avoided)
     }
 
     /// Gives the pod an address, connects its network namespace to the bridge, and forwards its `hostPort`s. The same
@@ -449,6 +459,7 @@ impl Network {
     pub fn shutdown(self) -> Result<(), NetError> {
         let shared = &self.shared;
         firewall::disable(&shared.config.bridge);
+        frames::remove(&shared.config.bridge);
         let netlink = &mut shared.lock().netlink;
         routes::apply(netlink, &shared.config, routes::Plan::default())?;
         for link in shared.veths(netlink)? {
@@ -469,6 +480,7 @@ impl Network {
 pub fn remove_from_machine(bridge: &str) -> Result<(), NetError> {
     check_bridge_name(bridge)?;
     firewall::disable(bridge);
+    frames::remove(bridge);
     let netlink = &mut Netlink::open().map_err(|error| netlink_error("open", "netlink", error))?;
     routes::remove_all(netlink)?;
     for name in [&routes::tunnel_name(bridge), bridge] {
@@ -591,6 +603,7 @@ impl Shared {
     ) -> Result<Option<Link>, NetError> {
         let pair = VethPair {
             host_name: name,
+            host_group: frames::group_of(ip),
             bridge_index: self.bridge_index,
             pod_name: POD_IFNAME,
             pod_mac: mac_of(ip),
@@ -605,6 +618,22 @@ impl Shared {
             },
             Err(error) => Err(netlink_error("create veth", name, error)),
         }
+    }
+
+    /// Puts the veths of running pods into their groups. Agents before version 0.1.2 have made them without one.
+    fn group_veths(&self) -> Result<(), NetError> {
+        let state = &mut *self.lock();
+        for link in self.veths(&mut state.netlink)? {
+            let Some(ip) = link.alias.strip_prefix(ALIAS).and_then(|uid| state.ipam.get(uid)) else { continue };
+            match state.netlink.call(links::set_group(&link.name, frames::group_of(ip)), 0) {
+                // The veth of a pod that ends may be gone by now.
+                Err(error) if !is_errno(&error, Errno::ENODEV) => {
+                    return Err(netlink_error("set the group of veth", &link.name, error));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// The agent's veths on this bridge.

@@ -23,7 +23,7 @@ use crate::netlink::Netlink;
 const BRIDGE: &str = "mptest0";
 
 /// Runs a test in a new network namespace, which is the node.
-fn on_a_node(test: impl FnOnce(&Path) + Send) {
+pub(crate) fn on_a_node(test: impl FnOnce(&Path) + Send) {
     let dir = tempfile::tempdir().expect("a directory");
     thread::scope(|scope| {
         let node = scope.spawn(|| {
@@ -35,7 +35,7 @@ fn on_a_node(test: impl FnOnce(&Path) + Send) {
 }
 
 /// A new network namespace. It exists as long as the returned value.
-fn netns() -> Netns {
+pub(crate) fn netns() -> Netns {
     let made = thread::spawn(|| -> OwnedFd {
         unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace; these tests need root");
         File::open("/proc/thread-self/ns/net").expect("its file").into()
@@ -47,7 +47,7 @@ fn config(dir: &Path, range: &str) -> NetConfig {
     NetConfig::of_test(BRIDGE, dir, range)
 }
 
-fn open(dir: &Path) -> Network {
+pub(crate) fn open(dir: &Path) -> Network {
     Network::open(config(dir, "10.99.0.0/24")).expect("a network")
 }
 
@@ -69,7 +69,7 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// The output of `ip` in a namespace. It checks the result independently of the agent's code.
-fn ip_says(netns: &Netns, args: &[&str]) -> String {
+pub(crate) fn ip_says(netns: &Netns, args: &[&str]) -> String {
     let output = netns.run(|| Command::new("ip").args(args).output()).expect("enter the namespace");
     let output = output.expect("run ip; install iproute2");
     assert!(output.status.success(), "ip {args:?}: {output:?}");
@@ -287,6 +287,7 @@ fn nodes_reach_each_others_pods_with_masquerade_beyond() {
         let cluster = Some(range("10.99.0.0/16"));
         let wire = links::create_pair(
             &links::VethPair {
+                host_group: 0,
                 host_name: "up0",
                 bridge_index: 0,
                 pod_name: "up0",
@@ -337,7 +338,14 @@ fn wire(here: (&str, &str), there: (&str, &str), other: &Netns) {
 
 /// Makes a link to another namespace. The end here becomes a port of the bridge with this index; 0: of none.
 fn plug(here: &str, bridge_index: u32, there: (&str, &str), other: &Netns) {
-    let pair = links::VethPair { host_name: here, bridge_index, pod_name: there.0, pod_mac: rand_mac(here), mtu: None };
+    let pair = links::VethPair {
+        host_name: here,
+        host_group: 0,
+        bridge_index,
+        pod_name: there.0,
+        pod_mac: rand_mac(here),
+        mtu: None,
+    };
     let made =
         Netlink::open().expect("netlink").call(links::create_pair(&pair, other), netlink_packet_core::NLM_F_CREATE);
     made.expect("a link");

@@ -49,7 +49,7 @@ use crate::pod::execute::make_mount_points;
 use crate::pod::host::{PodHost, PodSettings};
 use crate::pod::images::Images;
 use crate::pod::pods::Pods;
-use crate::pod::recover::adopt_pods;
+use crate::pod::recover::{adopt_pods, saved_pods};
 use crate::pod::shim::Supervisors;
 use crate::pod::state::PodStates;
 use crate::pod::step_permits::StepPermits;
@@ -157,7 +157,8 @@ impl Agent {
         let (rules, dns) =
             (ServiceRules::new(&config.bridge, &name), DnsProcess::new(paths.clone(), config.resolv_conf.clone()));
         let services = Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns));
-        let policies = Arc::new(NodePolicies::load(network.clone(), paths.clone(), PolicyRules::new(&config.bridge)));
+        let policy_rules = PolicyRules::new(&config.bridge);
+        let policies = Arc::new(NodePolicies::load(network.clone(), &paths, policy_rules, saved_pods(&paths)));
         let cluster = Arc::new(Membership::load(paths.cluster()));
         let outbox = Arc::<Outbox>::default();
         let inputs = StatusInputs {
@@ -186,6 +187,7 @@ impl Agent {
             node: node.clone(),
             network: network.clone(),
             services: services.clone(),
+            policies: policies.clone(),
             sources: sources.clone(),
             tokens: Arc::new(Tokens::new(config.max_token_age_ms)),
             refreshing: Mutex::default(),

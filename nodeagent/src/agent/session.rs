@@ -81,12 +81,18 @@ impl SessionHandler for Agent {
             }
             // Volumes keep their contents, as in Kubernetes. New containers that need this object wait for it.
             Some(Message::SourceGone(gone)) => self.host.sources.remove(&gone),
-            Some(Message::PodGone(gone)) => self.pods.remove(&gone),
+            Some(Message::PodGone(gone)) => {
+                self.policies.note_gone(&gone.uid);
+                self.pods.remove(&gone);
+            }
             Some(Message::LeaseGrant(grant)) => self.host.leases.take(&grant),
             Some(Message::PodStatusAck(ack)) => self.take_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
             Some(Message::NetworkRules(mut rules)) => {
-                self.policies.take_resolved(&mut rules);
+                self.policies.take(&mut rules);
+                if rules == minipod_proto::v1::NetworkRules::default() {
+                    return;
+                }
                 let is_first = rules.is_complete;
                 self.services.take(rules);
                 // Apply the session's first rules at once. That starts the DNS server, which the pods of the snapshot
@@ -129,6 +135,7 @@ impl Agent {
 
     async fn take_snapshot(&self, pods: Vec<Pod>) {
         self.host.sources.settle();
+        self.policies.note_snapshot(&pods);
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;
         if self.host.states.note_snapshot() {
@@ -139,6 +146,7 @@ impl Agent {
 
     async fn take_pod(&self, pod: Pod) {
         let uid = pod.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default();
+        self.policies.note_pod(&pod);
         let has_projection = pod.spec().volumes.iter().any(is_projection);
         // A change usually concerns only the pod's status, which this agent has reported itself. Then there is nothing
         // to refresh.

@@ -206,6 +206,7 @@ impl Sessions {
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             routes_version: Some(self.routes.version()),
             wants_network_rules: true,
+            selects_pods: true,
         };
         // The channel is new, so this send does not wait.
         let _ = sender.send(wrap(Message::Hello(hello))).await;

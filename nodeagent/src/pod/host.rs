@@ -21,6 +21,7 @@ use crate::manifest::{Uid, key_of};
 use crate::metrics::Metrics;
 use crate::node::local::LocalNode;
 use crate::node::network::NodeNetwork;
+use crate::node::policies::NodePolicies;
 use crate::node::services::NodeServices;
 use crate::paths::Paths;
 use crate::pod_facts::PodFacts;
@@ -56,6 +57,8 @@ pub struct PodHost {
     pub network: Arc<NodeNetwork>,
     /// The cluster's Services, and the nameserver for them.
     pub services: Arc<NodeServices>,
+    /// The NetworkPolicies, which must hold before a pod gets its network.
+    pub policies: Arc<NodePolicies>,
     /// The ConfigMaps, Secrets and volume claims that the pods refer to.
     pub sources: Arc<Sources>,
     /// The tokens of the pods' service accounts.
@@ -137,7 +140,7 @@ pub(super) mod tests {
     use crate::api::cluster::Membership;
     use crate::image::pull::{Puller, Registries};
     use crate::image::{ImageStore, StoreOptions};
-    use crate::net::{Cidr, NetConfig, Tunnel};
+    use crate::net::{Cidr, NetConfig, PolicyRules, Tunnel};
     use crate::node::local::{NodeSettings, StatusInputs};
     use crate::node::machine::Machine;
     use crate::seccomp::Profiles;
@@ -200,6 +203,7 @@ pub(super) mod tests {
             settings: PodSettings { max_restart_backoff_ms: 300_000, ..PodSettings::default() },
             node,
             services: Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns)),
+            policies: Arc::new(NodePolicies::load(network.clone(), &paths, PolicyRules::new("mptest0"), Vec::new())),
             network,
             sources: Arc::new(crate::api::sources::Sources::load(paths.sources())),
             outbox,

@@ -39,6 +39,13 @@ pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
     count
 }
 
+/// The pods that have a run directory on this node. A pod whose saved spec is damaged has only a uid.
+#[must_use]
+pub fn saved_pods(paths: &Paths) -> Vec<Pod> {
+    let saved = |uid: &Uid| record::load_spec(&paths.pod(uid).run).filter(|pod| Uid::of(pod).as_ref() == Some(uid));
+    uids_in(&paths.pods_run()).iter().map(|uid| saved(uid).unwrap_or_else(|| placeholder_pod(uid))).collect()
+}
+
 /// The uids of the pods that ask to move when their node is lost, but that an older version of the agent has started
 /// without a deadline. Nothing would end them on a lost node, so the API server must not move them.
 #[must_use]

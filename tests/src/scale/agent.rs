@@ -184,6 +184,7 @@ impl Agent {
         let (sender, receiver) = mpsc::unbounded_channel();
         let hello = AgentHello {
             wants_network_rules: true,
+            selects_pods: true,
             node: node_name(self.index),
             boot_id: format!("{:032x}", self.index),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),

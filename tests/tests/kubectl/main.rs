@@ -134,6 +134,11 @@ async fn kubectl_and_minictl_work_with_all_kinds() {
 }
 
 #[tokio::test]
+async fn a_policy_holds_for_the_whole_life_of_a_pod() {
+    Shell::start().await.play(include_str!("policies.txt"));
+}
+
+#[tokio::test]
 async fn webhooks_in_a_pod_change_and_refuse_writes() {
     Shell::start().await.play(include_str!("webhooks.txt"));
 }

@@ -1,38 +1,136 @@
 //! Makes the packet rules for NetworkPolicies.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `known.rs` | keeps the policies and the node's pods, and decides which policy selects which pod |
+//! | `matches.rs` | writes addresses and ports as conditions for nft |
+//! | `table.rs` | writes the table that judges connections, and the commands that change it |
+//! | `frames.rs` | writes the table of the bridge, which keeps pods from bypassing the first one |
 
+pub(crate) mod frames;
+mod known;
+mod matches;
 mod table;
+#[cfg(test)]
+mod tests;
 
-use minipod_proto::v1::PodPolicy;
+use std::collections::BTreeSet;
+use std::io;
+use std::net::Ipv4Addr;
 
-use crate::{NetError, Network, firewall};
+use frames::Frames;
+pub use known::{Isolation, KnownPolicies};
+use table::Table;
+
+use crate::{Cidr, conntrack, firewall};
+
+/// The rules that the kernel should have.
+#[derive(Debug)]
+pub struct PolicyPlan {
+    table: Table,
+    /// `None` in a cluster without policies.
+    frames: Option<Frames>,
+    /// The addresses of peers that have ended since the last plan.
+    freed: BTreeSet<Ipv4Addr>,
+}
 
 /// The rules that this agent has given to the kernel. The kernel keeps them when the agent ends.
 #[derive(Debug)]
 pub struct PolicyRules {
     bridge: String,
-    /// `None`: the kernel's table is not known, and has to be replaced.
-    text: Option<String>,
+    /// `None`: the kernel's tables are not known, and have to be replaced.
+    applied: Option<PolicyPlan>,
+    /// Whether the kernel has refused the table of the bridge.
+    lacks_frames: bool,
 }
 
 impl PolicyRules {
     /// Changes nothing in the kernel yet.
     #[must_use]
     pub fn new(bridge: &str) -> Self {
-        Self { bridge: bridge.to_owned(), text: None }
+        Self { bridge: bridge.to_owned(), applied: None, lacks_frames: false }
     }
 
-    /// Makes the kernel's rules match these policies, in one transaction.
+    /// Makes the kernel's rules match the plan, in one transaction. It runs nft only if something has changed.
     ///
     /// # Errors
-    /// An error of nft. The old rules stay.
-    pub fn apply(&mut self, network: &Network, policies: &[PodPolicy]) -> Result<(), NetError> {
-        let text = table::table(&self.bridge, network.ranges().0, policies.iter());
-        let name = firewall::table_name(&self.bridge) + firewall::POLICIES;
-        let is_gone = text.contains("chain") && !firewall::table_exists(&name).map_err(NetError::Rules)?;
-        if is_gone || self.text.as_ref() != Some(&text) {
-            firewall::nft(&text).map_err(NetError::Rules)?;
+    /// An error of nft. The old rules stay, and the next call replaces them all.
+    pub fn apply(&mut self, plan: PolicyPlan) -> io::Result<()> {
+        let old = self.applied.take();
+        let has_changed = old.as_ref().is_some_and(|old| {
+            let commands = self.changes(old, &plan);
+            // This fails if another program has deleted the tables.
+            commands.is_empty() || firewall::nft(&commands).is_ok()
+        });
+        if !has_changed {
+            self.replace(&plan)?;
         }
-        self.text = Some(text);
+        // Otherwise the next pod with such an address could go on with the connections of the peer.
+        let was_peer = |address: &&Ipv4Addr| old.as_ref().is_some_and(|old| old.table.has_peer(**address));
+        Self::forget_connections(&plan.freed.iter().filter(was_peer).copied().collect());
+        self.applied = Some(plan);
         Ok(())
     }
+
+    /// Checks whether another program has deleted the rules. Then the next [`PolicyRules::apply`] makes them again.
+    pub fn check(&mut self) {
+        let Some(applied) = &self.applied else { return };
+        let name = table_name(&self.bridge);
+        let is_whole = match &applied.frames {
+            Some(frames) if self.lacks_frames => {
+                self.lacks_frames = firewall::nft(&frames::changes(&name, None, Some(frames))).is_err();
+                true
+            }
+            Some(_) => frames::exists(&name),
+            None => true,
+        };
+        if !is_whole || !(applied.table.is_empty() || firewall::table_exists(&name).unwrap_or(false)) {
+            self.applied = None;
+        }
+    }
+
+    /// Makes the kernel forget the connections of these addresses, so that the rules judge their next packets.
+    pub fn forget_connections(addresses: &BTreeSet<Ipv4Addr>) {
+        if !addresses.is_empty()
+            && let Err(error) = conntrack::delete_entries_of(addresses)
+        {
+            tracing::warn!(%error, "a new pod may inherit connections of the former pod with its address");
+        }
+    }
+
+    fn changes(&self, old: &PolicyPlan, new: &PolicyPlan) -> String {
+        let name = table_name(&self.bridge);
+        let mut commands = new.table.changes_since(&old.table, &name, &self.bridge);
+        if !self.lacks_frames && old.frames != new.frames {
+            commands += &frames::changes(&name, old.frames.as_ref(), new.frames.as_ref());
+        }
+        commands
+    }
+
+    fn replace(&mut self, plan: &PolicyPlan) -> io::Result<()> {
+        let name = table_name(&self.bridge);
+        let table = firewall::delete_table(&name) + &plan.table.changes_since(&Table::default(), &name, &self.bridge);
+        let Err(error) = firewall::nft(&(frames::changes(&name, None, plan.frames.as_ref()) + &table)) else {
+            self.lacks_frames = false;
+            return Ok(());
+        };
+        firewall::nft(&table)?;
+        if !std::mem::replace(&mut self.lacks_frames, true) {
+            tracing::warn!(
+                %error,
+                "nftables cannot filter bridges here: NetworkPolicies do not stop multicast, IPv6 or forged packets"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The name of both tables.
+fn table_name(bridge: &str) -> String {
+    firewall::table_name(bridge) + firewall::POLICIES
+}
+
+/// The last address of a range.
+fn last_of(range: Cidr) -> Ipv4Addr {
+    range.nth(u32::MAX.checked_shr(range.prefix.into()).unwrap_or(0))
 }

@@ -1,85 +1,229 @@
 //! Keeps the cluster's NetworkPolicies, and makes the node's packet rules follow them.
+//!
+//! The rules know a pod from before it is connected to the bridge ([`NodePolicies::admit`]) until its sandbox is gone
+//! ([`NodePolicies::release`]). Neither depends on what the API server knows about the pod's address or state.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+mod file;
+
+use std::collections::{BTreeSet, HashSet};
+use std::mem;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use minipod_proto::v1::{NetworkRules, PodPolicy};
-use prost::Message as _;
+use minipod_proto::v1::{NetworkRules, Pod};
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
+use self::file::{Knowledge, Writer};
 use super::lock;
 use super::network::NodeNetwork;
-use crate::net::PolicyRules;
+use super::problems::Part;
+use crate::net::{KnownPolicies, Network, PolicyRules};
 use crate::paths::Paths;
-use crate::report::chain;
 
-/// How often the agent checks that no other program has deleted the packet rules.
-const REPAIR_EVERY: Duration = Duration::from_secs(30);
+/// How often the agent checks that no other program has deleted the packet rules, and tries again after an error.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// The NetworkPolicies of this node.
 #[derive(Debug)]
 pub struct NodePolicies {
     network: Arc<NodeNetwork>,
-    paths: Paths,
-    known: Mutex<BTreeMap<String, PodPolicy>>,
-    rules: Mutex<PolicyRules>,
-    problem: Mutex<Option<String>>,
+    /// Never locked while nft runs, so that a pod without a policy does not wait.
+    state: Mutex<State>,
+    /// Locked before `state`.
+    followers: Mutex<Followers>,
     changed: Notify,
 }
 
+#[derive(Debug)]
+struct State {
+    known: KnownPolicies,
+    knowledge: Knowledge,
+    /// The pods that were on the node when the agent started, until the network is open and tells their addresses.
+    adopted: Vec<Pod>,
+    /// The records that the file lacks.
+    unsaved: Vec<u8>,
+}
+
+/// The parts that follow [`State`].
+#[derive(Debug)]
+struct Followers {
+    rules: PolicyRules,
+    file: Writer,
+}
+
 impl NodePolicies {
-    /// Reads the copy on the disk, and changes nothing in the kernel yet.
+    /// Reads the copy on the disk, and changes nothing yet. `adopted` has the pods that are on the node.
     #[must_use]
-    pub fn load(network: Arc<NodeNetwork>, paths: Paths, rules: PolicyRules) -> Self {
-        let bytes = std::fs::read(paths.network_policies()).or_else(|_| std::fs::read(paths.network_rules()));
-        let copy = bytes.ok().and_then(|bytes| NetworkRules::decode(&*bytes).ok()).unwrap_or_default();
-        let known = Mutex::new(copy.policies.into_iter().map(|policy| (policy.key.clone(), policy)).collect());
-        Self { network, paths, known, rules: Mutex::new(rules), problem: Mutex::default(), changed: Notify::new() }
+    pub fn load(network: Arc<NodeNetwork>, paths: &Paths, rules: PolicyRules, adopted: Vec<Pod>) -> Self {
+        let mut known = KnownPolicies::default();
+        for pod in &adopted {
+            known.note_pod(pod);
+        }
+        let knowledge = file::read(paths, &mut known);
+        Self {
+            network,
+            state: Mutex::new(State { known, knowledge, adopted, unsaved: Vec::new() }),
+            followers: Mutex::new(Followers { rules, file: Writer::new(paths) }),
+            changed: Notify::new(),
+        }
     }
 
-    /// Takes the policies out of a message of the API server.
-    pub fn take_resolved(&self, message: &mut NetworkRules) {
-        let mut known = lock(&self.known);
-        if message.is_complete {
-            known.clear();
+    /// Takes the policies out of a message of the API server. [`NodePolicies::keep`] acts on them.
+    pub fn take(&self, message: &mut NetworkRules) {
+        let own = NetworkRules {
+            policies: mem::take(&mut message.policies),
+            removed_policies: mem::take(&mut message.removed_policies),
+            policy_changes: message.policy_changes.take(),
+            is_complete: message.is_complete,
+            ..NetworkRules::default()
+        };
+        if own == NetworkRules::default() {
+            return;
         }
-        for key in &message.removed_policies {
-            known.remove(key);
+        let mut state = self.state();
+        if own.is_complete {
+            state.knowledge = Knowledge::Complete;
         }
-        known.extend(message.policies.drain(..).map(|policy| (policy.key.clone(), policy)));
-        self.changed.notify_one();
+        state.known.take(own.clone());
+        let record = file::record(own, &state.known);
+        state.unsaved.extend(record);
+        // The kernel gets this change together with the next message.
+        if !state.known.awaits_pods() {
+            self.changed.notify_one();
+        }
     }
 
-    /// Why the kernel does not have the present rules; `None` if it has them.
+    /// Takes the API server's list of all pods of this node.
+    pub fn note_snapshot(&self, pods: &[Pod]) {
+        let uids: HashSet<&str> = pods.iter().map(uid_of).collect();
+        let mut state = self.state();
+        state.known.note_gone(|uid| !uids.contains(uid));
+        // An API server that has policies sends them before the pods.
+        if state.knowledge == Knowledge::Lost {
+            state.knowledge = Knowledge::Never;
+        }
+        drop(state);
+        pods.iter().for_each(|pod| self.note_pod(pod));
+    }
+
+    /// Takes a new or changed pod of this node.
+    pub fn note_pod(&self, pod: &Pod) {
+        let mut state = self.state();
+        if state.known.note_pod(pod) && !state.known.awaits_pods() {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Notes that the API server has removed a pod.
+    pub fn note_gone(&self, uid: &str) {
+        self.state().known.note_gone(|known| known == uid);
+    }
+
+    /// The addresses that a new pod must not get, because rules still list them for other pods.
     #[must_use]
-    pub fn problem(&self) -> Option<String> {
-        lock(&self.problem).clone()
+    pub fn listed_addresses(&self, network: &Network) -> BTreeSet<Ipv4Addr> {
+        let range = network.ranges().0;
+        self.state().known.peers_in(range)
+    }
+
+    /// Call this before a pod is connected to the bridge. If a policy selects the pod, it blocks until the kernel has
+    /// the rules.
+    ///
+    /// # Errors
+    /// The reason why the pod has to wait.
+    pub fn admit(&self, network: &Network, pod: &Pod, address: Ipv4Addr) -> Result<(), String> {
+        let mut state = self.state();
+        let is_new = state.known.address(uid_of(pod)) != Some(address);
+        if is_new && state.knowledge == Knowledge::Lost {
+            return Err("the node has lost its copy of the NetworkPolicies, and waits for an API server".to_owned());
+        }
+        if !state.known.place(pod, address) {
+            return Ok(());
+        }
+        drop(state);
+        if is_new {
+            PolicyRules::forget_connections(&BTreeSet::from([address]));
+        }
+        self.follow(network).map_err(|error| format!("load the packet rules of the pod's NetworkPolicies: {error}"))
+    }
+
+    /// Call this when the pod's sandbox is gone, before its address is freed.
+    pub fn release(&self, uid: &str) {
+        let mut state = self.state();
+        state.known.release(uid);
+        if !state.known.awaits_pods() {
+            self.changed.notify_one();
+        }
     }
 
     /// Makes the node follow each change, and repairs what others have changed. Never returns.
     pub async fn keep(self: &Arc<Self>) {
+        let mut check_at = Instant::now() + CHECK_EVERY;
         loop {
             // Cancel safe: `Notify` keeps a wake-up.
-            let _ = tokio::time::timeout(REPAIR_EVERY, self.changed.notified()).await;
-            self.apply().await;
+            let _ = timeout_at(check_at, self.changed.notified()).await;
+            let checks = Instant::now() >= check_at;
+            if checks {
+                check_at = Instant::now() + CHECK_EVERY;
+            }
+            self.follow_apart(checks).await;
         }
     }
 
     /// Makes the node follow the present state.
     pub async fn apply(self: &Arc<Self>) {
+        self.follow_apart(false).await;
+    }
+
+    async fn follow_apart(self: &Arc<Self>, checks: bool) {
         let Some(network) = self.network.now() else { return };
         let this = Arc::clone(self);
         let work = move || {
-            let mut rules = lock(&this.rules);
-            let policies: Vec<PodPolicy> = lock(&this.known).values().cloned().collect();
-            *lock(&this.problem) = rules.apply(&network, &policies).err().map(|error| chain(&error));
-            let copy = NetworkRules { policies, ..NetworkRules::default() };
-            if let Err(error) = std::fs::write(this.paths.network_policies(), copy.encode_to_vec()) {
-                tracing::warn!(%error, "the NetworkPolicies are not saved");
+            if checks {
+                lock(&this.followers).rules.check();
             }
+            this.follow(&network)
         };
-        // An error means that the agent is ending.
+        // `follow` has noted its own error. Another error means that the agent is ending.
         let _ = tokio::task::spawn_blocking(work).await;
     }
+
+    fn follow(&self, network: &Network) -> Result<(), String> {
+        let range = network.ranges().0;
+        let mut followers = lock(&self.followers);
+        let mut state = self.state();
+        // Without the policies, the kernel's rules are the best that the node has.
+        if state.knowledge != Knowledge::Complete {
+            return Ok(());
+        }
+        let write = followers.file.prepare(mem::take(&mut state.unsaved), &state.known);
+        let plan = state.known.plan(range);
+        drop(state);
+        // The file comes first, so that it is never older than the kernel's rules.
+        followers.file.write(&write);
+        let outcome = followers.rules.apply(plan).map_err(|error| error.to_string());
+        self.network.problems.note(Part::Policies, outcome.clone());
+        outcome
+    }
+
+    /// Locks the state. The adopted pods have their addresses if the network is open.
+    fn state(&self) -> MutexGuard<'_, State> {
+        let mut state = lock(&self.state);
+        if !state.adopted.is_empty()
+            && let Some(network) = self.network.now()
+        {
+            for pod in mem::take(&mut state.adopted) {
+                if let Some(address) = network.address(uid_of(&pod)) {
+                    state.known.place(&pod, address);
+                }
+            }
+        }
+        state
+    }
+}
+
+fn uid_of(pod: &Pod) -> &str {
+    pod.metadata.as_ref().map_or("", |meta| &meta.uid)
 }

@@ -82,8 +82,14 @@ async fn attach_network_to(job: &Job, netns: Arc<Netns>) -> Result<PodNetwork, S
     let uid = job.uid.0.clone();
     let network = job.host.network.for_pod(&uid).await.map_err(StepError::NodeNetwork)?;
     let mappings = port_mappings(&job.pod).map_err(StepError::Config)?;
-    let attached = tokio::task::spawn_blocking(move || network.attach(&uid, &netns, &mappings)).await;
-    attached.map_err(|_| StepError::Interrupted)?.map_err(StepError::Network)
+    let policies = Arc::clone(&job.host.policies);
+    let pod = Arc::clone(&job.pod);
+    let attach = move || {
+        let address = network.reserve(&uid, &policies.listed_addresses(&network)).map_err(StepError::Network)?;
+        policies.admit(&network, &pod, address).map_err(StepError::NodeNetwork)?;
+        network.attach(&uid, &netns, &mappings).map_err(StepError::Network)
+    };
+    tokio::task::spawn_blocking(attach).await.map_err(|_| StepError::Interrupted)?
 }
 
 /// The ports of the node that the pod requests (`hostPort`).
@@ -128,5 +134,6 @@ pub(super) async fn detach_network(job: Job) -> Result<StepOutput, StepError> {
         Some(network) => network,
         None => job.host.network.for_new_pod().await.map_err(StepError::NodeNetwork)?,
     };
+    job.host.policies.release(&job.uid.0);
     blocking(move || network.detach(&job.uid.0).map_err(StepError::Network)).await
 }

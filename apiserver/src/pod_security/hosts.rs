@@ -1,0 +1,66 @@
+//! The rule against `host` in probes and lifecycle hooks. The node makes these calls, so they pass all NetworkPolicies.
+
+use std::collections::BTreeSet;
+
+use minipod_proto::v1::{Container, PodSpec};
+
+use super::{
+    Violation,
+    subject::{Subject, named, plural, quoted},
+};
+
+/// The first minor version that has the rule.
+pub(super) const SINCE: u32 = 34;
+
+/// A call that a probe or a hook makes to a host of its choice.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HostCall {
+    host: String,
+    /// The port and, for HTTP, the path. It is only compared.
+    target: String,
+}
+
+/// The calls of a pod. Debug containers have neither probes nor hooks.
+#[must_use]
+pub fn host_calls(spec: &PodSpec) -> BTreeSet<HostCall> {
+    spec.all_containers().flat_map(calls_of).collect()
+}
+
+fn calls_of(container: &Container) -> Vec<HostCall> {
+    let probes = [&container.liveness_probe, &container.readiness_probe, &container.startup_probe];
+    let probes = probes.into_iter().flatten().map(|probe| (&probe.http_get, &probe.tcp_socket));
+    let hooks = container.lifecycle.iter().flat_map(|lifecycle| [&lifecycle.post_start, &lifecycle.pre_stop]);
+    let mut calls = Vec::new();
+    for (http, tcp) in probes.chain(hooks.flatten().map(|hook| (&hook.http_get, &hook.tcp_socket))) {
+        if let Some(http) = http.as_ref().filter(|http| !http.host.is_empty()) {
+            let target = format!("{:?}/{}", http.port, http.path.trim_start_matches('/'));
+            calls.push(HostCall { host: http.host.clone(), target });
+        }
+        if let Some(tcp) = tcp.as_ref().filter(|tcp| !tcp.host.is_empty()) {
+            calls.push(HostCall { host: tcp.host.clone(), target: format!("{:?}", tcp.port) });
+        }
+    }
+    calls
+}
+
+pub(super) fn check(pod: &Subject) -> Option<Violation> {
+    let mut names = BTreeSet::new();
+    let mut hosts = BTreeSet::new();
+    for container in pod.spec.all_containers() {
+        for call in calls_of(container) {
+            names.insert(container.name.as_str());
+            hosts.insert(call.host);
+        }
+    }
+    let names: Vec<&str> = names.into_iter().collect();
+    (!names.is_empty()).then(|| Violation {
+        reason: "probe or lifecycle host",
+        detail: format!(
+            "{} {} probe or lifecycle {} {}",
+            named("container", &names),
+            plural(names.len(), "uses", "use"),
+            plural(hosts.len(), "host", "hosts"),
+            quoted(&hosts)
+        ),
+    })
+}

@@ -1,0 +1,245 @@
+//! Keeps the members of the groups. Equal rules share a group. A changed pod is compared only with the groups of its
+//! namespace, and with those that choose namespaces by labels.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    mem,
+    net::Ipv4Addr,
+};
+
+use minipod_proto::{
+    Kind,
+    policies::{Member, NamedPort},
+    selector::LabelSelector,
+    v1::{Object, PolicyChanges, policy_changes, selecting_policy::Port},
+};
+
+use super::address_of;
+use crate::View;
+
+type Labels = BTreeMap<String, String>;
+
+/// The namespaces of a peer.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Namespaces {
+    Named(String),
+    Labelled(LabelSelector),
+}
+
+/// A peer that selects pods.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Peer {
+    pub namespaces: Namespaces,
+    pub pods: LabelSelector,
+}
+
+impl Peer {
+    pub fn all() -> Peer {
+        Peer { namespaces: Namespaces::Labelled(LabelSelector::default()), pods: LabelSelector::default() }
+    }
+
+    fn includes(&self, namespace: &str, labels: Option<&Labels>) -> bool {
+        match &self.namespaces {
+            Namespaces::Named(name) => name == namespace,
+            Namespaces::Labelled(selector) => labels.is_some_and(|labels| selector.matches(labels)),
+        }
+    }
+}
+
+/// The definition of a group: the pods that one of the peers selects, or their ports with certain names.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Query {
+    peers: BTreeSet<Peer>,
+    /// The name and the protocol of each port. Empty: the members are whole pods.
+    ports: BTreeSet<(String, String)>,
+}
+
+impl Query {
+    pub fn new(peers: Vec<Peer>, ports: &[Port]) -> Query {
+        let named = ports.iter().filter(|port| !port.name.is_empty());
+        let ports = named.map(|port| (port.name.clone(), port.protocol.clone())).collect();
+        Query { peers: peers.into_iter().collect(), ports }
+    }
+
+    /// The one namespace of all members; empty if there may be several. The named namespaces of one rule are equal.
+    fn scope(&self) -> &str {
+        // `Labelled` is sorted last.
+        match self.peers.last().map(|peer| &peer.namespaces) {
+            Some(Namespaces::Named(name)) => name,
+            _ => "",
+        }
+    }
+}
+
+struct Group {
+    query: Query,
+    /// The ports of the query.
+    ports: Vec<Port>,
+    /// The number of rules that use the group.
+    users: usize,
+    /// The members, by the key of their pod.
+    by_pod: HashMap<String, Vec<u64>>,
+    /// The number of pods behind each member. For a moment the store may show two pods with one address.
+    counts: HashMap<u64, usize>,
+}
+
+impl Group {
+    /// The members for a pod that the group selects.
+    fn members_of(&self, object: &Object) -> Vec<u64> {
+        let Some(pod) = object.as_pod() else { return Vec::new() };
+        let Some(address) = address_of(pod) else { return Vec::new() };
+        if self.ports.is_empty() {
+            return vec![Member::at(address).pack()];
+        }
+        let declared = NamedPort::all_of(pod.spec());
+        declared.iter().filter_map(|port| port.wanted_by(&self.ports, address)).map(Member::pack).collect()
+    }
+
+    /// Sets the members of a pod, and notes in `changed` whether members have come or gone.
+    fn set(&mut self, key: &str, new: Vec<u64>, changed: &mut BTreeMap<u64, bool>) {
+        for member in &new {
+            let count = self.counts.entry(*member).or_default();
+            *count += 1;
+            if *count == 1 {
+                changed.insert(*member, true);
+            }
+        }
+        let old = if new.is_empty() { self.by_pod.remove(key) } else { self.by_pod.insert(key.to_owned(), new) };
+        for member in old.into_iter().flatten() {
+            let count = self.counts.entry(member).or_insert(1);
+            *count -= 1;
+            if *count == 0 {
+                self.counts.remove(&member);
+                changed.insert(member, false);
+            }
+        }
+    }
+
+    /// Finds all members again.
+    fn fill(&mut self, view: &dyn View, changed: &mut BTreeMap<u64, bool>) {
+        let mut found: HashMap<String, Vec<u64>> = self.by_pod.keys().map(|key| (key.clone(), Vec::new())).collect();
+        for peer in &self.query.peers {
+            let namespaces = match &peer.namespaces {
+                Namespaces::Named(name) => vec![name.clone()],
+                Namespaces::Labelled(selector) => {
+                    view.select(Kind::Namespace, "", selector).iter().map(|it| it.meta().name.clone()).collect()
+                }
+            };
+            for pod in namespaces.iter().flat_map(|namespace| view.select(Kind::Pod, namespace, &peer.pods)) {
+                found.insert(pod.key(), self.members_of(&pod));
+            }
+        }
+        for (key, members) in found {
+            self.set(&key, members, changed);
+        }
+    }
+}
+
+/// All groups.
+#[derive(Default)]
+pub(super) struct Groups {
+    by_id: BTreeMap<u64, Group>,
+    ids: BTreeMap<Query, u64>,
+    /// The ids by [`Query::scope`].
+    by_scope: HashMap<String, BTreeSet<u64>>,
+    last_id: u64,
+    /// For each group, the members that have come (`true`) or gone since [`Groups::take_changes`].
+    changed: BTreeMap<u64, BTreeMap<u64, bool>>,
+    removed: Vec<u64>,
+    freed: BTreeSet<Ipv4Addr>,
+}
+
+impl Groups {
+    /// The id of the group for a query. The group stays until [`Groups::release`].
+    pub fn acquire(&mut self, query: Query, view: &dyn View) -> u64 {
+        if let Some(id) = self.ids.get(&query)
+            && let Some(group) = self.by_id.get_mut(id)
+        {
+            group.users += 1;
+            return *id;
+        }
+        self.last_id += 1;
+        let id = self.last_id;
+        self.ids.insert(query.clone(), id);
+        self.by_scope.entry(query.scope().to_owned()).or_default().insert(id);
+        let ports = query.ports.iter().cloned().map(|(name, protocol)| Port { name, protocol, ..Port::default() });
+        let ports = ports.collect();
+        let mut group = Group { query, ports, users: 1, by_pod: HashMap::new(), counts: HashMap::new() };
+        group.fill(view, self.changed.entry(id).or_default());
+        self.by_id.insert(id, group);
+        id
+    }
+
+    /// Ends one use of a group. The id 0 is no group.
+    pub fn release(&mut self, id: u64) {
+        let Some(group) = self.by_id.get_mut(&id) else { return };
+        group.users -= 1;
+        if group.users > 0 {
+            return;
+        }
+        let scope = group.query.scope();
+        if self.by_scope.get_mut(scope).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+            self.by_scope.remove(scope);
+        }
+        self.ids.remove(&group.query);
+        self.by_id.remove(&id);
+        self.changed.remove(&id);
+        self.removed.push(id);
+    }
+
+    pub fn refresh_pod(&mut self, key: &str, view: &dyn View) {
+        let namespace = key.split_once('/').map_or("", |(namespace, _)| namespace);
+        let mut ids = [namespace, ""].into_iter().filter_map(|scope| self.by_scope.get(scope)).flatten().peekable();
+        if ids.peek().is_none() {
+            return;
+        }
+        let pod = view.get(Kind::Pod, key);
+        let address = pod.as_ref().and_then(|pod| pod.as_pod()).and_then(address_of);
+        let home = view.get(Kind::Namespace, namespace);
+        let home_labels = home.as_ref().map(|home| &home.meta().labels);
+        for id in ids {
+            let Some(group) = self.by_id.get_mut(id) else { continue };
+            let selects = |pod: &Object, peer: &Peer| {
+                peer.includes(namespace, home_labels) && peer.pods.matches(&pod.meta().labels)
+            };
+            let new = match pod.as_deref() {
+                Some(pod) if group.query.peers.iter().any(|peer| selects(pod, peer)) => group.members_of(pod),
+                _ => Vec::new(),
+            };
+            let old = group.by_pod.get(key).map_or(&[][..], Vec::as_slice);
+            if old != new {
+                let old_address = old.first().map(|member| Member::unpack(*member).address);
+                self.freed.extend(old_address.filter(|old| Some(*old) != address));
+                group.set(key, new, self.changed.entry(*id).or_default());
+            }
+        }
+    }
+
+    pub fn refresh_namespace(&mut self, name: &str, view: &dyn View) {
+        if self.by_scope.contains_key("") {
+            for pod in view.list(Kind::Pod, name) {
+                self.refresh_pod(&pod.key(), view);
+            }
+        }
+    }
+
+    pub fn refresh_all(&mut self, view: &dyn View) {
+        for (id, group) in &mut self.by_id {
+            group.fill(view, self.changed.entry(*id).or_default());
+        }
+    }
+
+    pub fn take_changes(&mut self) -> PolicyChanges {
+        let changed = mem::take(&mut self.changed).into_iter().filter(|(_, members)| !members.is_empty());
+        let groups = changed.map(|(id, members)| {
+            let those = |has_come: bool| members.iter().filter(|it| *it.1 == has_come).map(|it| *it.0).collect();
+            policy_changes::Group { id, added: those(true), removed: those(false) }
+        });
+        PolicyChanges {
+            groups: groups.collect(),
+            removed_groups: mem::take(&mut self.removed),
+            freed_addresses: mem::take(&mut self.freed).into_iter().map(Ipv4Addr::to_bits).collect(),
+            ..PolicyChanges::default()
+        }
+    }
+}

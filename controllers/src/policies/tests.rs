@@ -1,0 +1,237 @@
+//! Tests of the groups, and of the form for agents of version 0.1.1.
+
+use std::sync::Arc;
+
+use minipod_proto::{
+    policies::{Member, PolicySet},
+    selector::LabelSelector,
+    v1::Object,
+};
+use serde_json::{Value as Json, json};
+
+use super::*;
+use crate::Held;
+
+struct Stored(Object);
+
+impl AsRef<Object> for Stored {
+    fn as_ref(&self) -> &Object {
+        &self.0
+    }
+}
+
+#[derive(Default)]
+struct Objects(BTreeMap<(Kind, String), Held>);
+
+impl View for Objects {
+    fn get(&self, kind: Kind, key: &str) -> Option<Held> {
+        self.0.get(&(kind, key.to_owned())).cloned()
+    }
+
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<Held> {
+        let of_kind = self.0.values().filter(|it| it.kind_of() == Some(kind) && labels.matches(&it.meta().labels));
+        of_kind.filter(|it| namespace.is_empty() || it.meta().namespace == namespace).cloned().collect()
+    }
+
+    fn dependents(&self, _: &str) -> Vec<Held> {
+        Vec::new()
+    }
+
+    fn obeys_owners(&self, _: &str) -> bool {
+        true
+    }
+}
+
+/// A store, its resolver, and a node that gets the changes.
+#[derive(Default)]
+struct Cluster {
+    objects: Objects,
+    resolver: Resolver,
+    node: PolicySet,
+}
+
+impl Cluster {
+    /// Writes an object, or removes it if `json` is null. Returns the changes that the node gets.
+    fn put(&mut self, kind: Kind, key: &str, mut json: Json) -> PolicyChanges {
+        self.objects.0.remove(&(kind, key.to_owned()));
+        if !json.is_null() {
+            let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+            json["metadata"]["namespace"] = namespace.into();
+            json["metadata"]["name"] = name.into();
+            let object = Object::from_json(kind, json).expect("an object");
+            self.objects.0.insert((kind, key.to_owned()), Held(Arc::new(Stored(object))));
+        }
+        self.resolver.refresh(kind, key, &self.objects);
+        let changes = self.resolver.take_changes();
+        self.node.apply(changes.clone());
+        changes
+    }
+
+    fn team(&mut self, namespace: &str, team: &str) {
+        self.put(Kind::Namespace, namespace, json!({"metadata": {"labels": {"team": team}}}));
+    }
+
+    fn pod(&mut self, key: &str, app: &str, number: u8, phase: &str) -> PolicyChanges {
+        let port = json!({"name": "http", "containerPort": 8000 + u32::from(number), "protocol": "TCP"});
+        let pod = json!({
+            "metadata": {"labels": {"app": app}},
+            "spec": {"containers": [{"name": "c", "ports": [port]}]},
+            "status": {"podIP": format!("10.0.0.{number}"), "phase": phase},
+        });
+        self.put(Kind::Pod, key, pod)
+    }
+
+    fn egress(&mut self, key: &str, rule: &Json) -> PolicyChanges {
+        let spec = json!({"podSelector": {}, "policyTypes": ["Egress"], "egress": [rule]});
+        self.put(Kind::NetworkPolicy, key, json!({"spec": spec}))
+    }
+
+    fn for_old_agent(&self, key: &str) -> Vec<minipod_proto::v1::PodPolicy> {
+        let pod = self.objects.get(Kind::Pod, key).expect("the pod");
+        resolved(&self.node, &[pod.as_pod().expect("a pod")])
+    }
+}
+
+/// The members of all groups of each egress rule, as `LAST_BYTE:PORT`.
+fn peers(set: &PolicySet) -> Vec<String> {
+    let shown = |member: Member| format!("{}:{}", member.address.octets()[3], member.port);
+    let of_group = |id| set.members(id).iter().copied().map(Member::unpack).map(shown).collect::<Vec<_>>();
+    let rules = set.complete().policies.into_iter().flat_map(|policy| policy.egress);
+    rules.map(|rule| [of_group(rule.peer_group), of_group(rule.port_group)].concat().join(" ")).collect()
+}
+
+fn app(name: &str) -> Json {
+    json!({"matchLabels": {"app": name}})
+}
+
+fn rules() -> [(Json, &'static str); 6] {
+    let blue = json!({"matchLabels": {"team": "blue"}});
+    let http = json!([{"port": "http", "protocol": "TCP"}]);
+    [
+        (json!({"to": [{"podSelector": app("web")}]}), "1:0"),
+        (json!({"to": [{"namespaceSelector": blue}]}), "3:0 4:0"),
+        (json!({"to": [{"namespaceSelector": {}, "podSelector": app("web")}, {"podSelector": {}}]}), "1:0 2:0 3:0"),
+        (json!({"to": [{"podSelector": app("db")}], "ports": http}), "2:0 2:8002"),
+        (json!({"ports": http}), "1:8001 2:8002 3:8003 4:8004"),
+        (json!({"ports": [{"port": "http", "protocol": "UDP"}]}), ""),
+    ]
+}
+
+fn two_teams() -> Cluster {
+    let mut cluster = Cluster::default();
+    cluster.team("a", "red");
+    cluster.team("b", "blue");
+    for (number, (key, app)) in (1..).zip([("a/web", "web"), ("a/db", "db"), ("b/web", "web"), ("b/db", "db")]) {
+        cluster.pod(key, app, number, "Running");
+    }
+    cluster.pod("a/done", "web", 5, "Succeeded");
+    cluster
+}
+
+#[test]
+fn a_group_has_the_pods_that_its_rule_selects() {
+    let mut cluster = two_teams();
+    for (rule, wanted) in rules() {
+        cluster.egress("a/p", &rule);
+        assert_eq!(peers(&cluster.node), [wanted], "{rule}");
+    }
+    cluster.put(Kind::NetworkPolicy, "a/p", Json::Null);
+    assert_eq!(cluster.node, PolicySet::default());
+}
+
+#[test]
+fn a_change_of_a_pod_sends_only_that_pod() {
+    let mut cluster = two_teams();
+    cluster.egress("a/p", &rules()[0].0);
+    assert!(cluster.egress("a/twin", &rules()[0].0).groups.is_empty(), "equal rules share a group");
+    assert_eq!(cluster.egress("a/twin", &rules()[0].0), PolicyChanges::default());
+    assert_eq!(cluster.pod("b/new", "web", 6, "Running"), PolicyChanges::default());
+    let address = Ipv4Addr::new(10, 0, 0, 7);
+    let only = |added, removed| PolicyChanges {
+        groups: vec![minipod_proto::v1::policy_changes::Group { id: 1, added, removed }],
+        ..PolicyChanges::default()
+    };
+    let member = || vec![Member::at(address).pack()];
+    assert_eq!(cluster.pod("a/new", "web", 7, "Running"), only(member(), Vec::new()));
+    assert_eq!(cluster.pod("a/new", "db", 7, "Running"), only(Vec::new(), member()));
+    cluster.pod("a/new", "web", 7, "Running");
+    let ended = PolicyChanges { freed_addresses: vec![address.to_bits()], ..only(Vec::new(), member()) };
+    assert_eq!(cluster.pod("a/new", "web", 7, "Failed"), ended);
+}
+
+#[test]
+fn any_changes_lead_to_what_a_new_server_finds() {
+    let mut cluster = two_teams();
+    let mut seed = 7_u64;
+    let mut below = |limit: usize| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (seed >> 33) as usize % limit
+    };
+    for step in 0..2_000 {
+        let namespace = ["a", "b"][below(2)];
+        let key = format!("{namespace}/x{}", below(3));
+        match below(8) {
+            0 => cluster.team(namespace, ["red", "blue"][below(2)]),
+            1 => drop(cluster.put(Kind::NetworkPolicy, &key, Json::Null)),
+            2 => drop(cluster.egress(&key, &rules()[below(6)].0)),
+            3 => drop(cluster.put(Kind::Pod, &key, Json::Null)),
+            4 => {
+                // The resolver misses a change.
+                cluster.objects.0.remove(&([Kind::Pod, Kind::NetworkPolicy][below(2)], key));
+                cluster.resolver.refresh_all(&cluster.objects);
+                cluster.node.apply(cluster.resolver.take_changes());
+            }
+            _ => drop(cluster.pod(&key, ["web", "db"][below(2)], below(8) as u8, ["Running", "Failed"][below(5) / 4])),
+        }
+        let mut resolver = Resolver::default();
+        resolver.refresh_all(&cluster.objects);
+        let mut fresh = PolicySet::default();
+        fresh.apply(resolver.take_changes());
+        assert_eq!(peers(&cluster.node), peers(&fresh), "step {step}");
+    }
+}
+
+/// A rule with so many exceptions, and as many ports.
+fn large_rule(count: u32) -> Json {
+    let except: Vec<String> = (0..count).map(|n| format!("{}/32", Ipv4Addr::from_bits(0x0a00_0000 + n))).collect();
+    let ports: Vec<Json> = (1..=count).map(|port| json!({"port": port, "protocol": "TCP"})).collect();
+    json!({"to": [{"ipBlock": {"cidr": "10.0.0.0/8", "except": except}}], "ports": ports})
+}
+
+#[test]
+fn exceptions_are_not_repeated_for_each_port() {
+    let changes = two_teams().egress("a/p", &large_rule(500));
+    let [rule] = &changes.policies[0].egress[..] else { panic!("not one rule") };
+    assert_eq!((rule.blocks.len(), rule.blocks[0].except.len(), rule.ports.len()), (1, 500, 500));
+}
+
+#[test]
+fn an_old_agent_gets_the_policies_of_its_pods_with_addresses() {
+    let mut cluster = two_teams();
+    let ports = json!([{"port": "http", "protocol": "TCP"}, {"port": 53, "endPort": 54, "protocol": "UDP"}]);
+    let spec = json!({
+        "podSelector": app("web"),
+        "policyTypes": ["Ingress", "Egress"],
+        "ingress": [{"from": [{"podSelector": app("db")}], "ports": ports}],
+        "egress": [rules()[3].0, {"to": [{"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.1.0.0/16"]}}]}],
+    });
+    cluster.put(Kind::NetworkPolicy, "a/p", json!({"spec": spec}));
+    assert!(["a/db", "b/web", "a/done"].iter().all(|key| cluster.for_old_agent(key).is_empty()));
+    let policy = cluster.for_old_agent("a/web").remove(0);
+    assert_eq!(policy.pods, ["10.0.0.1"]);
+    let shown = policy.ingress.iter().chain(&policy.egress).map(|it| {
+        let [peers, except, receivers] = [&it.peers, &it.except, &it.receivers].map(|list| list.join(","));
+        format!("{peers}|{except}|{} {}-{}|{receivers}", it.protocol, it.first_port, it.last_port)
+    });
+    let wanted = [
+        "10.0.0.2||UDP 53-54|",
+        "10.0.0.2||TCP 8001-8001|10.0.0.1",
+        "10.0.0.2||TCP 8002-8002|10.0.0.2",
+        "10.0.0.0/8|10.1.0.0/16| 0-0|",
+    ];
+    assert_eq!(shown.collect::<Vec<_>>(), wanted);
+
+    cluster.egress("a/p", &large_rule(2_000));
+    let policy = cluster.for_old_agent("a/web").remove(0);
+    assert!(policy.isolates_egress && policy.egress.is_empty(), "a rule beyond the limit allows nothing");
+}

@@ -1,0 +1,113 @@
+//! Writes the table of the bridge. The rules for connections see only IPv4 packets that the node routes, and believe
+//! their sender. This table keeps pods from getting past them.
+//!
+//! The *group* of a veth is a number that the kernel keeps for each link. The agent derives it from the pod's address.
+//! So the rules know the true sender of a frame, and a new pod that no policy selects needs no change of them.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::net::Ipv4Addr;
+
+use super::{matches, table_name};
+use crate::{Cidr, firewall, mac_of};
+
+/// The highest byte of all groups: the ASCII code of "m".
+const GROUP_MARK: u32 = 0x6d00_0000;
+const ADDRESS_BITS: u32 = 0x00ff_ffff;
+/// The most addresses of a node whose senders the table checks. Each one is an element of a set.
+const MAX_SENDERS: u32 = 1 << 16;
+
+/// The contents of the table.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Frames {
+    /// The node's pod CIDR.
+    pub range: Cidr,
+    pub no_ingress: BTreeSet<Ipv4Addr>,
+    pub no_egress: BTreeSet<Ipv4Addr>,
+}
+
+/// The group of the veth of the pod with this address.
+pub(crate) fn group_of(address: Ipv4Addr) -> u32 {
+    GROUP_MARK | (address.to_bits() & ADDRESS_BITS)
+}
+
+/// Removes the table.
+pub(crate) fn remove(bridge: &str) {
+    if let Err(error) = firewall::nft(&changes(&table_name(bridge), None, None)) {
+        tracing::debug!(%error, "the packet rules of the bridge are not removed");
+    }
+}
+
+pub(super) fn exists(name: &str) -> bool {
+    firewall::nft(&format!("list chain bridge {name} between_pods\n")).is_ok()
+}
+
+/// The commands for nft that turn the table `old` into `new`. Without `old` they work whatever the kernel has.
+pub(super) fn changes(name: &str, old: Option<&Frames>, new: Option<&Frames>) -> String {
+    let delete = format!("table bridge {name}\ndelete table bridge {name}\n");
+    let Some(new) = new else { return delete };
+    let mut out = match old {
+        Some(old) if old.range == new.range => {
+            format!("flush set bridge {name} no_ingress\nflush set bridge {name} no_egress\n")
+        }
+        _ => delete + &rules(name, new.range),
+    };
+    for (set, addresses) in [("no_ingress", &new.no_ingress), ("no_egress", &new.no_egress)] {
+        if let Some(groups) = matches::set(addresses.iter().copied().map(group_of)) {
+            let _ = writeln!(out, "add element bridge {name} {set} {groups}");
+        }
+    }
+    out
+}
+
+/// Chain `from_pod`: a pod sends only with its own addresses. An IPv4 packet for a neighbour's MAC address goes to the
+/// node instead, which routes it. Pods of version 0.1.0 send such packets.
+///
+/// Chain `between_pods`: an isolated pod exchanges only ARP with its neighbours, and IPv4 for one receiver. The bridge
+/// forwards the latter only with `br_netfilter`, after a Service, and the rules for connections see it then.
+fn rules(name: &str, range: Cidr) -> String {
+    let count = range.pod_addresses().min(MAX_SENDERS);
+    let elements = |value: fn(Ipv4Addr) -> String| {
+        let addresses = (0..count).map(|number| range.pod_address(number));
+        let all = matches::set(addresses.map(|address| format!("{} . {}", group_of(address), value(address))));
+        all.map(|all| format!("elements = {all};")).unwrap_or_default()
+    };
+    let senders = elements(|address| address.to_string());
+    let macs = elements(mac);
+    let first = group_of(range.pod_address(0));
+    let last = first + count.saturating_sub(1);
+    let gateway = mac(range.gateway());
+    format!(
+        r"table bridge {name} {{
+    set senders {{ type devgroup . ipv4_addr; {senders} }}
+    set macs {{ type devgroup . ether_addr; {macs} }}
+    set no_ingress {{ type devgroup; }}
+    set no_egress {{ type devgroup; }}
+    chain from_pod {{
+        iifgroup . ether saddr != @macs drop
+        ether type ip iifgroup . ip saddr != @senders drop
+        ether type ip meta pkttype other meta pkttype set host ether daddr set {gateway}
+        ether type ip accept
+        ether type arp iifgroup . arp saddr ip @senders accept
+        ether type ip6 iifgroup != @no_egress accept
+        drop
+    }}
+    chain from_links {{
+        type filter hook prerouting priority -300; policy accept;
+        iifgroup {first}-{last} goto from_pod
+    }}
+    chain between_pods {{
+        type filter hook forward priority -200; policy accept;
+        ether type arp accept
+        ether type ip ether daddr & 01:00:00:00:00:00 == 00:00:00:00:00:00 accept
+        iifgroup @no_egress drop
+        oifgroup @no_ingress drop
+    }}
+}}
+"
+    )
+}
+
+fn mac(address: Ipv4Addr) -> String {
+    mac_of(address).map(|byte| format!("{byte:02x}")).join(":")
+}

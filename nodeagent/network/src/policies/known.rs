@@ -1,0 +1,220 @@
+//! Keeps the policies and the node's pods, and decides which policy selects which pod.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::net::Ipv4Addr;
+
+use minipod_proto::policies::{NamedPort, PolicySet};
+use minipod_proto::v1::{NetworkRules, Pod, PodPolicy};
+
+use super::frames::Frames;
+use super::table::{Direction, Selected, Table};
+use super::{PolicyPlan, last_of};
+use crate::Cidr;
+
+/// The directions in which a pod has only the connections that a rule allows.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Isolation {
+    /// Connections to the pod.
+    pub ingress: bool,
+    /// Connections from the pod.
+    pub egress: bool,
+}
+
+impl Isolation {
+    fn or(self, other: Self) -> Self {
+        Self { ingress: self.ingress || other.ingress, egress: self.egress || other.egress }
+    }
+}
+
+/// A pod of this node. It is known while the API server has it or while it has an address.
+#[derive(Debug, Default)]
+struct LocalPod {
+    /// Empty if the agent has lost the pod's spec.
+    namespace: String,
+    labels: BTreeMap<String, String>,
+    ports: Vec<NamedPort>,
+    address: Option<Ipv4Addr>,
+    /// Whether the API server has removed the pod. Its processes may still run.
+    is_gone: bool,
+    /// The isolation by policies that were deleted. Only a pod that is gone keeps it.
+    kept: Isolation,
+}
+
+/// The policies of the cluster, and the pods of this node.
+#[derive(Debug, Default)]
+pub struct KnownPolicies {
+    selecting: PolicySet,
+    /// The policies from an API server of version 0.1.1, by key. They name their pods by address.
+    resolved: BTreeMap<String, PodPolicy>,
+    /// By uid.
+    pods: BTreeMap<String, LocalPod>,
+    awaits_pods: bool,
+    freed: BTreeSet<Ipv4Addr>,
+}
+
+impl KnownPolicies {
+    /// Applies the policies in a message of the API server.
+    pub fn take(&mut self, message: NetworkRules) {
+        let Some(changes) = message.policy_changes else { return self.take_resolved(message) };
+        self.resolved.clear();
+        // The removal of a policy may overtake that of its pods. So all pods stay isolated until it is known which of
+        // them are gone.
+        if changes.is_complete || !changes.removed_policies.is_empty() {
+            self.awaits_pods = true;
+            for pod in self.pods.values_mut().filter(|pod| pod.address.is_some()) {
+                pod.kept = isolation(&self.selecting, pod);
+            }
+        }
+        if changes.has_sent_pods {
+            self.awaits_pods = false;
+            for pod in self.pods.values_mut().filter(|pod| !pod.is_gone) {
+                pod.kept = Isolation::default();
+            }
+        }
+        self.freed.extend(changes.freed_addresses.iter().copied().map(Ipv4Addr::from_bits));
+        self.selecting.apply(changes);
+    }
+
+    fn take_resolved(&mut self, message: NetworkRules) {
+        if message.is_complete {
+            self.selecting = PolicySet::default();
+            self.resolved.clear();
+            self.restore(&BTreeMap::new());
+        }
+        for key in &message.removed_policies {
+            self.resolved.remove(key);
+        }
+        self.resolved.extend(message.policies.into_iter().map(|policy| (policy.key.clone(), policy)));
+    }
+
+    /// Whether a message is about to follow that lifts the isolation of pods by deleted policies.
+    #[must_use]
+    pub fn awaits_pods(&self) -> bool {
+        self.awaits_pods
+    }
+
+    /// The message with all policies.
+    #[must_use]
+    pub fn complete(&self) -> NetworkRules {
+        NetworkRules {
+            policies: self.resolved.values().cloned().collect(),
+            policy_changes: self.resolved.is_empty().then(|| self.selecting.complete()),
+            is_complete: true,
+            ..NetworkRules::default()
+        }
+    }
+
+    /// The isolation that pods have from deleted policies, by uid.
+    pub fn kept(&self) -> impl Iterator<Item = (&str, Isolation)> {
+        self.pods.iter().map(|(uid, pod)| (uid.as_str(), pod.kept)).filter(|(_, kept)| *kept != Isolation::default())
+    }
+
+    /// Sets what [`KnownPolicies::kept`] has returned before the agent's restart.
+    pub fn restore(&mut self, kept: &BTreeMap<String, Isolation>) {
+        self.awaits_pods = false;
+        for (uid, pod) in &mut self.pods {
+            pod.kept = kept.get(uid).copied().unwrap_or_default();
+        }
+    }
+
+    /// Takes the newest state of a pod. Returns whether the rules may have to change.
+    pub fn note_pod(&mut self, pod: &Pod) -> bool {
+        let Some(meta) = &pod.metadata else { return false };
+        let known = self.pods.entry(meta.uid.clone()).or_default();
+        known.is_gone = false;
+        if known.namespace == meta.namespace && known.labels == meta.labels {
+            return false;
+        }
+        known.namespace.clone_from(&meta.namespace);
+        known.labels.clone_from(&meta.labels);
+        known.ports = NamedPort::all_of(pod.spec());
+        known.address.is_some()
+    }
+
+    /// Notes that the API server has removed the pods with certain uids.
+    pub fn note_gone(&mut self, is_gone: impl Fn(&str) -> bool) {
+        self.pods.retain(|uid, pod| {
+            pod.is_gone |= is_gone(uid);
+            !pod.is_gone || pod.address.is_some()
+        });
+    }
+
+    /// The address of a pod.
+    #[must_use]
+    pub fn address(&self, uid: &str) -> Option<Ipv4Addr> {
+        self.pods.get(uid)?.address
+    }
+
+    /// Gives a pod its address. Returns whether a policy selects it.
+    pub fn place(&mut self, pod: &Pod, address: Ipv4Addr) -> bool {
+        let Some(meta) = &pod.metadata else { return false };
+        // The caller's copy of a known pod may be older.
+        if !self.pods.contains_key(&meta.uid) {
+            self.note_pod(pod);
+            self.pods.entry(meta.uid.clone()).or_default().is_gone = true;
+        }
+        let known = self.pods.entry(meta.uid.clone()).or_default();
+        known.address = Some(address);
+        isolation(&self.selecting, known) != Isolation::default()
+    }
+
+    /// Takes the address from a pod whose last process has ended.
+    pub fn release(&mut self, uid: &str) {
+        let Some(pod) = self.pods.get_mut(uid) else { return };
+        pod.address = None;
+        pod.kept = Isolation::default();
+        if pod.is_gone {
+            self.pods.remove(uid);
+        }
+    }
+
+    /// The addresses of a range that rules list as peers. A new pod must not get one, or it would have the rights of
+    /// the pod that had the address.
+    #[must_use]
+    pub fn peers_in(&self, range: Cidr) -> BTreeSet<Ipv4Addr> {
+        self.selecting.listed_between(range.base, last_of(range))
+    }
+
+    /// The rules for a node whose pods have this range.
+    pub fn plan(&mut self, range: Cidr) -> PolicyPlan {
+        let mut table = Table::default();
+        let mut by_namespace: BTreeMap<&str, Vec<(&LocalPod, Ipv4Addr)>> = BTreeMap::new();
+        for pod in self.pods.values() {
+            let Some(address) = pod.address else { continue };
+            by_namespace.entry(&pod.namespace).or_default().push((pod, address));
+            table.isolate(address, isolation(&self.selecting, pod));
+        }
+        for (namespace, pods) in by_namespace {
+            for policy in self.selecting.in_namespace(namespace) {
+                let own = pods.iter().filter(|(pod, _)| policy.selects(&pod.labels));
+                let own: Vec<Selected> =
+                    own.map(|(pod, address)| Selected { address: *address, ports: &pod.ports }).collect();
+                table.allow(Direction::Ingress, &policy.message, &own, &self.selecting);
+                table.allow(Direction::Egress, &policy.message, &own, &self.selecting);
+            }
+        }
+        for policy in self.resolved.values() {
+            table.add_resolved(policy, range);
+        }
+        // A forged packet may harm a pod of any node.
+        let has_policies = !(table.is_empty() && self.selecting.is_empty() && self.resolved.is_empty());
+        let frames = has_policies.then(|| Frames {
+            range,
+            no_ingress: table.isolated(Direction::Ingress).clone(),
+            no_egress: table.isolated(Direction::Egress).clone(),
+        });
+        PolicyPlan { table, frames, freed: mem::take(&mut self.freed) }
+    }
+}
+
+fn isolation(set: &PolicySet, pod: &LocalPod) -> Isolation {
+    if pod.namespace.is_empty() {
+        // Any policy may select this pod.
+        return pod.kept.or(Isolation { ingress: !set.is_empty(), egress: !set.is_empty() });
+    }
+    let selecting = set.in_namespace(&pod.namespace).filter(|policy| policy.selects(&pod.labels));
+    selecting.fold(pod.kept, |sum, policy| {
+        sum.or(Isolation { ingress: policy.message.isolates_ingress, egress: policy.message.isolates_egress })
+    })
+}

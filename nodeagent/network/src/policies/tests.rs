@@ -1,0 +1,364 @@
+//! Tests of the rules on the real kernel, with UDP between network namespaces.
+
+use std::net::{IpAddr, UdpSocket};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use minipod_proto::policies::Member;
+use minipod_proto::v1::policy_changes::Group;
+use minipod_proto::v1::selecting_policy::{Block, Port, Rule};
+use minipod_proto::v1::{
+    Container, ContainerPort, LabelSelector, NetworkRules, ObjectMeta, Pod, PodPolicy, PolicyChanges, SelectingPolicy,
+    pod_policy::Permit,
+};
+
+use super::*;
+use crate::tests::{ip_says, netns, on_a_node, open};
+use crate::{Netns, Network, PortMapping, Protocol};
+
+const BRIDGE: &str = "mptest0";
+/// The pods `a`, `b` and `c`.
+const A: usize = 0;
+const B: usize = 1;
+const C: usize = 2;
+
+fn range() -> Cidr {
+    "10.99.0.0/24".parse().expect("a range")
+}
+
+fn ip(pod: usize) -> Ipv4Addr {
+    range().pod_address(pod as u32)
+}
+
+/// A pod whose uid and label `app` are its name. Its port 53 has the name `dns`.
+fn pod(name: &str) -> Pod {
+    let labels = [("app".to_owned(), name.to_owned())].into();
+    let meta = ObjectMeta { uid: name.into(), namespace: "n".into(), labels, ..ObjectMeta::default() };
+    let port = ContainerPort { name: "dns".into(), container_port: 53, protocol: "UDP".into(), ..Default::default() };
+    let mut pod = Pod { metadata: Some(meta), ..Pod::default() };
+    pod.spec_mut().containers.push(Container { ports: vec![port], ..Container::default() });
+    pod
+}
+
+/// The policy `n/APP` for one pod. `None` leaves a direction open.
+fn policy(app: &str, ingress: Option<Vec<Rule>>, egress: Option<Vec<Rule>>) -> SelectingPolicy {
+    let match_labels = [("app".to_owned(), app.to_owned())].into();
+    SelectingPolicy {
+        key: format!("n/{app}"),
+        pod_selector: Some(LabelSelector { match_labels, ..LabelSelector::default() }),
+        isolates_ingress: ingress.is_some(),
+        isolates_egress: egress.is_some(),
+        ingress: ingress.unwrap_or_default(),
+        egress: egress.unwrap_or_default(),
+    }
+}
+
+fn udp(first: u32, last: u32) -> Port {
+    Port { protocol: "UDP".into(), first, last, name: String::new() }
+}
+
+fn dns() -> Port {
+    Port { name: "dns".into(), ..udp(0, 0) }
+}
+
+fn block(cidr: &str, except: &[&str]) -> Vec<Block> {
+    vec![Block { cidr: cidr.into(), except: except.iter().map(|it| (*it).to_owned()).collect() }]
+}
+
+fn group(id: u64, member: Member) -> Group {
+    Group { id, added: vec![member.pack()], removed: Vec::new() }
+}
+
+fn message(changes: PolicyChanges) -> NetworkRules {
+    NetworkRules { policy_changes: Some(changes), ..NetworkRules::default() }
+}
+
+struct Node {
+    network: Network,
+    pods: Vec<Netns>,
+    known: KnownPolicies,
+    rules: PolicyRules,
+}
+
+impl Node {
+    /// Port 5353 of the node leads to port 53 of `b`.
+    fn new(dir: &Path) -> Node {
+        let network = open(dir);
+        let mut known = KnownPolicies::default();
+        let mut pods = Vec::new();
+        for name in ["a", "b", "c"] {
+            let inside = netns();
+            let mapping = PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 5353, port: 53 };
+            let mappings = if name == "b" { vec![mapping] } else { Vec::new() };
+            known.note_pod(&pod(name));
+            known.place(&pod(name), network.attach(name, &inside, &mappings).expect("attached").ip);
+            pods.push(inside);
+        }
+        Node { network, pods, known, rules: PolicyRules::new(BRIDGE) }
+    }
+
+    fn take(&mut self, message: NetworkRules) {
+        self.known.take(message);
+        self.rules.apply(self.known.plan(range())).expect("nft takes the rules");
+        assert!(!self.rules.lacks_frames);
+    }
+
+    fn set(&mut self, policies: Vec<SelectingPolicy>, groups: Vec<Group>) {
+        self.known.take(message(PolicyChanges { policies, groups, is_complete: true, ..PolicyChanges::default() }));
+        self.take(message(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() }));
+    }
+
+    fn socket(&self, pod: usize, address: IpAddr, port: u16) -> UdpSocket {
+        let socket = self.pods[pod].run(|| UdpSocket::bind((address, port))).expect("entered").expect("bound");
+        socket.set_broadcast(true).expect("broadcast");
+        socket
+    }
+
+    /// Checks whether a new connection reaches a port of a pod.
+    #[track_caller]
+    fn expect(&self, from: usize, to: usize, port: u16, arrives: bool) {
+        let receiver = self.socket(to, ip(to).into(), port);
+        self.socket(from, ip(from).into(), 0).send_to(b"x", (ip(to), port)).expect("sent");
+        expect_packet(&receiver, arrives, &format!("from {from} to port {port} of {to}"));
+    }
+}
+
+/// The kernel delivers a packet while it is sent, so a short wait is enough for one that must not arrive.
+#[track_caller]
+fn expect_packet(receiver: &UdpSocket, arrives: bool, what: &str) {
+    receiver.set_read_timeout(Some(Duration::from_millis(if arrives { 20_000 } else { 50 }))).expect("a time limit");
+    assert_eq!(receiver.recv(&mut [0; 8]).is_ok(), arrives, "{what}");
+}
+
+#[test]
+fn a_rule_allows_its_peers_at_its_ports() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        let groups = || vec![group(1, Member::at(ip(A))), group(2, Member { address: ip(C), protocol: 17, port: 53 })];
+        let ingress = vec![
+            Rule { peer_group: 1, ports: vec![udp(80, 81), udp(81, 82), dns()], ..Rule::default() },
+            Rule { blocks: block("10.99.0.0/16", &["10.99.0.2/32"]), ports: vec![udp(90, 90)], ..Rule::default() },
+            Rule { blocks: block("::/0", &[]), ..Rule::default() },
+        ];
+        let egress = vec![Rule { blocks: block("0.0.0.0/0", &[]), ports: vec![dns()], port_group: 2, peer_group: 0 }];
+        node.set(vec![policy("b", Some(ingress.clone()), Some(egress))], groups());
+        for (port, from_a, from_c) in
+            [(80, true, false), (82, true, false), (83, false, false), (53, true, false), (90, false, true)]
+        {
+            node.expect(A, B, port, from_a);
+            node.expect(C, B, port, from_c);
+        }
+        for (from, to, port, arrives) in [(B, C, 53, true), (B, C, 54, false), (B, A, 53, false), (A, C, 54, true)] {
+            node.expect(from, to, port, arrives);
+        }
+        // Both the sender's and the receiver's policies must allow a connection.
+        let to_all = vec![Rule { blocks: block("0.0.0.0/0", &[]), ports: vec![udp(81, 83)], ..Rule::default() }];
+        node.set(vec![policy("b", Some(ingress), None), policy("a", None, Some(to_all))], groups());
+        for (port, arrives) in [(80, false), (81, true), (83, false)] {
+            node.expect(A, B, port, arrives);
+        }
+        // A firewall loads its rules again.
+        firewall::nft("flush ruleset").expect("flushed");
+        node.rules.check();
+        node.take(NetworkRules::default());
+        node.expect(C, B, 80, false);
+        node.set(Vec::new(), Vec::new());
+        assert_eq!(ruleset(), Vec::<String>::new());
+    });
+}
+
+#[test]
+fn policies_of_an_older_api_server_hold() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        node.set(vec![policy("c", Some(Vec::new()), None)], Vec::new());
+        let permit = Permit {
+            peers: vec!["10.99.0.0/24".into()],
+            except: vec![ip(C).to_string()],
+            protocol: "UDP".into(),
+            first_port: 53,
+            last_port: 53,
+            receivers: vec![ip(B).to_string()],
+        };
+        let pods = vec![ip(B).to_string(), "10.99.1.2".into()];
+        let old =
+            PodPolicy { key: "n/p".into(), pods, isolates_ingress: true, ingress: vec![permit], ..Default::default() };
+        node.take(NetworkRules { policies: vec![old], is_complete: true, ..NetworkRules::default() });
+        for (from, to, port, arrives) in [(A, B, 53, true), (A, B, 54, false), (C, B, 53, false), (A, C, 53, true)] {
+            node.expect(from, to, port, arrives);
+        }
+    });
+}
+
+#[test]
+fn a_pod_that_is_gone_keeps_a_deleted_policy_until_it_has_ended() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        node.set(["b", "c"].map(|app| policy(app, Some(Vec::new()), None)).into(), Vec::new());
+        // The removal of the policies overtakes that of the pod.
+        node.take(message(PolicyChanges { removed_policies: vec!["n/b".into(), "n/c".into()], ..Default::default() }));
+        node.known.note_gone(|uid| uid == "b");
+        node.take(message(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() }));
+        node.expect(A, B, 80, false);
+        node.expect(A, C, 80, true);
+        node.known.release("b");
+        node.take(NetworkRules::default());
+        node.expect(A, B, 80, true);
+    });
+}
+
+#[test]
+fn the_next_pod_with_an_address_inherits_nothing() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        let ingress = vec![Rule { peer_group: 1, ..Rule::default() }];
+        let next = ip(C + 1);
+        node.set(vec![policy("b", Some(ingress), None)], vec![group(1, Member::at(ip(A))), group(2, Member::at(next))]);
+        assert_eq!(node.network.reserve("d", &node.known.peers_in(range())).expect("an address"), ip(C + 2));
+
+        let sender = node.socket(A, ip(A).into(), 1000);
+        let receiver = node.socket(B, ip(B).into(), 80);
+        let send = |arrives, what| {
+            sender.send_to(b"x", (ip(B), 80)).expect("sent");
+            expect_packet(&receiver, arrives, what);
+        };
+        send(true, "from a peer");
+        receiver.send_to(b"x", (ip(A), 1000)).expect("sent");
+        expect_packet(&sender, true, "the answer");
+        let groups = vec![Group { id: 1, added: Vec::new(), removed: vec![Member::at(ip(A)).pack()] }];
+        node.take(message(PolicyChanges { groups, freed_addresses: vec![ip(A).to_bits()], ..Default::default() }));
+        send(false, "on the connection of a peer that has ended");
+    });
+}
+
+/// Each way leads from `a` to `b` without a policy, and not with one.
+#[test]
+fn no_sort_of_packet_gets_past_a_policy() {
+    for bridge_calls_iptables in ["0", "1"] {
+        on_a_node(|dir| {
+            // The file exists only with the module br_netfilter.
+            let _ = std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", bridge_calls_iptables);
+            let mut node = Node::new(dir);
+            let run = |pod: usize, words: &str| ip_says(&node.pods[pod], &words.split(' ').collect::<Vec<_>>());
+            run(A, "route add 10.99.0.3/32 dev eth0");
+            run(A, "address add 10.99.7.7/32 dev eth0");
+            run(A, "address add fd00::a/64 dev eth0 nodad");
+            run(B, "address add fd00::b/64 dev eth0 nodad");
+            let ways = [
+                ("straight over the bridge", "10.99.0.2", "10.99.0.3", 53),
+                ("a port of the node", "10.99.0.2", "10.99.0.1", 5353),
+                ("broadcast", "10.99.0.2", "255.255.255.255", 53),
+                ("multicast", "10.99.0.2", "224.0.0.1", 53),
+                ("IPv6", "fd00::a", "fd00::b", 53),
+                ("the address of an allowed peer", "10.99.7.7", "10.99.0.3", 53),
+            ];
+            let try_all = |node: &Node, arrives: bool| {
+                for (what, from, to, port) in ways {
+                    let from: IpAddr = from.parse().expect("an address");
+                    let any = if from.is_ipv4() { "0.0.0.0" } else { "::" };
+                    let receiver = node.socket(B, any.parse().expect("an address"), 53);
+                    node.socket(A, from, 0).send_to(b"x", (to, port)).expect("sent");
+                    expect_packet(&receiver, arrives, &format!("{what}, br_netfilter {bridge_calls_iptables}"));
+                }
+            };
+            try_all(&node, true);
+            let allowing = |cidr| Some(vec![Rule { blocks: block(cidr, &[]), ..Rule::default() }]);
+            node.set(vec![policy("b", allowing("10.99.7.7/32"), None)], Vec::new());
+            try_all(&node, false);
+            node.set(vec![policy("a", None, Some(Vec::new()))], Vec::new());
+            try_all(&node, false);
+
+            // Allowed packets still find their way, also those of a pod to itself.
+            node.set(vec![policy("b", allowing("10.99.0.2/32"), Some(Vec::new()))], Vec::new());
+            node.expect(A, B, 53, true);
+            for from in [A, B] {
+                let receiver = node.socket(B, ip(B).into(), 53);
+                node.socket(from, ip(from).into(), 0).send_to(b"x", (range().gateway(), 5353)).expect("sent");
+                expect_packet(&receiver, true, &format!("from {from} through the node's port"));
+            }
+        });
+    }
+}
+
+/// The words of the kernel's rules, in a fixed order.
+fn ruleset() -> Vec<String> {
+    let listed = Command::new("nft").args(["list", "ruleset"]).output().expect("install nftables");
+    let text = String::from_utf8_lossy(&listed.stdout).replace(',', " ");
+    let mut words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
+    words.sort();
+    words
+}
+
+fn random_rule(rng: &mut fastrand::Rng, is_egress: bool) -> Rule {
+    let ports: Vec<Port> = [udp(1, 5), udp(3, rng.u32(3..9)), dns()].into_iter().filter(|_| rng.bool()).collect();
+    Rule {
+        blocks: if rng.bool() { block("0.0.0.0/0", &["10.0.0.0/8"]) } else { Vec::new() },
+        peer_group: rng.u64(..3),
+        port_group: if is_egress && ports.contains(&dns()) { 3 } else { 0 },
+        ports,
+    }
+}
+
+#[test]
+fn changes_lead_to_the_same_rules_as_a_new_start() {
+    on_a_node(|_| {
+        let mut rng = fastrand::Rng::with_seed(2);
+        let mut known = KnownPolicies::default();
+        let mut rules = PolicyRules::new(BRIDGE);
+        let mut old = known.plan(range());
+        for step in 0..40 {
+            let index = rng.usize(..2);
+            let name = ["a", "b"][index];
+            let mut changes = PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() };
+            let mut some =
+                |is_egress| rng.bool().then(|| (0..rng.u8(..4)).map(|_| random_rule(&mut rng, is_egress)).collect());
+            changes.policies.push(policy(name, some(false), some(true)));
+            let member = |rng: &mut fastrand::Rng| Member::at(ip(rng.usize(..4)));
+            let removed = vec![member(&mut rng).pack()];
+            changes.groups.push(Group { removed, ..group(rng.u64(1..3), member(&mut rng)) });
+            changes.groups.push(group(3, Member { protocol: 17, port: 53, ..member(&mut rng) }));
+            known.take(message(changes));
+            known.note_pod(&pod(name));
+            known.place(&pod(name), ip(index));
+            if rng.u8(..5) == 0 {
+                known.release(name);
+            }
+            let new = known.plan(range());
+            let commands = rules.changes(&old, &new);
+            firewall::nft(&commands).unwrap_or_else(|error| panic!("step {step}: {error}\n{commands}"));
+            let changed = ruleset();
+            rules.replace(&new).expect("replaced");
+            assert_eq!(changed, ruleset(), "step {step}: {commands}");
+            old = new;
+        }
+    });
+}
+
+#[test]
+fn the_commands_grow_with_the_policy_and_with_the_change() {
+    let mut known = KnownPolicies::default();
+    known.note_pod(&pod("a"));
+    known.place(&pod("a"), ip(A));
+    let empty = known.plan(range());
+    let address = |number: u32| Ipv4Addr::from_bits(0x0a00_0000 + 2 * number);
+    let rule = Rule {
+        blocks: vec![Block {
+            cidr: "10.0.0.0/8".into(),
+            except: (0..500).map(|n| format!("{}/32", address(n))).collect(),
+        }],
+        ports: (1..=500).map(|port| udp(2 * port, 2 * port)).collect(),
+        peer_group: 1,
+        port_group: 0,
+    };
+    let groups = (0..500).map(|number| group(1, Member::at(address(number)))).collect();
+    let policies = vec![policy("a", Some(vec![rule]), None)];
+    known.take(message(PolicyChanges { policies, groups, ..PolicyChanges::default() }));
+    let rules = PolicyRules::new(BRIDGE);
+    let large = known.plan(range());
+    let bytes = rules.changes(&empty, &large).len();
+    assert!(bytes < 40_000, "{bytes} bytes");
+    known.take(message(PolicyChanges { groups: vec![group(1, Member::at(ip(B)))], ..PolicyChanges::default() }));
+    let commands = rules.changes(&large, &known.plan(range()));
+    assert_eq!(commands, "add element ip minipod_mptest0_policies peers_1 { 10.99.0.3 }\n");
+}

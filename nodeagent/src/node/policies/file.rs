@@ -1,0 +1,209 @@
+//! Keeps the NetworkPolicies on the disk, for a restart of the agent while no API server answers.
+//!
+//! The file is a list of records. The first one has all policies, and each further one has a change. The file is not
+//! flushed: after a reboot no pod starts before an API server has sent the policies.
+
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+
+use minipod_proto::v1::NetworkRules;
+use prost::Message as _;
+
+use crate::net::{Isolation, KnownPolicies};
+use crate::paths::Paths;
+
+/// The changes may have this size, or that of the first record, before the agent writes the file anew.
+const MIN_CHANGES_BYTES: usize = 64 << 10;
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Record {
+    #[prost(message, optional, tag = "1")]
+    rules: Option<NetworkRules>,
+    /// The uids of the pods that stay isolated by deleted policies.
+    #[prost(string, repeated, tag = "2")]
+    kept_ingress: Vec<String>,
+    #[prost(string, repeated, tag = "3")]
+    kept_egress: Vec<String>,
+}
+
+/// Whether the agent knows the policies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Knowledge {
+    /// No API server has sent policies, as none of version 0.1.0 does.
+    Never,
+    /// The file is damaged, or could not be written.
+    Lost,
+    Complete,
+}
+
+/// Reads the file into `known`, which must have the pods already.
+pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> Knowledge {
+    let bytes = match fs::read(paths.network_policies()) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            // Version 0.1.1 has one file for Services and policies.
+            let old = fs::read(paths.network_rules()).ok().and_then(|bytes| NetworkRules::decode(&*bytes).ok());
+            let Some(old) = old.filter(|old| old.is_complete) else { return Knowledge::Never };
+            known.take(old);
+            return Knowledge::Complete;
+        }
+        Err(_) => return Knowledge::Lost,
+    };
+    let mut rest = bytes.as_slice();
+    let mut last = None;
+    // The last record may be cut. Then the kernel has not got its change either.
+    while let Ok(mut record) = Record::decode_length_delimited(&mut rest)
+        && let Some(rules) = record.rules.take()
+    {
+        known.take(rules);
+        last = Some(record);
+    }
+    let Some(last) = last else { return Knowledge::Lost };
+    let mut kept: BTreeMap<String, Isolation> = BTreeMap::new();
+    for uid in last.kept_ingress {
+        kept.entry(uid).or_default().ingress = true;
+    }
+    for uid in last.kept_egress {
+        kept.entry(uid).or_default().egress = true;
+    }
+    known.restore(&kept);
+    Knowledge::Complete
+}
+
+/// The record of a message that has led to the state `known`.
+pub(super) fn record(rules: NetworkRules, known: &KnownPolicies) -> Vec<u8> {
+    let uids = |is_meant: fn(Isolation) -> bool| {
+        known.kept().filter(|(_, kept)| is_meant(*kept)).map(|(uid, _)| uid.to_owned()).collect()
+    };
+    Record { rules: Some(rules), kept_ingress: uids(|kept| kept.ingress), kept_egress: uids(|kept| kept.egress) }
+        .encode_length_delimited_to_vec()
+}
+
+/// The next write to the file.
+pub(super) enum Write {
+    Whole(Vec<u8>),
+    Changes(Vec<u8>),
+}
+
+/// Writes the file.
+#[derive(Debug)]
+pub(super) struct Writer {
+    path: PathBuf,
+    /// The bytes that may still be appended; `None` if the next write must replace the file.
+    room: Option<usize>,
+    has_failed: bool,
+}
+
+impl Writer {
+    pub(super) fn new(paths: &Paths) -> Self {
+        Self { path: paths.network_policies(), room: None, has_failed: false }
+    }
+
+    /// Decides how to save the state `known`. `changes` has the records since the last write.
+    pub(super) fn prepare(&self, changes: Vec<u8>, known: &KnownPolicies) -> Write {
+        match self.room {
+            Some(room) if changes.len() <= room => Write::Changes(changes),
+            _ => Write::Whole(record(known.complete(), known)),
+        }
+    }
+
+    /// After an error the file is empty, because old policies must not replace the kernel's newer rules.
+    pub(super) fn write(&mut self, write: &Write) {
+        let draft = self.path.with_extension("draft");
+        let room = match write {
+            Write::Changes(bytes) if bytes.is_empty() => return,
+            Write::Changes(bytes) => OpenOptions::new()
+                .append(true)
+                .open(&self.path)
+                .and_then(|mut file| file.write_all(bytes))
+                .map(|()| self.room.unwrap_or(0).saturating_sub(bytes.len())),
+            Write::Whole(bytes) => fs::write(&draft, bytes)
+                .and_then(|()| fs::rename(&draft, &self.path))
+                .map(|()| bytes.len().max(MIN_CHANGES_BYTES)),
+        };
+        if let Err(error) = &room {
+            if !self.has_failed {
+                tracing::warn!(%error, "the NetworkPolicies are not saved: after a restart, new pods need an API server");
+            }
+            // Neither needs free space. If the disk refuses them too, nothing more can be done.
+            let _ = fs::remove_file(&draft);
+            let _ = fs::write(&self.path, []);
+        }
+        self.has_failed = room.is_err();
+        self.room = room.ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{LabelSelector, ObjectMeta, Pod, PodPolicy, PolicyChanges, SelectingPolicy};
+
+    use super::*;
+
+    fn changes(changes: PolicyChanges) -> NetworkRules {
+        NetworkRules { policy_changes: Some(changes), ..NetworkRules::default() }
+    }
+
+    fn with_a_pod() -> KnownPolicies {
+        let meta = ObjectMeta { uid: "u".into(), namespace: "n".into(), ..ObjectMeta::default() };
+        let mut known = KnownPolicies::default();
+        known.place(&Pod { metadata: Some(meta), ..Pod::default() }, [10, 0, 0, 2].into());
+        known
+    }
+
+    #[test]
+    fn the_file_has_the_last_state_and_stays_small() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let paths = Paths::new(dir.path(), dir.path());
+        let mut writer = Writer::new(&paths);
+        let mut known = with_a_pod();
+        let mut save = |known: &mut KnownPolicies, rules: NetworkRules| {
+            known.take(rules.clone());
+            writer.write(&writer.prepare(record(rules, known), known));
+        };
+        let policy = |key: String| SelectingPolicy {
+            key,
+            pod_selector: Some(LabelSelector::default()),
+            isolates_egress: true,
+            ..SelectingPolicy::default()
+        };
+        for number in 0..1_000 {
+            let policies = vec![policy(format!("n/{:0200}", number % 3))];
+            save(&mut known, changes(PolicyChanges { policies, ..PolicyChanges::default() }));
+        }
+        let removed_policies = (0..3).map(|number| format!("n/{number:0200}")).collect();
+        let policies = vec![policy("other/p".to_owned())];
+        save(&mut known, changes(PolicyChanges { policies, removed_policies, ..PolicyChanges::default() }));
+        let mut bytes = fs::read(paths.network_policies()).expect("the file");
+        assert!(bytes.len() < MIN_CHANGES_BYTES + 1_000, "{} bytes", bytes.len());
+        // The start of a record that the agent could not finish.
+        bytes.extend([100, 10]);
+        fs::write(paths.network_policies(), bytes).expect("written");
+
+        let mut again = with_a_pod();
+        assert_eq!(read(&paths, &mut again), Knowledge::Complete);
+        assert_eq!(again.complete(), known.complete());
+        assert_eq!(again.kept().collect::<Vec<_>>(), [("u", Isolation { ingress: false, egress: true })]);
+    }
+
+    #[test]
+    fn the_file_of_version_0_1_1_counts_until_there_is_a_new_one() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let paths = Paths::new(dir.path(), dir.path());
+        let mut known = KnownPolicies::default();
+        assert_eq!(read(&paths, &mut known), Knowledge::Never);
+        let policy = PodPolicy { key: "n/p".into(), pods: vec!["10.0.0.2".into()], ..PodPolicy::default() };
+        let old = NetworkRules { policies: vec![policy], is_complete: true, ..NetworkRules::default() };
+        fs::write(paths.network_rules(), old.encode_to_vec()).expect("written");
+        assert_eq!(read(&paths, &mut known), Knowledge::Complete);
+        assert_eq!(known.complete(), old);
+
+        // The write fails.
+        fs::create_dir(paths.network_policies().with_extension("draft")).expect("a directory");
+        let mut writer = Writer::new(&paths);
+        writer.write(&writer.prepare(Vec::new(), &known));
+        assert_eq!(read(&paths, &mut KnownPolicies::default()), Knowledge::Lost);
+    }
+}
