@@ -12,6 +12,7 @@
 //! containers   chooses the container that a command uses, and connects the user to it
 //! waiting      waits until an object reaches a state
 //! services     starts and stops the daemons as systemd services of this machine
+//! members      takes a member out of the store without stopping the cluster
 //! connection   connects to the API servers: addresses, contexts and the namespace
 //!
 //! console      output: data on standard output, everything else on standard error
@@ -39,6 +40,7 @@ mod containers;
 mod error;
 pub mod local;
 mod manifests;
+mod members;
 mod objects;
 mod pod_choice;
 mod resources;

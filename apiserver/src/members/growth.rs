@@ -30,6 +30,11 @@ use super::peers::PeersApi;
 
 /// The name of the file with the [`MemberRecord`].
 const RECORD_FILE: &str = "member.json";
+/// The name of the file with the URLs of the other members, a JSON list. With it, `minictl uninstall` finds them while
+/// this server is down.
+const OTHERS_FILE: &str = "others.json";
+/// Interval at which that file is compared with the members.
+const OTHERS_CHECK: Duration = Duration::from_secs(2);
 /// Interval at which a new member checks whether it has become a voter.
 const VOTE_CHECK: Duration = Duration::from_millis(200);
 
@@ -75,8 +80,8 @@ pub enum GrowthError {
     Store(String),
     /// The data directory is incomplete.
     #[error(
-        "{} belongs to a member of a store, and has lost its {what}: empty the directory, and join again with a new \
-         token (minictl token create --for=apiserver)", dir.display()
+        "{} belongs to a member of a store, and has lost its {what}: make a token on another API server \
+         (minictl token create --for=apiserver), and run `minictl join TOKEN` here", dir.display()
     )]
     Lost {
         /// The data directory.
@@ -112,6 +117,12 @@ impl MemberRecord {
         };
         write().map_err(|source| GrowthError::Record { path, source })
     }
+}
+
+/// The URLs of the other members when this member last ran; `None` if it has not noted them.
+#[must_use]
+pub fn noted_others(dir: &Path) -> Option<Vec<String>> {
+    serde_json::from_slice(&fs::read(dir.join(OTHERS_FILE)).ok()?).ok()
 }
 
 /// Whether a data directory has the log of a store.
@@ -187,6 +198,7 @@ impl Growth {
     fn serve(&self, listener: TcpListener) {
         let status = Routes::new(StorePeersServer::new(PeersApi(self.status.clone())));
         tokio::spawn(self.server.clone().serve(listener, status));
+        tokio::spawn(note_others(self.replica.clone(), self.seat.dir.clone()));
     }
 
     /// Makes this member reachable for a new one, and returns the URLs of all members that vote.
@@ -208,6 +220,31 @@ impl Growth {
         // This member is known to be running, so the new member should try it first.
         voters.sort_by_key(|member| member.id != id);
         Ok(voters.into_iter().flat_map(|member| member.peer_urls).collect())
+    }
+}
+
+/// Keeps the file with the other members up to date, until the store ends.
+async fn note_others(replica: Replica, dir: PathBuf) {
+    let id = replica.identity().member_id;
+    let path = dir.join(OTHERS_FILE);
+    let mut noted = noted_others(&dir);
+    loop {
+        // Both arms are cancel safe.
+        tokio::select! {
+            () = tokio::time::sleep(OTHERS_CHECK) => {}
+            _ = replica.ended() => return,
+        }
+        let (own, others): (Vec<_>, Vec<_>) = replica.members().into_iter().partition(|member| member.id == id);
+        let urls: Vec<String> = others.into_iter().flat_map(|member| member.peer_urls).collect();
+        // A new member that still copies the log does not know the present members.
+        if own.is_empty() || noted.as_ref() == Some(&urls) {
+            continue;
+        }
+        let write = || private_file::replace(&path, &path.with_extension("new"), &serde_json::to_vec(&urls)?);
+        match write() {
+            Ok(()) => noted = Some(urls),
+            Err(error) => tracing::debug!(%error, "the other members are not noted yet"),
+        }
     }
 }
 

@@ -140,6 +140,8 @@ impl Registrar {
         let mut node = given.clone();
         let meta = node.metadata.get_or_insert_default();
         meta.resource_version.clear();
+        // With a finalizer, a node could keep its certificate after its deletion.
+        meta.finalizers.clear();
         node.spec_mut().pod_cidr = range.to_owned();
         node.spec_mut().pod_cidrs = vec![range.to_owned()];
         node.status = Some(connected_status(node.status.take().unwrap_or_default(), None, self.registry.now()));

@@ -9,7 +9,7 @@ use crate::{
 
 /// These flags have no `default_value`, because a default must not replace the cluster's value.
 #[derive(Debug, Default, clap::Args)]
-#[command(about = None, next_help_heading = "Settings of the cluster (kept in the store; one API server names them for all)")]
+#[command(about = None, next_help_heading = "Settings of the cluster (one API server names them for all)")]
 pub struct ClusterFlags {
     /// The address range of all pods. Every node gets a part of it, so the range can only grow while the cluster has
     /// nodes [default: 10.42.0.0/16].

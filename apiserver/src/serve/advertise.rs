@@ -60,7 +60,7 @@ fn secure_address(advertise: &str, bound: SocketAddr) -> String {
 
 /// The source address that this machine uses to reach other machines. Connecting a UDP socket makes the kernel choose
 /// the address from its routes, and sends no packet. 192.0.2.1 is reserved for documentation (RFC 5737).
-fn default_address() -> Option<IpAddr> {
+pub(super) fn default_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9)).ok()?;
     socket.local_addr().ok().map(|address| address.ip())

@@ -7,6 +7,7 @@
 //! | `etcd_flags.rs` | TLS and a login for an etcd |
 //! | `join.rs` | gets the cluster's keys with a join token |
 //! | `store.rs` | opens the store |
+//! | `moved.rs` | notices that the machine's address has changed |
 //! | `ports.rs` | the plain port and the secure port |
 //! | `early.rs` | TLS handshakes while the store opens |
 //! | `grpc.rs` | puts the services together, and serves them |
@@ -19,6 +20,7 @@ mod error;
 mod etcd_flags;
 mod grpc;
 mod join;
+mod moved;
 mod ports;
 mod store;
 mod upgrades;
@@ -120,6 +122,7 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let store = ports.prepare_during(store::open(&config, dialer.clone(), (&tunnels, &slot), &metrics)).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
+    loops::spawn(moved::watch(&config, sessions.identity()), &shutdown);
     let access = Access::new(Arc::clone(&cache), slot.clone(), provider);
     let storage = store.storage.with_keys(slot.keys.clone());
     let keeper = Arc::new(Keeper {

@@ -21,7 +21,7 @@ use minipod_store::{
 use tokio::net::TcpListener;
 use tonic::service::Routes;
 
-use super::{Config, Replica, StartError, StoreAt, StoreListen};
+use super::{Config, Replica, StartError, StoreAt, StoreListen, moved};
 use crate::{
     members::{
         Members,
@@ -110,13 +110,15 @@ async fn open_growing(
 }
 
 /// The name and the addresses that this server has as a joined member. If `record` already has a name and a URL, they
-/// stay unchanged, because the other members know them.
+/// stay unchanged, because the other members know them. Only a member without others follows its machine to a new
+/// address.
 fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identity) -> Seat {
     let own_ip = config.secure.map_or(IpAddr::from([0, 0, 0, 0]), |secure| secure.address.ip());
     let port = host_and_port(&record.url).map_or(DEFAULT_PEER_PORT, |(_, port)| port);
     let listen = config.member.listen.unwrap_or(SocketAddr::new(own_ip, port));
     let api = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
-    if record.url.is_empty() {
+    let is_alone = growth::noted_others(dir).is_some_and(|others| others.is_empty());
+    if record.url.is_empty() || (is_alone && moved::new_host(&record.url, &config.advertise).is_some()) {
         let has_own_address = !listen.ip().is_unspecified() && config.advertise.is_empty();
         let host = api.rsplit_once(':').map_or("", |(host, _)| host);
         record.url =

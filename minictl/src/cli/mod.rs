@@ -152,7 +152,7 @@ enum Command {
     /// Images in the nodes' stores.
     #[command(subcommand)]
     Image(ImageCommand),
-    /// List nodes, cordon them, or accept one that was in another cluster.
+    /// List, cordon or remove nodes, or accept one that was in another cluster.
     #[command(subcommand)]
     Node(NodeCommand),
     /// Take nodes out of scheduling; their pods stay.
@@ -310,7 +310,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Version(options) => version::run(args, options).await,
         Command::Init(options) => init::run(options).await,
         Command::Join(options) => join::run(options).await,
-        Command::Uninstall(options) => uninstall::run(options),
+        Command::Uninstall(options) => uninstall::run(options).await,
         Command::Up(options) => up::run(options).await,
         Command::Down(options) => down::run(options),
         Command::Demo(options) => demo::run(options).await,

@@ -1,15 +1,19 @@
 //! `init`: creates a cluster, with this machine as its first machine.
 
+use std::path::{Path, PathBuf};
+
 use clap::Args;
 use minipod_client::daemon::JoinError;
 use minipod_identity::join::{JoinToken, TokenError};
 use minipod_proto::v1::CreateJoinTokenRequest;
 
-use super::join::{MachineArgs, admin_login, client_of, join_as_node, node_login};
+use super::join::{MachineArgs, join_as_node, node_login, own_server};
+use super::store;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::services::Service;
 use crate::services::options::OptionsFile;
+use crate::services::store_dir::StoreDir;
 
 /// Lifetime of the join token with which this machine's own node joins, in seconds.
 const TOKEN_SECONDS: i64 = 600;
@@ -19,6 +23,12 @@ minictl run web --image=nginx   # a first pod
 minictl token create            # prints the TOKEN for `minictl join TOKEN` on another machine
 ";
 
+const STEPS_AFTER_A_MOVE: &str = "\
+minictl token create                   # for `minictl join TOKEN` on a node; its pods continue to run
+minictl token create --for=apiserver   # for `minictl join TOKEN` on another API server
+minictl node remove NAME               # for a machine that is gone for good
+";
+
 #[derive(Debug, Args)]
 pub struct InitArgs {
     #[command(flatten)]
@@ -26,14 +36,22 @@ pub struct InitArgs {
     /// Start only the API server and the scheduler, and run no pods on this machine.
     #[arg(long)]
     no_node: bool,
+    /// Begin with this backup of `minictl store snapshot`. A store that this machine has is set aside. Stop all other
+    /// API servers of the cluster first.
+    #[arg(long, value_name = "FILE")]
+    restore: Option<PathBuf>,
 }
 
-/// Starts the services. On a machine that has the cluster's data already, it starts that cluster again.
+/// Starts the services. On a machine that has the cluster's data already, it starts that cluster again, also
+/// at a new address.
 pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     Service::ApiServer.require()?;
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
-    let login = admin_login(&server_options);
-    if node_login(&OptionsFile::read(Service::Agent)?).exists() && !login.exists() {
+    let login = StoreDir::of(&server_options).admin_login();
+    let address_before = own_server(&login).ok().map(|client| client.servers());
+    if let Some(snapshot) = &options.restore {
+        restore(snapshot, &mut server_options)?;
+    } else if node_login(&OptionsFile::read(Service::Agent)?).exists() && !login.exists() {
         return Err(CliError::usage(
             "this machine is a node of a cluster already",
             "to add an API server to that cluster: minictl join TOKEN; to leave it: minictl uninstall",
@@ -45,7 +63,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     }
     Service::ApiServer.start()?;
     let connect = async || {
-        let client = client_of(&login)?;
+        let client = own_server(&login).map_err(|error| error.sentence())?;
         client.who_am_i().await.map_err(|error| error.to_string())?;
         Ok(client)
     };
@@ -59,6 +77,30 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
         join_as_node(&token, &options.machine).await?;
         client.delete_join_token(&token.bootstrap.id).await?;
     }
+    if options.restore.is_some() || address_before.is_some_and(|before| before != client.servers()) {
+        print_stderr!("machines that do not know this address must join again, and so must all other API servers:");
+        return print(STEPS_AFTER_A_MOVE);
+    }
     print_stderr!("next:");
     print(NEXT_STEPS)
+}
+
+/// Stops the API server, and gives it the store of a backup.
+fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), CliError> {
+    if !server_options.has_embedded_store() || server_options.get("MINIPOD_PEERS").is_some() {
+        return Err(CliError::usage(
+            "--restore: /etc/minipod/apiserver.env names an etcd or a fixed list of members",
+            "remove MINIPOD_STORE or MINIPOD_PEERS there, or restore each member: minictl store restore --help",
+        ));
+    }
+    // A damaged backup must not stop a server that works.
+    minipod_store::tool::verify_saved(snapshot)?;
+    Service::ApiServer.stop()?;
+    let dir = StoreDir::of(server_options);
+    if let Some(former) = dir.set_aside(store::has_keys(snapshot))? {
+        print_stderr!("this machine's former store is in {}; delete it when the cluster works", former.display());
+    }
+    store::restore_alone(snapshot, &dir.0)?;
+    server_options.remove("MINIPOD_APISERVER_JOIN");
+    server_options.save()
 }

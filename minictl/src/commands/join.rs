@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use minipod_client::Client;
 use minipod_client::daemon::{self, DaemonLogin};
-use minipod_client::{Client, LOCAL_ADMIN};
 use minipod_identity::cluster_keys::AUTHORITY_CERTIFICATE;
 use minipod_identity::join::JoinToken;
 use minipod_identity::tls::fingerprint;
@@ -14,7 +14,9 @@ use minipod_proto::v1::Node;
 use crate::connection::{self, ConnectionArgs};
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
+use crate::members;
 use crate::services::options::OptionsFile;
+use crate::services::store_dir::StoreDir;
 use crate::services::{DATA_DIR, Service};
 
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";
@@ -77,15 +79,27 @@ pub fn node_login(options: &OptionsFile) -> PathBuf {
     options.flag("--kubeconfig").map_or_else(in_data_dir, PathBuf::from)
 }
 
-/// The file with the administrator's login, which this machine's API server writes.
-pub fn admin_login(options: &OptionsFile) -> PathBuf {
-    options.get("MINIPOD_DATA_DIR").map_or_else(|| LOCAL_ADMIN.into(), |dir| Path::new(&dir).join("pki/admin.conf"))
-}
-
 /// A client with the login of a kubeconfig file.
 pub fn client_of(login: &Path) -> Result<Client, String> {
-    let args = ConnectionArgs { kubeconfig: Some(login.to_owned()), ..ConnectionArgs::default() };
-    connection::open(&args).map(|connection| connection.client).map_err(|error| error.sentence())
+    client_at(login, &[]).map_err(|error| error.sentence())
+}
+
+/// A client of this machine's API server alone. `login` is its `admin.conf`, which names that server first.
+pub fn own_server(login: &Path) -> Result<Client, CliError> {
+    let all = client_at(login, &[])?;
+    let first = all.each().next();
+    Ok(first.unwrap_or(all))
+}
+
+/// As [`client_of`], for the API servers at `addresses`, `HOST:PORT` each, if there are any.
+pub fn client_at(login: &Path, addresses: &[String]) -> Result<Client, CliError> {
+    let urls: Vec<String> = addresses.iter().map(|address| format!("https://{address}")).collect();
+    let args = ConnectionArgs {
+        kubeconfig: Some(login.to_owned()),
+        server: Some(urls.join(",")),
+        ..ConnectionArgs::default()
+    };
+    Ok(connection::open(&args)?.client)
 }
 
 /// Gets the node's login, starts the agent, and waits until the node is ready.
@@ -118,7 +132,7 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<()
 async fn join_as_server(token: &JoinToken, machine: &MachineArgs, no_member_reason: String) -> Result<(), CliError> {
     Service::ApiServer.require()?;
     let mut options = OptionsFile::read(Service::ApiServer)?;
-    let is_embedded = options.get("MINIPOD_STORE").is_none_or(|store| store == "embedded");
+    let is_embedded = options.has_embedded_store();
     let is_new_member = is_embedded && options.get("MINIPOD_PEERS").is_none();
     if is_new_member && !no_member_reason.is_empty() {
         return Err(CliError::usage(
@@ -126,28 +140,73 @@ async fn join_as_server(token: &JoinToken, machine: &MachineArgs, no_member_reas
             "set that variable in /etc/minipod/apiserver.env, and join again",
         ));
     }
-    let login = admin_login(&options);
+    let dir = StoreDir::of(&options);
+    let login = dir.admin_login();
     let own_authority = std::fs::read_to_string(login.with_file_name(AUTHORITY_CERTIFICATE));
     if own_authority.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
         let message = "this machine has the API server of another cluster";
-        return Err(CliError::usage(message, "remove it with its data, and install minipod again: minictl uninstall"));
+        let hint = format!(
+            "if you do not need that cluster, delete its store, which has no volumes: systemctl stop \
+             minipod-apiserver; rm -r {}",
+            dir.0.display()
+        );
+        return Err(CliError::usage(message, hint));
     }
     let name = name_or_host(machine.name.clone().or_else(|| options.get("MINIPOD_NAME")))?;
+    // A token that this machine has used may not let it join a second time.
+    let is_new_token = options.get("MINIPOD_APISERVER_JOIN") != Some(token.to_string());
+    if is_new_member && is_new_token && login.exists() {
+        retire_former_member(token, &dir).await?;
+    }
     options.set("MINIPOD_APISERVER_JOIN", &token.to_string());
     options.set("MINIPOD_NAME", &name);
     options.save()?;
     Service::ApiServer.start()?;
-    let count_voters = async || {
-        let members = client_of(&login)?.store_status().await.map_err(|error| error.to_string())?.members;
-        let voters: Vec<_> = members.iter().filter(|member| !member.is_learner).collect();
+    let voters_with_own = async || {
+        let own = own_server(&login).map_err(|error| error.sentence())?;
+        let mut voters = own.store_status().await.map_err(|error| error.to_string())?.members;
+        voters.retain(|member| !member.is_learner);
         let has_vote = !is_embedded || voters.iter().any(|member| member.name == name);
-        if has_vote { Ok(voters.len()) } else { Err(format!("member {name} of the store does not vote yet")) }
+        if has_vote { Ok(voters) } else { Err(format!("member {name} of the store does not vote yet")) }
     };
-    let voters = Service::ApiServer.wait(count_voters).await?;
+    let voters = Service::ApiServer.wait(voters_with_own).await?;
     Service::Scheduler.start()?;
-    print(&format!("API server {name} has joined; its store has {voters} members\n"))?;
-    if is_embedded && voters == 2 {
-        print_stderr!("warning: the cluster stops when one of two API servers fails; let a third one join");
+    print(&format!("API server {name} has joined; its store has {} members\n", voters.len()))?;
+    if is_embedded {
+        members::warn_of_two(&voters);
+    }
+    Ok(())
+}
+
+/// Makes room for a new member if this machine's store no longer works with the token's cluster: the address has
+/// changed, the data is damaged, the member was removed, or the cluster was restored elsewhere.
+async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), CliError> {
+    let login = dir.admin_login();
+    let cluster = client_at(&login, &token.servers)?;
+    match dir.member() {
+        // The server continues to join when it starts.
+        Some(record) if !record.join_at.is_empty() => return Ok(()),
+        Some(record) => {
+            let all = cluster.store_status().await?.members;
+            match all.iter().find(|member| member.peer_urls.contains(&record.url)) {
+                Some(own) if members::answers(own) => return Ok(()),
+                Some(own) => {
+                    members::remove(&cluster.each().collect::<Vec<_>>(), own).await?;
+                }
+                None => {}
+            }
+        }
+        None if own_server(&login)?.servers() == cluster.servers() => return Ok(()),
+        None => {}
+    }
+    Service::ApiServer.stop()?;
+    // If the token's server was this machine's under another address, its store must stay.
+    if let Err(error) = daemon::examine(token).await {
+        Service::ApiServer.start()?;
+        return Err(error.into());
+    }
+    if let Some(former) = dir.set_aside(true)? {
+        print_stderr!("this machine's former store is in {}; delete it when the cluster works", former.display());
     }
     Ok(())
 }

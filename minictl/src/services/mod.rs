@@ -2,6 +2,7 @@
 //! `deploy/systemd`. Each reads its options from a file in `/etc/minipod`, see [`options`].
 
 pub mod options;
+pub mod store_dir;
 
 use std::path::Path;
 use std::process::Command;

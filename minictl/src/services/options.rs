@@ -52,8 +52,19 @@ impl OptionsFile {
 
     /// Sets a variable, and leaves the other lines as they are. The value must not need quotes.
     pub fn set(&mut self, name: &str, value: &str) {
+        self.remove(name);
+        self.text += &format!("{name}={value}\n");
+    }
+
+    /// Removes a variable, and leaves the other lines as they are.
+    pub fn remove(&mut self, name: &str) {
         let others = self.text.lines().filter(|line| value_in(line, name).is_none());
-        self.text = others.chain([format!("{name}={value}").as_str()]).flat_map(|line| [line, "\n"]).collect();
+        self.text = others.flat_map(|line| [line, "\n"]).collect();
+    }
+
+    /// Whether the API server with these options has the store in its own process.
+    pub fn has_embedded_store(&self) -> bool {
+        self.get("MINIPOD_STORE").is_none_or(|store| store == "embedded")
     }
 
     /// Writes the file. Only root may read the file, because it may contain a token.

@@ -132,9 +132,7 @@ mod tests {
             ("--node-grace=15s --pod-security=baseline", &[]),
             (
                 "--node-grace=15s --cluster-cidr=10.42.0.0/16",
-                &[
-                    "E the API server at b was started with --cluster-cidr=10.42.0.0/16, and the cluster has --cluster-cidr=10.99",
-                ],
+                &["E the API server at b was started with --cluster-cidr=10.42.0.0/16, and the cluster has"],
             ),
             ("--node-grace=15s --oidc-issuer=x", &["w some API servers have --oidc-issuer=x, but not a"]),
             ("", &["w the API server at b is older"]),

@@ -1,6 +1,7 @@
-//! `node`: lists nodes, cordons them, and accepts nodes of another cluster.
+//! `node`: lists nodes, cordons and removes them, and accepts nodes of another cluster.
 
 mod accept;
+mod remove;
 
 use clap::Subcommand;
 
@@ -25,6 +26,11 @@ pub enum NodeCommand {
     Cordon(NodesArgs),
     /// Give nodes back to scheduling.
     Uncordon(NodesArgs),
+    /// Take a machine out of the cluster for good, whether it runs or is dead.
+    ///
+    /// Drains the node if it is ready, deletes it, and removes the store's member of the same name. Refused if the
+    /// cluster would stop. The data of volume claims stays on the machine's disk.
+    Remove(remove::RemoveArgs),
     /// Let a node join this cluster although it still has pods of another one. The node ends the pods that this cluster
     /// does not have.
     Accept {
@@ -43,6 +49,7 @@ pub async fn run(connection: &Connection, command: &NodeCommand) -> Result<(), C
         }
         NodeCommand::Cordon(options) => cordon::run(connection, options).await,
         NodeCommand::Uncordon(options) => uncordon::run(connection, options).await,
+        NodeCommand::Remove(options) => remove::run(connection, options).await,
         NodeCommand::Accept { node } => accept::run(connection, node).await,
     }
 }

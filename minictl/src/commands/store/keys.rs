@@ -27,6 +27,11 @@ fn keys_file(snapshot: &Path) -> PathBuf {
     snapshot.with_added_extension("keys")
 }
 
+/// Whether the cluster's keys are beside a snapshot.
+pub fn has_keys(snapshot: &Path) -> bool {
+    keys_file(snapshot).exists()
+}
+
 fn contains(snapshot: &Path, text: &str) -> Result<bool, CliError> {
     let bytes = fs::read(snapshot).map_err(CliError::file("read", snapshot))?;
     let text = text.as_bytes();

@@ -6,6 +6,7 @@ use minipod_proto::v1::StoreMember;
 use crate::connection::{self, ConnectionArgs};
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
+use crate::services::DATA_DIR;
 use crate::view::table::Table;
 use crate::view::text;
 
@@ -47,7 +48,11 @@ pub async fn run(args: &ConnectionArgs, command: &MemberCommand) -> Result<(), C
         MemberCommand::Remove(MemberArgs { member }) => {
             let members = client.remove_store_member(member).await?;
             print(&format!("member {} removed\n{}", text::line(member), table(&members)))?;
-            print_stderr!("its data directory is of no more use: empty it before you start this member again");
+            print_stderr!(
+                "its store is of no more use. On its machine, `minictl join TOKEN` makes it a member again. With a \
+                 fixed list of members, empty the API server's --data-dir ({DATA_DIR}/store, not {DATA_DIR}), and \
+                 start it"
+            );
             Ok(())
         }
     }

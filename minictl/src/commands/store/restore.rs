@@ -1,6 +1,6 @@
 //! `store restore`: makes a data directory from a saved snapshot.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use minipod_store::members::{Members, parse_members};
@@ -9,10 +9,17 @@ use minipod_store::tool;
 
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
+use crate::services::Service;
+use crate::services::options::OptionsFile;
+use crate::services::store_dir::StoreDir;
 
 /// The text from which the members of the store derive the id of their cluster. It must equal the token that the API
 /// servers use.
 const CLUSTER_TOKEN: &str = "minipod";
+/// The name of the only member of a store.
+const ONLY_MEMBER: &str = "default";
+/// The default of `--bump-revision`.
+const BUMP: u32 = 1_000_000_000;
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
@@ -29,25 +36,48 @@ pub struct RestoreArgs {
     name: Option<String>,
     /// Raise the revision by this number and compact all history before it, so that clients that saw newer data
     /// load everything again; 0 keeps the snapshot's revision.
-    #[arg(long, value_name = "NUMBER", default_value_t = 1_000_000_000)]
+    #[arg(long, value_name = "NUMBER", default_value_t = BUMP)]
     bump_revision: u32,
 }
 
 /// Makes the data directory, and prints the command that starts an API server with it.
 pub fn run(options: &RestoreArgs) -> Result<(), CliError> {
     let RestoreArgs { snapshot, data_dir, peers, name, bump_revision } = options;
-    let name = name.as_deref().unwrap_or("default");
+    let name = name.as_deref().unwrap_or(ONLY_MEMBER);
     let cluster = match peers {
         Some(members) => Cluster::New { members: members.clone(), token: CLUSTER_TOKEN.to_owned() },
         None => Cluster::Alone { peer_urls: Vec::new() },
     };
-    let revision = tool::restore(snapshot, data_dir, name, &cluster, *bump_revision)?;
-    print(&format!("restored {} at revision {revision}\n", data_dir.display()))?;
-    super::keys::restore(snapshot, data_dir)?;
+    restore(snapshot, data_dir, name, &cluster, *bump_revision)?;
+    if is_of_service(data_dir) {
+        print_stderr!(
+            "start it with: minictl init{}",
+            if peers.is_some() { ", and the same on every other member" } else { "" }
+        );
+        return Ok(());
+    }
     let more = match peers {
         Some(_) => format!(" --name={name} --peers=…, and the same on every other member"),
         None => String::new(),
     };
     print_stderr!("start it with: minipod-apiserver --store=embedded --data-dir={}{more}", data_dir.display());
     Ok(())
+}
+
+/// Makes the data directory of a store with one member.
+pub fn restore_alone(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
+    restore(snapshot, data_dir, ONLY_MEMBER, &Cluster::Alone { peer_urls: Vec::new() }, BUMP)
+}
+
+fn restore(snapshot: &Path, data_dir: &Path, name: &str, cluster: &Cluster, bump: u32) -> Result<(), CliError> {
+    let revision = tool::restore(snapshot, data_dir, name, cluster, bump)?;
+    print(&format!("restored {} at revision {revision}\n", data_dir.display()))?;
+    super::keys::restore(snapshot, data_dir)
+}
+
+/// Whether this machine's service of the API server uses the directory.
+fn is_of_service(data_dir: &Path) -> bool {
+    let own =
+        OptionsFile::read(Service::ApiServer).ok().and_then(|options| StoreDir::of(&options).0.canonicalize().ok());
+    own.is_some() && own == data_dir.canonicalize().ok() && Service::ApiServer.is_installed()
 }

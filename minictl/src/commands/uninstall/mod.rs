@@ -1,5 +1,7 @@
 //! `uninstall`: removes minipod from this machine: services, pods, network, data and programs.
 
+mod member;
+
 use std::fs;
 use std::io::{ErrorKind, IsTerminal};
 use std::path::Path;
@@ -7,12 +9,16 @@ use std::process::Command;
 
 use clap::Args;
 
+use self::member::Departure;
+use super::join::node_login;
 use super::up::bin_dir;
 use crate::console::{confirm, print, print_stderr};
 use crate::error::CliError;
 use crate::local;
+use crate::members::Absence;
 use crate::services::options::{self, OptionsFile};
 use crate::services::{self, DATA_DIR, Service};
+use crate::view::text;
 
 /// The release archive lists its own files and directories in this file. The paths are relative to the directory into
 /// which the archive is unpacked.
@@ -29,21 +35,44 @@ pub struct UninstallArgs {
     /// Keep the programs, so that the machine can join a cluster again.
     #[arg(long)]
     keep_programs: bool,
+    /// With --keep-data: take this machine's API server out of the cluster all the same.
+    #[arg(long)]
+    leave: bool,
+    /// Go on although the cluster may stop without this machine's API server.
+    #[arg(long)]
+    force: bool,
 }
 
 /// Asks for confirmation, and removes everything that the options do not keep. After a failure, a second run continues
 /// the removal.
-pub fn run(options: &UninstallArgs) -> Result<(), CliError> {
+pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     services::require_root()?;
-    if !options.yes {
-        ask(options)?;
+    let absence = if options.keep_data && !options.leave { Absence::Stays } else { Absence::Removed };
+    let departure = match Departure::plan(absence).await {
+        Err(error) if options.force => {
+            print_stderr!("warning: {}", text::line(&error.sentence()));
+            Departure::Nothing
+        }
+        planned => planned?,
+    };
+    let agent_options = OptionsFile::read(Service::Agent)?;
+    if !options.keep_data {
+        warn_of_losses(&departure, &agent_options);
     }
+    if !options.yes {
+        ask(options, &departure)?;
+    }
+    match departure.perform().await {
+        Err(error) if options.force => print_stderr!("warning: {}", text::line(&error.sentence())),
+        performed => performed?,
+    }
+    let node = agent_options.get("MINIPOD_NODE_NAME").filter(|_| node_login(&agent_options).exists());
     Service::ALL.into_iter().filter(|service| service.is_installed()).try_for_each(Service::stop)?;
     local::remove_all(options.keep_data)?;
     let programs = bin_dir(None)?;
     let (agent, arguments) = local::find_daemon(&programs, "minipod-nodeagent")?;
     let mut reset = Command::new(agent);
-    reset.args(arguments).args(OptionsFile::read(Service::Agent)?.flags());
+    reset.args(arguments).args(agent_options.flags());
     local::run(reset.arg(if options.keep_data { "--reset=pods" } else { "--reset=all" }), "remove the pods")?;
     if !options.keep_data {
         let elsewhere = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_DATA_DIR");
@@ -53,19 +82,40 @@ pub fn run(options: &UninstallArgs) -> Result<(), CliError> {
         [DATA_DIR, options::DIR].into_iter().try_for_each(|dir| remove_dir(Path::new(dir)))?;
     }
     print(if options.keep_data { "services and pods are removed\n" } else { "services, pods and data are removed\n" })?;
+    if let Some(node) = node.filter(|_| !options.keep_data && !matches!(departure, Departure::LastServer)) {
+        print_stderr!("if the cluster still lists this node: minictl node remove {}", text::line(&node));
+    }
     if options.keep_programs { Ok(()) } else { remove_programs(&programs, options.keep_data) }
 }
 
-fn ask(options: &UninstallArgs) -> Result<(), CliError> {
+/// Names the data that exists only on this machine.
+fn warn_of_losses(departure: &Departure, agent_options: &OptionsFile) {
+    if matches!(departure, Departure::LastServer) {
+        print_stderr!("warning: this machine has the only API server, and its store is the whole cluster");
+    }
+    let dir = Path::new(&agent_options.flag("--data-dir").unwrap_or_else(|| DATA_DIR.to_owned())).join("claims");
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut claims: Vec<String> = entries.filter_map(|entry| claim_of(entry.file_name().to_str()?)).collect();
+    claims.sort();
+    if !claims.is_empty() {
+        print_stderr!("warning: the data of these volume claims is lost: {}", text::line(&claims.join(", ")));
+    }
+}
+
+/// The `namespace/name` of the claim whose directory has the name `NAMESPACE_NAME_UID`.
+fn claim_of(directory: &str) -> Option<String> {
+    let [namespace, name, _] = directory.split('_').collect::<Vec<_>>()[..] else { return None };
+    // Directories that the agent is creating or removing begin with a dot.
+    (!namespace.starts_with('.')).then(|| format!("{namespace}/{name}"))
+}
+
+fn ask(options: &UninstallArgs, departure: &Departure) -> Result<(), CliError> {
     print_stderr!("This stops minipod's services, and kills all pods of this machine.");
     if !options.keep_data {
         print_stderr!("It deletes {DATA_DIR} and {}, with the data of all volume claims here.", options::DIR);
     }
-    if Path::new(DATA_DIR).join("store").exists() {
-        print_stderr!(
-            "This machine has an API server. If it is the only one, its store is the whole cluster. If there are \
-             others, first run there: minictl store member remove NAME"
-        );
+    if let Departure::Remove { member, .. } = departure {
+        print_stderr!("It removes the member {} from the cluster's store.", text::line(&member.name));
     }
     if !std::io::stdin().is_terminal() {
         return Err(CliError::usage("nothing was removed, because minictl cannot ask you", "add --yes"));
@@ -91,7 +141,12 @@ fn remove_programs(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
     let of_cargo = fs::read_to_string(prefix.join(".crates.toml")).unwrap_or_default();
     if owner.starts_with("minipod:") {
         let action = if keeps_data { "--remove" } else { "--purge" };
-        local::run(Command::new("dpkg").args([action, "minipod"]), &format!("dpkg {action} minipod"))?;
+        // The variable tells the package's script `prerm` that its work is done.
+        let mut dpkg = Command::new("dpkg");
+        local::run(
+            dpkg.args([action, "minipod"]).env("MINIPOD_IS_UNINSTALLED", "1"),
+            &format!("dpkg {action} minipod"),
+        )?;
     } else if let Ok(list) = fs::read_to_string(prefix.join(FILE_LIST)) {
         for path in list.lines().map(|line| prefix.join(line)) {
             // This fails, and the directory stays, if it still contains files of other software.

@@ -1,0 +1,83 @@
+//! Notices that this machine has lost the address at which others know its API server, and logs the remedy.
+
+use std::{
+    net::{IpAddr, UdpSocket},
+    time::Duration,
+};
+
+use minipod_identity::kubeconfig::Kubeconfig;
+use minipod_store::members::host_and_port;
+
+use super::{Config, StoreAt, advertise::default_address};
+use crate::{members::growth, nodes::Identity};
+
+/// Interval of the checks. Each check logs again, so that the remedy is among the last lines of the log.
+const CHECK_EVERY: Duration = Duration::from_secs(20);
+
+const AS_MEMBER: &str = "the other members of the store cannot reach it: make a token on another API server (minictl \
+    token create --for=apiserver), and run `minictl join TOKEN` here";
+const AS_ONLY_SERVER: &str = "nodes that know no other API server cannot reach it: run `minictl init` here, and \
+    `minictl join TOKEN` on each other node";
+
+/// The host at which this server is reached now, if the machine no longer has the address in `url`. `advertise` is the
+/// flag `--advertise`.
+pub(super) fn new_host(url: &str, advertise: &str) -> Option<String> {
+    let (host, _) = host_and_port(url)?;
+    let advertised = advertise.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
+    // An advertised address may belong to a router. A host name may follow the machine.
+    if advertised == Some(host) || UdpSocket::bind((host.parse::<IpAddr>().ok()?, 0)).is_ok() {
+        return None;
+    }
+    let of_machine = || default_address().map_or_else(|| "no address".to_owned(), |address| address.to_string());
+    Some(advertised.map_or_else(of_machine, str::to_owned))
+}
+
+/// Returns the task that checks the address. Call it before the server writes `admin.conf`, which has the address of
+/// the previous start.
+pub(super) fn watch(config: &Config, identity: &Identity) -> impl Future<Output = ()> + use<> {
+    let advertise = config.advertise.clone();
+    let admin = config.pki.dir.join("admin.conf");
+    if let Ok(login) = Kubeconfig::read(&admin).and_then(|file| file.login(None, &admin))
+        && let Some(now) = new_host(&login.server, &advertise)
+        && member_url(&config.store).is_none()
+    {
+        tracing::warn!("this API server was at {} and is now at {now}; {AS_ONLY_SERVER}", login.server);
+    }
+    let store = config.store.clone();
+    let own_url = format!("https://{}", identity.secure);
+    async move {
+        loop {
+            let (url, remedy) = member_url(&store).map_or((own_url.clone(), AS_ONLY_SERVER), |url| (url, AS_MEMBER));
+            if let Some(now) = new_host(&url, &advertise) {
+                tracing::error!("this API server is known as {url}, but its machine now has {now}; {remedy}");
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+}
+
+/// The URL at which the other members know this one, if it has joined others.
+fn member_url(store: &StoreAt) -> Option<String> {
+    let StoreAt::Embedded(dir) = store else { return None };
+    let is_alone = growth::noted_others(dir).is_some_and(|others| others.is_empty());
+    growth::MemberRecord::read(dir).ok()?.map(|record| record.url).filter(|_| !is_alone)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_address_that_the_machine_has_lost_counts() {
+        // 192.0.2.0/24 is reserved for documentation, so no machine has these addresses.
+        for (url, advertise, expected) in [
+            ("https://192.0.2.13:7660", "192.0.2.23:6443", Some("192.0.2.23")),
+            ("https://192.0.2.13:7660", "192.0.2.13:6443", None),
+            ("https://127.0.0.1:7660", "192.0.2.23:6443", None),
+            ("https://api.example:7660", "", None),
+            ("https://", "", None),
+        ] {
+            assert_eq!(new_host(url, advertise).as_deref(), expected, "{url} {advertise}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! `node remove`: takes a machine out of the cluster: its pods, its Node, and its member of the store.
+
+use std::time::Duration;
+
+use clap::Args;
+use minipod_client::{Client, DeleteOptions, Query};
+use minipod_proto::v1::{Node, PersistentVolumeClaim};
+use minipod_proto::{Kind, Resource};
+
+use crate::commands::cordon::NodesArgs;
+use crate::commands::drain::{self, DrainArgs};
+use crate::connection::Connection;
+use crate::console::{print, print_stderr};
+use crate::error::CliError;
+use crate::members::{self, Absence};
+use crate::targets;
+use crate::view::text;
+
+/// Interval at which minictl checks, during the drain, whether the node is still ready.
+const READY_CHECK: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+pub struct RemoveArgs {
+    /// The name of the node or of the store's member.
+    node: String,
+    /// Also evict pods with emptyDir volumes: what is in them is lost.
+    #[arg(long)]
+    delete_emptydir_data: bool,
+}
+
+/// Removes the machine. After a failure, a second run continues the removal.
+pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), CliError> {
+    let client = &connection.client;
+    let name = targets::name_of(Kind::Node, &options.node)?;
+    let store = client.store_status().await?;
+    // The members of an etcd do not run in the API servers.
+    let all = if store.kind == "embedded" { store.members } else { Vec::new() };
+    let named: Vec<_> = all.iter().filter(|member| member.name == name).collect();
+    let member = match named[..] {
+        [] => None,
+        [member] if members::other_voters(&all, member).is_empty() => {
+            print_stderr!("note: the API server on this machine stays, because it is the only one");
+            None
+        }
+        [member] => Some(member),
+        _ => {
+            let message = format!("several members of the store are called {name}");
+            return Err(CliError::usage(message, "remove the right one by its id: minictl store member remove ID"));
+        }
+    };
+    if let Some(member) = member {
+        let hint = "nothing was changed; start the silent API servers, or remove them first";
+        members::check_absence(&all, member, Absence::Removed).map_err(|why| CliError::usage(why, hint))?;
+    }
+    match client.get::<Node>("", name).await {
+        Ok(node) => remove_node(connection, &node, options).await?,
+        Err(error) if error.is_not_found() && member.is_some() => {}
+        Err(error) => return Err(error.into()),
+    }
+    // The member comes last, because minictl may be connected to its API server.
+    if let Some(member) = member {
+        let mut servers = vec![client.clone()];
+        for address in members::staying_servers(&all, member, client) {
+            servers.push(connection.client_of_server(&address)?);
+        }
+        members::warn_of_two(&members::remove(&servers, member).await?);
+    }
+    print_stderr!("if the machine still runs, remove minipod there: minictl uninstall");
+    Ok(())
+}
+
+async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs) -> Result<(), CliError> {
+    let client = &connection.client;
+    let name = node.name();
+    let claims = client.list::<PersistentVolumeClaim>(&Query::all()).await?.items;
+    let claims: Vec<String> = claims.iter().filter(|claim| claim.node() == Some(name)).map(Resource::key).collect();
+    if !claims.is_empty() {
+        print_stderr!(
+            "warning: these volume claims have their data on this machine, and their pods wait until it returns: {}",
+            text::line(&claims.join(", "))
+        );
+    }
+    if node.is_ready() {
+        let drain_options = DrainArgs {
+            nodes: NodesArgs { nodes: vec![name.to_owned()], selector: None },
+            pod_selector: String::new(),
+            grace_period: None,
+            delete_emptydir_data: options.delete_emptydir_data,
+            timeout: Duration::ZERO,
+            ignore_daemonsets: true,
+            force: true,
+            dry_run: false,
+        };
+        // A machine that has just died is still ready for some seconds, and never ends its pods.
+        tokio::select! {
+            drained = drain::run(connection, &drain_options) => drained?,
+            () = until_not_ready(client, name) => {}
+        }
+    }
+    let only_this = DeleteOptions { uid: node.uid().to_owned(), ..DeleteOptions::default() };
+    client.delete::<Node>("", name, &only_this).await?;
+    print(&format!("node/{} deleted\n", text::line(name)))
+}
+
+async fn until_not_ready(client: &Client, name: &str) {
+    while !client.get::<Node>("", name).await.is_ok_and(|node| !node.is_ready()) {
+        tokio::time::sleep(READY_CHECK).await;
+    }
+}

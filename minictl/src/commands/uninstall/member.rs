@@ -1,0 +1,95 @@
+//! Takes this machine's API server out of its cluster, or finds that the cluster would stop without it.
+
+use futures_util::future::join_all;
+use minipod_client::Client;
+use minipod_proto::v1::StoreMember;
+use minipod_store::members::parse_members;
+
+use crate::commands::join::{self, client_at};
+use crate::error::CliError;
+use crate::members::{self, Absence};
+use crate::services::Service;
+use crate::services::options::OptionsFile;
+use crate::services::store_dir::StoreDir;
+
+const REMEDY: &str = "nothing was removed; start the other API servers, remove dead ones with `minictl node remove \
+    NAME`, or go on all the same: minictl uninstall --force";
+
+/// What must happen in the cluster's store before this machine's API server stops.
+pub enum Departure {
+    /// The machine has no member, or its member stays.
+    Nothing,
+    /// The machine has the only member.
+    LastServer,
+    /// One of `servers` must remove the member.
+    Remove { member: Box<StoreMember>, servers: Vec<Client> },
+}
+
+/// The URLs of the store's members, as this machine's files have them.
+struct PeerUrls {
+    own: String,
+    others: Vec<String>,
+}
+
+impl PeerUrls {
+    /// `None` if the server has always been alone.
+    fn read(options: &OptionsFile, dir: &StoreDir) -> Option<PeerUrls> {
+        let Some(list) = options.get("MINIPOD_PEERS") else {
+            let record = dir.member()?;
+            return Some(PeerUrls { own: record.url, others: [dir.other_members(), record.join_at].concat() });
+        };
+        let mut listed = parse_members(&list).ok()?;
+        let own = listed.remove(&options.get("MINIPOD_NAME")?)?.into_iter().next()?;
+        Some(PeerUrls { own, others: listed.into_values().flatten().collect() })
+    }
+}
+
+impl Departure {
+    /// Asks the API servers for the store's members, and changes nothing. Fails if the cluster would stop, or if that
+    /// is not known.
+    pub async fn plan(absence: Absence) -> Result<Departure, CliError> {
+        let options = OptionsFile::read(Service::ApiServer)?;
+        let dir = StoreDir::of(&options);
+        let login = dir.admin_login();
+        if !options.has_embedded_store() || !login.exists() {
+            return Ok(Departure::Nothing);
+        }
+        let Some(urls) = PeerUrls::read(&options, &dir) else { return Ok(Departure::LastServer) };
+        let own_server = join::own_server(&login)?;
+        let clients = |addresses: Vec<String>| -> Result<Vec<Client>, CliError> {
+            addresses.into_iter().map(|address| client_at(&login, &[address])).collect()
+        };
+        let mut asked =
+            clients(urls.others.iter().filter_map(|url| members::server_address(url, &own_server)).collect())?;
+        // The own server comes last, because it does not learn of changes while it is cut off.
+        asked.push(own_server.clone());
+        let answers = join_all(asked.iter().map(Client::store_status)).await;
+        let Some(all) = answers.into_iter().flatten().next().map(|status| status.members) else {
+            if urls.others.is_empty() {
+                return Ok(Departure::LastServer);
+            }
+            let message = "no API server answers, so it is not known whether the cluster can do without this one";
+            return Err(CliError::usage(message, REMEDY));
+        };
+        let Some(own) = all.iter().find(|member| member.peer_urls.contains(&urls.own)) else {
+            return Ok(Departure::Nothing);
+        };
+        if members::other_voters(&all, own).is_empty() {
+            return Ok(Departure::LastServer);
+        }
+        members::check_absence(&all, own, absence).map_err(|why| CliError::usage(why, REMEDY))?;
+        if absence == Absence::Stays {
+            return Ok(Departure::Nothing);
+        }
+        let servers = clients(members::staying_servers(&all, own, &own_server))?;
+        Ok(Departure::Remove { member: Box::new(own.clone()), servers })
+    }
+
+    /// Removes the member, if that is the plan.
+    pub async fn perform(&self) -> Result<(), CliError> {
+        if let Departure::Remove { member, servers } = self {
+            members::warn_of_two(&members::remove(servers, member).await?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,96 @@
+//! The data directory of this machine's API server.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::DATA_DIR;
+use super::options::OptionsFile;
+use crate::error::CliError;
+
+/// The directory with the cluster's keys and the logins.
+const KEYS: &str = "pki";
+/// The rest of a store. The log comes first: a server refuses to start without it, instead of working with a part.
+const STORE: [&str; 6] = ["wal", "snap", "member.json", "others.json", "stands-for", "wants-vote"];
+
+/// The data directory.
+#[derive(Debug)]
+pub struct StoreDir(pub PathBuf);
+
+/// The record of an API server that has joined others, or that others have joined.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MemberRecord {
+    /// The URL at which the other members reach it.
+    pub url: String,
+    /// The members that it asks to add it. Empty once it votes.
+    pub join_at: Vec<String>,
+}
+
+impl StoreDir {
+    /// The directory of the API server with these options.
+    pub fn of(options: &OptionsFile) -> StoreDir {
+        StoreDir(options.get("MINIPOD_DATA_DIR").map_or_else(|| Path::new(DATA_DIR).join("store"), PathBuf::from))
+    }
+
+    /// The file with the administrator's login, which the API server writes.
+    pub fn admin_login(&self) -> PathBuf {
+        self.0.join(KEYS).join("admin.conf")
+    }
+
+    /// The member's record. `None` if the server has always been alone.
+    pub fn member(&self) -> Option<MemberRecord> {
+        self.read("member.json")
+    }
+
+    /// The URLs of the other members when the server last ran.
+    pub fn other_members(&self) -> Vec<String> {
+        self.read("others.json").unwrap_or_default()
+    }
+
+    fn read<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        serde_json::from_slice(&fs::read(self.0.join(name)).ok()?).ok()
+    }
+
+    /// Moves the store into a new directory within this one, which may be a mount point. `with_keys` moves the keys and
+    /// the logins too. Returns the new directory, or `None` if there was nothing to move. The server must be stopped.
+    pub fn set_aside(&self, with_keys: bool) -> Result<Option<PathBuf>, CliError> {
+        let names = STORE.into_iter().chain(with_keys.then_some(KEYS));
+        let names: Vec<&str> = names.filter(|name| self.0.join(name).exists()).collect();
+        if names.is_empty() {
+            return Ok(None);
+        }
+        let unix_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        let former = self.0.join(format!("former-{unix_ms}"));
+        DirBuilder::new().mode(0o700).create(&former).map_err(CliError::file("create", &former))?;
+        for name in names {
+            let path = self.0.join(name);
+            fs::rename(&path, former.join(name)).map_err(CliError::file("move", &path))?;
+        }
+        Ok(Some(former))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_is_set_aside_without_the_backups() {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let dir = StoreDir(temporary.path().to_owned());
+        assert_eq!(dir.set_aside(true).expect("nothing"), None);
+        for name in ["wal", "pki", "snapshots"] {
+            fs::create_dir(dir.0.join(name)).expect("a directory");
+        }
+        fs::write(dir.0.join("member.json"), r#"{"name":"a","url":"https://a:1"}"#).expect("a file");
+        assert_eq!(dir.member().expect("a record").url, "https://a:1");
+        let former = dir.set_aside(true).expect("moved").expect("a directory");
+        assert!(dir.member().is_none() && !dir.0.join("pki").exists() && dir.0.join("snapshots").exists());
+        assert!(["wal", "pki", "member.json"].iter().all(|name| former.join(name).exists()));
+    }
+}
