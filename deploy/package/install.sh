@@ -67,7 +67,7 @@ install_archive() {
     [ ! -e /usr/share/minipod ] || fail "the Debian package is installed; upgrade that, or remove it: minictl uninstall"
     for program in nft ip; do
         PATH=$PATH:/usr/sbin:/sbin command -v $program >/dev/null ||
-            fail "the program $program is missing; install the packages nftables and iproute2"
+            fail "the program $program is missing; install the packages nftables and iproute2 (nftables 1.0.6 or newer)"
     done
     tar --extract --gzip --no-same-owner --no-overwrite-dir --strip-components=1 --directory=/usr/local --file="$work/$file"
     sh /usr/local/share/minipod/restart-services configure
@@ -107,6 +107,8 @@ main() {
     fetch "$file"
     sum=$(cd "$work" && sha256sum -- "$file")
     grep -qxF "$sum" "$work/SHA256SUMS" || fail "$file does not have the checksum of SHA256SUMS; nothing was installed"
+    had_minipod=''
+    [ ! -x /usr/bin/minipod ] && [ ! -x /usr/local/bin/minictl ] || had_minipod=yes
     case $file in
     *.deb) install_package ;;
     *) install_archive ;;
@@ -116,7 +118,13 @@ main() {
     case $action in
     init) "$minictl" init ;;
     join) "$minictl" join "$token" ;;
-    *) echo "next: \`minictl up\` tries it, \`minictl init\` begins a cluster, \`minictl join TOKEN\` joins one" ;;
+    *)
+        if [ -n "$had_minipod" ]; then
+            echo "minipod is upgraded, and its running services are restarted; next: \`minictl check\`"
+        else
+            echo "next: \`minictl up\` tries it, \`minictl init\` begins a cluster, \`minictl join TOKEN\` joins one"
+        fi
+        ;;
     esac
 }
 

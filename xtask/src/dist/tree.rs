@@ -61,11 +61,16 @@ pub fn manuals(prefix: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Copies the licences, the list of changes and the list of the software.
+/// Copies the manual, the licences, the list of changes and the list of the software.
 pub fn documents(prefix: &Path, sbom: &str) -> Result<(), String> {
     let dir = prefix.join("share/doc/minipod");
     images::copy(&run::root().join("LICENSE"), &dir.join("copyright"))?;
     images::copy(&run::root().join("CHANGELOG.md"), &dir.join("CHANGELOG.md"))?;
+    // Error messages name pages of the manual.
+    for folder in ["docs", "docs/design", "docs/scheduling-strategies"] {
+        let pages = run::entries(&run::root().join(folder))?.into_iter().filter(|file| file.is_file());
+        copy_into(pages, &dir.join(folder))?;
+    }
     for package in super::sbom::DEBIAN_PACKAGES {
         images::copy(
             &Path::new("/usr/share/doc").join(package).join("copyright"),
