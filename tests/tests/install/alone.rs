@@ -6,9 +6,8 @@ use crate::page::Page;
 /// From the Debian package, with its images, manual pages and completion.
 pub fn with_the_package(page: &Page, network: &Network) {
     let machine = Machine::new(network, "alone", 3);
-    // The machine has no package archive, and apt's cache lacks the recommended packages.
-    machine.write("/etc/apt/apt.conf.d/test", "APT::Install-Recommends false;\n");
-    page.run(&machine, "apt-get install");
+    assert!(page.run(&machine, "sh release/install.sh").contains("next: `minictl up`"));
+    machine.run("test -s /usr/share/doc/minipod/docs/store.md");
     machine.run("test -s /usr/share/man/man1/minictl-up.1.gz -a -s /usr/share/doc/minipod/sbom.cdx.json");
     page.run(&machine, "minictl demo");
 
@@ -35,7 +34,7 @@ pub fn with_cargo(network: &Network) {
     machine.run("apt-get install --yes --no-install-recommends nftables iproute2; ldd cargo/bin/minipod | grep libc");
     let cluster = up(&machine, network, "mkdir empty; cd empty; minictl up");
     runs_pods_on_both_nodes(&cluster);
-    assert!(cluster.run("minictl version").contains("apiserver: 0.1.0+"), "the commit is known");
+    assert!(cluster.run("minictl version").contains(&format!("apiserver: {}+", crate::VERSION)), "the commit is known");
     assert!(machine.run("minictl uninstall --yes").contains("cargo uninstall minipod"));
     machine.until_clean();
 }

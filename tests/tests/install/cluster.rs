@@ -69,6 +69,8 @@ fn run_the_first_pod(page: &Page, one: &Machine, two: &Machine) {
     let pull = "minictl image pull nginx";
     assert!(include_str!("../../../docs/using.md").contains(pull));
     one.run(pull);
+    page.run(one, "images/busybox");
+    page.run(one, "images/toolbox");
     one.run(
         "minictl apply -f /opt/test/pods.yaml; minictl wait pod/stayer pod/mover --for=condition=Ready --timeout=2m",
     );
@@ -102,7 +104,7 @@ fn upgrade(page: &Page, one: &Machine, two: &Machine) {
     page.run(one, "store snapshot");
     one.run("test -s backup.db -a -s backup.db.keys");
     for (machine, (_, old_agent)) in [one, two].into_iter().zip(&before) {
-        page.run(machine, "new-release");
+        assert!(page.run(machine, "new-release").contains("minipod is upgraded"));
         assert_eq!(machine.run("dpkg-query --show --showformat='${Version}' minipod"), crate::NEXT_VERSION);
         assert_ne!(machine.run(agent), *old_agent, "the new agent runs");
     }
@@ -142,11 +144,12 @@ fn remove_a_node(page: &Page, one: &Machine, two: &Machine) {
     // `drain` refuses a pod with an emptyDir volume.
     one.run("minictl delete pod stayer; minictl cordon one; minictl run last --image=nginx");
     one.run("minictl wait pod/last --for=condition=Ready --timeout=2m");
-    page.run_with(one, "minictl drain", &[("NODE", "two")]);
-    page.run_with(one, "delete node", &[("NODE", "two")]);
+    let said = page.run_with(one, "node remove", &[("NAME", "two")]);
+    assert!(said.contains("node/two drained") && said.contains("node/two deleted"), "{said}");
+    two.run("mkdir -p /var/lib/minipod/claims/shop_db_1");
     let refusal = two.try_run("minictl uninstall").expect_err("nobody can answer");
-    assert!(refusal.contains("add --yes"), "{refusal}");
-    page.run(two, "minictl uninstall");
+    assert!(refusal.contains("add --yes") && refusal.contains("volume claims is lost: shop/db"), "{refusal}");
+    page.run(two, "minictl uninstall --yes");
     two.until_clean();
 }
 

@@ -16,6 +16,8 @@ use page::Page;
 
 /// `cargo xtask install-test` runs this command of the page, because it builds everything once more.
 const CARGO_INSTALL: &str = "cargo install --locked --git URL minipod";
+/// The version of this build.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The version of the release to which the test upgrades.
 const NEXT_VERSION: &str = "0.2.0";
 
@@ -23,7 +25,7 @@ const NEXT_VERSION: &str = "0.2.0";
 fn the_commands_of_the_installation_work() {
     let (page, downloads) = (Page::default(), machine::temporary());
     std::thread::scope(|scope| {
-        for (dir, version) in [("release", "0.1.0"), ("new-release", NEXT_VERSION)] {
+        for (dir, version) in [("release", VERSION), ("new-release", NEXT_VERSION)] {
             let (page, dir) = (&page, downloads.path().join(dir));
             scope.spawn(move || pack(page, &dir, version));
         }

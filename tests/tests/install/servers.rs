@@ -1,8 +1,13 @@
-//! Three API servers from the archive: they join a running cluster, outlive a failure, and one is replaced.
+//! Three API servers, two of them from the archive: they join a running cluster, outlive a failure, are replaced,
+//! change their addresses, leave, and come back from a backup.
+
+use std::fs;
 
 use crate::machine::{Machine, Network};
 use crate::page::Page;
 use crate::switch_off;
+
+const SERVER_TOKEN: &str = "minictl token create --for=apiserver";
 
 pub fn run(page: &Page, network: &Network) {
     let [mut a, mut b, mut c] =
@@ -13,38 +18,113 @@ pub fn run(page: &Page, network: &Network) {
         machine.run("apt-get install --yes --no-install-recommends nftables iproute2");
     }
     let local_files = "find /usr/local | sort";
-    let without_minipod = c.run(local_files);
+    let without_minipod = a.run(local_files);
+    join(page, &a, &b, &c);
+    outlive_failures(&mut a, &mut b, &mut c);
+    replace(page, &a, &b, &c);
+    move_one_of_three(page, &a, &c);
+    leave(page, &a, &b, &c);
+    restore_and_move(page, &a, &b);
+
+    let refusal = a.try_run("minictl uninstall --yes").expect_err("a knows only the former address of b");
+    assert!(refusal.contains("no API server answers"), "{refusal}");
+    page.run(&a, "uninstall --yes --force");
+    a.until_clean();
+    assert_eq!(a.run(local_files), without_minipod);
+}
+
+fn join(page: &Page, a: &Machine, b: &Machine, c: &Machine) {
+    page.run(a, "MINIPOD_CLUSTER_CIDR");
     a.run("sh release/install.sh --archive --init; minictl create secret generic early --from-literal=word=before");
     assert_eq!(a.run("ss --no-header --listening --tcp sport = 7660"), "", "a lone server has no port for members");
 
-    let token = page.run(&a, "--for=apiserver");
-    for (machine, members) in [(&b, 2), (&c, 3)] {
-        let said = page.run_with(machine, "--archive TOKEN", &[("TOKEN", &token)]);
+    let token = page.run(a, "--for=apiserver");
+    for (machine, words, members) in [(b, format!("--archive {token}"), 2), (c, token.clone(), 3)] {
+        let said = page.run_with(machine, "release/install.sh TOKEN", &[("TOKEN", &words)]);
         assert!(said.contains(&format!("its store has {members} members")), "{said}");
     }
-    assert_eq!(page.run(&c, "store member list").matches(" yes ").count(), 3);
+    assert_eq!(page.run(c, "store member list").matches(" yes ").count(), 3);
     assert_eq!(c.run("minictl get secret early -o jsonpath={.data.word}").trim(), "YmVmb3Jl");
     c.until("minictl top nodes | grep '^a .*%'");
 
-    switch_off(&mut a, "poweroff");
+    b.run("echo MINIPOD_POD_SECURITY=baseline >>/etc/minipod/apiserver.env");
+    page.run(b, "systemctl restart minipod-apiserver");
+    let check = page.take("minictl check");
+    c.until(&format!(
+        "{{ {check} || true; }} | grep 'settings: --cluster-cidr=10.99.0.0/16 .*--pod-security=baseline'"
+    ));
+}
+
+fn outlive_failures(a: &mut Machine, b: &mut Machine, c: &mut Machine) {
+    switch_off(a, "poweroff");
     b.until("minictl label --overwrite namespace default survives=yes");
     b.until("minictl get events | grep 'APIServerGone.*the API server at 10.0.0.4:6443'");
     // After a power failure of all machines, no member may wait for another one before it starts.
-    switch_off(&mut b, "poweroff");
-    switch_off(&mut c, "poweroff");
-    [&mut c, &mut a, &mut b].into_iter().for_each(Machine::boot);
+    switch_off(b, "poweroff");
+    switch_off(c, "poweroff");
+    c.boot();
+    a.boot();
+    b.boot();
     a.until("minictl get namespace default --show-labels | grep survives=yes");
+}
 
+fn replace(page: &Page, a: &Machine, b: &Machine, c: &Machine) {
     // A member without its log must not begin a second store.
     c.run("systemctl stop minipod-apiserver; rm -r /var/lib/minipod/store/wal; systemctl start minipod-apiserver");
     c.until("journalctl -u minipod-apiserver | grep 'has lost its log'");
-    a.until(&page.take("member remove").replace("NAME", "c"));
+    a.until(&page.take("node remove").replace("NAME", "c"));
     c.run("minictl uninstall --yes --keep-programs");
-    c.run(&format!("minictl join {}", b.run("minictl token create --for=apiserver")));
+    c.run(&format!("minictl join {}", b.run(SERVER_TOKEN)));
     // The line B depends on the free space of the host's disk.
-    c.until("{ minictl check || true; } | grep -c '^[SDCOIAR]  holds' | grep -x 7");
+    c.until("{ minictl check || true; } | grep -c '^[SDCOIARNVE]  holds' | grep -x 10");
+}
 
-    c.run("minictl uninstall --yes");
+fn change_address(machine: &Machine, address: &str) {
+    machine.run(&format!(
+        "ip -4 address flush dev eth0; ip address add {address}/24 dev eth0; ip route replace default via 10.0.0.254"
+    ));
+}
+
+fn move_one_of_three(page: &Page, a: &Machine, c: &Machine) {
+    change_address(c, "10.0.0.16");
+    c.run("systemctl restart minipod-apiserver");
+    c.until(
+        "journalctl -u minipod-apiserver | grep 'known as https://10.0.0.6:7660, but its machine now has 10.0.0.16'",
+    );
+    let said = page.run_with(c, "minictl join TOKEN", &[("TOKEN", &a.until(SERVER_TOKEN))]);
+    assert!(said.contains("member c is removed") && said.contains("its store has 3 members"), "{said}");
+    a.until("minictl store member list | grep ' c  *yes  *https://10.0.0.16:7660'");
+    c.run("test -d /var/lib/minipod/store/former-*/wal");
+}
+
+fn leave(page: &Page, a: &Machine, b: &Machine, c: &Machine) {
+    b.run("systemctl stop minipod-apiserver");
+    for command in ["minictl uninstall --yes", "minictl uninstall --yes --keep-data", "apt-get purge --yes minipod"] {
+        let refusal = c.try_run(command).expect_err("a alone would be no majority");
+        assert!(refusal.contains("without the API server c the cluster stops"), "{refusal}");
+    }
+    b.run("systemctl start minipod-apiserver");
+    b.until("minictl get namespace default");
+    c.until(&page.take("apt-get purge"));
     c.until_clean();
-    assert_eq!(c.run(local_files), without_minipod);
+    a.until("minictl store member list | grep -c ' yes ' | grep -x 2");
+}
+
+/// Restores a backup of `a` on `b`, whose options name no range. Then `b` is the only API server, and moves.
+fn restore_and_move(page: &Page, a: &Machine, b: &Machine) {
+    a.until("minictl store snapshot backup.db");
+    a.run("systemctl stop minipod-apiserver");
+    for file in ["/root/backup.db", "/root/backup.db.keys"] {
+        fs::copy(a.path(file), b.path(file)).expect("a backup");
+    }
+    assert!(page.run(b, "init --restore").contains("node b is ready"));
+    assert_eq!(b.run("minictl get node b -o jsonpath={.spec.podCIDR}").trim(), "10.99.1.0/24");
+    assert_eq!(b.run("minictl get secret early -o jsonpath={.data.word}").trim(), "YmVmb3Jl");
+
+    change_address(b, "10.0.0.15");
+    let said = page.run(b, "minictl init");
+    assert!(said.contains("https://10.0.0.15:6443") && said.contains("node b is ready"), "{said}");
+    b.until("journalctl -u minipod-apiserver | grep 'was at https://10.0.0.5:6443 and is now at 10.0.0.15'");
+    a.run(&format!("minictl join {}", b.run("minictl token create")));
+    b.until("minictl top nodes | grep -c '^[ab] .*%' | grep -x 2");
 }
