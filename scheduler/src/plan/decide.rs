@@ -350,8 +350,8 @@ impl Core {
         let no_fit = class.no_fit.filter(|_| self.hold.is_none());
         let search = Search::new(self, class, held_nodes).apart_from(family.as_ref(), order);
         let versions = self.versions(class);
-        let known = no_fit.filter(|no_fit| no_fit.versions == versions).and_then(|no_fit| self.log.since(no_fit.at));
-        let node = match known {
+        let no_fit = no_fit.filter(|no_fit| no_fit.versions == versions);
+        let node = match no_fit.and_then(|no_fit| self.log.since(no_fit.at)) {
             // The class fitted nowhere before, and only these nodes have improved since.
             Some(improved) => search.best_of(improved),
             None => search.best(),
