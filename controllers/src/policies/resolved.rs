@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_proto::{
+    Resource,
     policies::{Member, NamedPort, PROTOCOLS, PolicySet},
     v1::{Pod, PodPolicy, pod_policy::Permit, selecting_policy::Rule},
 };
