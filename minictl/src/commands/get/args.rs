@@ -84,6 +84,7 @@ impl GetArgs {
             keys: &self.label_columns,
             labels: self.show_labels,
             kind: self.shows_all_kinds(),
+            api_servers: None,
         }
     }
 }
