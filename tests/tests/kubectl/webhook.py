@@ -39,7 +39,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
         answer = {"/mutate": mutate, "/validate": validate, "/convert": convert}[self.path](request)
         if review["apiVersion"] != VERSIONS[self.path]:
             return self.send_error(400)
-        body = json.dumps({**review, "response": {"uid": request["uid"], **answer}}).encode()
+        # Only v1 wants the uid back.
+        if review["apiVersion"].endswith("/v1"):
+            answer["uid"] = request["uid"]
+        body = json.dumps({**review, "response": answer}).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
