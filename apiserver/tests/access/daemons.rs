@@ -17,7 +17,7 @@ use minipod_proto::{
 use tokio_stream::StreamExt;
 use tonic::{Code, Streaming, transport::Channel};
 
-use super::{object, refused};
+use super::{kubernetes::User, object, refused};
 use crate::{
     Secure,
     support::{eventually, node, register},
@@ -135,6 +135,32 @@ async fn a_tunnel_belongs_to_its_node() {
     assert_eq!(refusal.code(), Code::PermissionDenied, "{refusal}");
     let _open = agent(&secure, "a").tunnel(tokio_stream::iter(frames)).await.expect("the request still waits");
     request.await.expect("the task").expect("node a has answered");
+}
+
+#[tokio::test]
+async fn a_stream_counts_for_its_user() {
+    let secure = two_nodes().await;
+    let mut session = session(&secure, None).await;
+    let user = User::with_role(&secure, "edit", "default").await;
+    let mut next_party = async || loop {
+        if let server_message::Message::OpenStream(open) = next(&mut session).await {
+            break open.party;
+        }
+    };
+    for path in ["log?follow=true", "proxy/"] {
+        let request = format!("GET /api/v1/namespaces/default/pods/a/{path}");
+        // The agent never opens the stream, so the request has no answer yet.
+        let party = tokio::select! {
+            party = next_party() => party,
+            answer = user.send(&request, "application/json", String::new()) => panic!("{path}: {answer:?}"),
+        };
+        assert_eq!(party, "the service accounts of namespace \"default\"", "{path}");
+    }
+    let admin = secure.admin();
+    tokio::select! {
+        party = next_party() => assert_eq!(party, "", "the API server's own request"),
+        answer = admin.accept_node("a") => panic!("{answer:?}"),
+    }
 }
 
 #[tokio::test]

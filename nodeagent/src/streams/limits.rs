@@ -25,7 +25,8 @@ const MAX_PROGRAMS: usize = 64;
 /// A party's short requests: logs that are not followed, files, images. Each can keep a thread and the disk busy, so
 /// more requests at the same time would only slow each other down.
 const MAX_SHORT_REQUESTS: usize = 64;
-/// A party's measurements and inspections. The API server reads their answers itself, so no user can keep them open.
+/// Measurements, inspections and work on claims. The API server reads their answers itself, so no user can keep them
+/// open.
 const MAX_REPORTS: usize = 256;
 /// A party's finished requests whose last frames wait for a slow user. Each holds up to a megabyte.
 const MAX_CLOSING: usize = 128;
@@ -47,7 +48,14 @@ impl Kind {
             Some(Request::Port(_)) => Self::Connection,
             Some(Request::Logs(LogsRequest { follow: true, .. })) => Self::FollowedLog,
             Some(Request::Exec(_) | Request::Attach(_)) => Self::Program,
-            Some(Request::Measure(_) | Request::Inspect(_) | Request::Timeline(_)) => Self::Report,
+            Some(
+                Request::Measure(_)
+                | Request::Inspect(_)
+                | Request::Timeline(_)
+                | Request::Accept(_)
+                | Request::ClaimRemove(_)
+                | Request::ClaimDirectories(_),
+            ) => Self::Report,
             _ => Self::Short,
         }
     }
@@ -59,7 +67,7 @@ impl Kind {
             Self::FollowedLog => (MAX_FOLLOWED_LOGS, "of logs that are followed"),
             Self::Program => (MAX_PROGRAMS, "of programs and attached users"),
             Self::Short => (MAX_SHORT_REQUESTS, "of logs, files and images"),
-            Self::Report => (MAX_REPORTS, "of measurements and inspections"),
+            Self::Report => (MAX_REPORTS, "of measurements, inspections and claims"),
             Self::Closing => (MAX_CLOSING, "that wait for their readers"),
         }
     }
