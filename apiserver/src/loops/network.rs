@@ -83,7 +83,7 @@ struct Update {
 impl Services {
     /// Follows changes of the cache. `None`: some changes are not known.
     async fn follow(&mut self, cache: &Cache, changes: Option<Vec<States>>) -> Update {
-        let mut stale = BTreeSet::new();
+        let mut stale: BTreeSet<Arc<str>> = BTreeSet::new();
         let is_balancer_on = exposure::is_balancer_on(cache);
         if std::mem::replace(&mut self.is_balancer_on, is_balancer_on) != is_balancer_on || changes.is_none() {
             stale.extend(self.rows.keys().cloned());

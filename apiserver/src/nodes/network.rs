@@ -70,7 +70,7 @@ impl Rows {
     fn changes_since(&self, old: Option<&Rows>) -> Bytes {
         let mut head = NetworkRules { is_complete: old.is_none(), ..NetworkRules::default() };
         let mut message = Vec::new();
-        let none = Arc::default();
+        let none = Arc::<Part>::default();
         for (index, part) in self.parts.iter().enumerate() {
             let before = old.map_or(&none, |old| &old.parts[index]);
             if Arc::ptr_eq(before, part) {

@@ -99,7 +99,10 @@ impl Registry {
         let Place::Address(ip) = place else { return exposure::is_balancer_on(&*self.cache) };
         let ip = ip.to_string();
         let nodes = self.cache.all(Kind::Node);
-        nodes.iter().filter_map(|node| node.object.as_node()).any(|node| node.address("InternalIP") == Some(&ip))
+        nodes
+            .iter()
+            .filter_map(|node| node.object.as_node())
+            .any(|node| node.address("InternalIP") == Some(ip.as_str()))
     }
 
     /// The numbers that a Service must not get as a node port by chance, because Services have them as their own ports.

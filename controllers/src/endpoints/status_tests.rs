@@ -38,7 +38,7 @@ fn status(cluster: &Cluster, name: &str) -> String {
 
 fn refuse(cluster: &mut Cluster, node: &str, request: &str, address: &str) {
     let nodes = cluster.moment().view.list(Kind::Node, "");
-    let mut object = (**nodes.iter().find(|it| it.meta().name == node).expect("the node")).clone();
+    let mut node = nodes.iter().find(|it| it.meta().name == node).and_then(|it| it.as_node()).expect("a node").clone();
     let refused = RefusedPort {
         service: "default/web".into(),
         request: request.into(),
@@ -47,9 +47,8 @@ fn refuse(cluster: &mut Cluster, node: &str, request: &str, address: &str) {
         cause: "busy".into(),
         ..RefusedPort::default()
     };
-    let status = object.as_node_mut().expect("a node").status_mut();
-    status.refused_ports = (!request.is_empty()).then_some(refused).into_iter().collect();
-    cluster.perform(Plan { writes: vec![Write::Status(object)], ..Plan::default() });
+    node.status_mut().refused_ports = (!request.is_empty()).then_some(refused).into_iter().collect();
+    cluster.perform(Plan { writes: vec![Write::Status(node.into())], ..Plan::default() });
 }
 
 #[test]
@@ -129,9 +128,9 @@ fn the_own_list_follows_the_nodes() {
         status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ipMode: VIP}, {ip: 192.0.2.3, ipMode: VIP}]}}}";
     assert_eq!(status(cluster.patch("Service web", old), "web"), "192.0.2.1 192.0.2.2");
     let moved = cluster.moment().view.list(Kind::Node, "").into_iter().map(|node| {
-        let mut node = (*node).clone();
-        node.as_node_mut().expect("a node").status_mut().addresses[0].address.push('0');
-        Write::Status(node)
+        let mut node = node.as_node().expect("a node").clone();
+        node.status_mut().addresses[0].address.push('0');
+        Write::Status(node.into())
     });
     let plan = Plan { writes: moved.collect(), ..Plan::default() };
     assert_eq!(status(cluster.perform(plan), "web"), "192.0.2.10 192.0.2.20");
