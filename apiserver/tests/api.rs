@@ -780,6 +780,16 @@ async fn all_servers_work_with_the_settings_in_the_store() {
         if ranges == "10.99.3.0/24 10.99.0.0/20 10.96.0.1" { Ok(()) } else { Err(ranges) }
     })
     .await;
+
+    // A server of version 0.1.1 could give a node a part of another range.
+    let mut stray = node("stray", "1", "1Gi", "10");
+    stray.spec_mut().pod_cidr = "10.42.4.0/24".into();
+    upgraded.objects().await.create(create(stray)).await.expect("a node");
+    for (name, expected) in [("stray", Some("10.99.0.0/20")), ("d", None)] {
+        let answer = register(&upgraded, node(name, "1", "1Gi", "10")).await;
+        let annotations = answer.node.and_then(|node| node.metadata).expect("a node").annotations;
+        assert_eq!(annotations.get(minipod_proto::conditions::OUTSIDE_OF_RANGE).map(String::as_str), expected);
+    }
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use std::{
 
 use minipod_proto::{
     Kind, Resource,
-    conditions::{OTHER_CLUSTER, of_other_cluster},
+    conditions::{OTHER_CLUSTER, OUTSIDE_OF_RANGE, of_other_cluster},
     v1::{CreateRequest, Node, NodeStatus, Object, RegisterRequest, RegisterResponse, Time},
 };
 
@@ -165,6 +165,7 @@ impl Registrar {
                 node.spec_mut().pod_cidr = range.to_owned();
                 node.spec_mut().pod_cidrs = vec![range.to_owned()];
             }
+            mark_if_outside(&mut node, self.registry.settings.get().pods);
             node.status =
                 Some(connected_status(given.status.clone().unwrap_or_default(), Some(old_node.status()), now));
             minipod_proto::node_loss::clear_unreachable(&mut node);
@@ -267,6 +268,17 @@ impl Registrar {
             }
         }
         Ok(given)
+    }
+}
+
+/// Sets or removes the annotation from which `minictl why` learns that the node's part is not in the range `pods`.
+fn mark_if_outside(node: &mut Node, pods: ClusterCidr) {
+    let first = node.spec().pod_cidr.split('/').next().and_then(|address| address.parse().ok());
+    let annotations = &mut node.meta_mut().annotations;
+    if first.is_some_and(|address| !pods.contains(address)) {
+        annotations.insert(OUTSIDE_OF_RANGE.to_owned(), pods.to_string());
+    } else {
+        annotations.remove(OUTSIDE_OF_RANGE);
     }
 }
 

@@ -1,5 +1,6 @@
 //! `why`: explains why a pod, a workload or a Service is not ready.
 
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use clap::Args;
@@ -15,6 +16,9 @@ use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::targets;
 use crate::view::{explanation, outlook, text, why, why_held, why_workload};
+
+/// Maximum number of nodes that are read for a workload or a Service.
+const NODES: usize = 20;
 
 #[derive(Debug, Args)]
 pub struct WhyArgs {
@@ -84,7 +88,21 @@ async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<
     let mut lines = why_workload::lines(kind, &json, &pods, &events);
     why_held::add_to(&mut lines, kind, &json, &pods, &events);
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
+    lines.extend(cut_off_nodes(connection, &pods).await);
     print(&lines.iter().map(|line| format!("{}\n", text::line(line))).collect::<String>())
+}
+
+/// A line for each problem of the network on the nodes of some pods. Leaves out nodes that the user may not read.
+async fn cut_off_nodes(connection: &Connection, pods: &[Pod]) -> Vec<String> {
+    let names: BTreeSet<&str> = pods.iter().filter(|pod| !pod.is_terminal()).filter_map(Pod::node_name).collect();
+    let mut lines = Vec::new();
+    for name in names.into_iter().take(NODES) {
+        if let Ok(node) = connection.client.get::<Node>("", name).await {
+            let problems = why::network_problems(name, &node, SystemTime::now().into());
+            lines.extend(problems.iter().map(|problem| format!("  {problem}")));
+        }
+    }
+    lines
 }
 
 /// Describes the problems of a pod's node, and what follows from them for the pod.

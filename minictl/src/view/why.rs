@@ -87,10 +87,26 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
     if minipod_proto::node_loss::is_marked_silent(node) {
         line(&mut out, 1, "what follows is what it said last; the log of minipod-nodeagent there says why");
     }
-    if let Some(cut_off) = node.condition("NetworkUnavailable").filter(|condition| condition.status == "True") {
-        line(&mut out, 0, &format!("node {name} does not reach all other nodes' pods {}", since_and_message(cut_off)));
+    for problem in network_problems(name, node, now) {
+        line(&mut out, 0, &problem);
     }
     out
+}
+
+/// The reasons why the pods of a node do not reach those of other nodes. Such pods can be ready all the same.
+#[must_use]
+pub fn network_problems(name: &str, node: &Node, now: Time) -> Vec<String> {
+    let mut problems = Vec::new();
+    if let Some(range) = node.meta().annotations.get(minipod_proto::conditions::OUTSIDE_OF_RANGE) {
+        let part = &node.spec().pod_cidr;
+        problems
+            .push(format!("node {name} has the pod addresses {part} outside of the cluster's {range}: minictl check"));
+    }
+    if let Some(cut_off) = node.condition("NetworkUnavailable").filter(|condition| condition.status == "True") {
+        let since = age::since(cut_off.last_transition_time, now);
+        problems.push(format!("node {name} does not reach all other nodes' pods for {since}: {}", cut_off.message));
+    }
+    problems
 }
 
 /// Adds the reason why the pod has no node, with a line for each node, or else the problems of the pod's node.
@@ -242,6 +258,12 @@ mod tests {
         assert_eq!(trouble(&[("Ready", "False", "no network")]), "node a is not ready for 60s: no network\n");
         let cut_off = trouble(&[well, ("NetworkUnavailable", "True", "no way to b")]);
         assert_eq!(cut_off, "node a does not reach all other nodes' pods for 60s: no way to b\n");
+        let mut outside = Node::default();
+        outside
+            .meta_mut()
+            .annotations
+            .insert(minipod_proto::conditions::OUTSIDE_OF_RANGE.into(), "10.99.0.0/16".into());
+        assert!(node_problems("a", Some(&outside), now).contains("outside of the cluster's 10.99.0.0/16"));
         assert!(node_problems("a", None, now).contains("does not exist"));
     }
 }
