@@ -121,7 +121,7 @@ impl Checker {
         let mut is_written = false;
         let written = self.registry.modify(Kind::PersistentVolumeClaim, &key, |stored| {
             is_written = stored.meta().resource_version == seen.meta().resource_version;
-            Ok(if is_written { Verdict::put(next.clone().into()) } else { Verdict::Keep })
+            Ok(if is_written { Verdict::put(next.clone()) } else { Verdict::Keep })
         });
         match written.await {
             Err(ApiError::NotFound { .. }) => return Ok(()),
