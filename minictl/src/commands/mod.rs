@@ -53,4 +53,5 @@ pub mod up;
 pub mod version;
 pub mod wait;
 pub mod why;
+mod why_nodes;
 mod why_placement;

@@ -51,7 +51,10 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
     let events = events::readable(connection, &pod.clone().into()).await?;
     let is_wide = options.output == Some(ExplanationFormat::Wide);
     let reasons = match pod.node_name() {
-        None => answer.map(|answer| explanation::text(&answer, is_wide)),
+        None => {
+            let lacks = super::why_nodes::lacks(connection, answer.as_ref()).await;
+            answer.map(|answer| explanation::text(&answer, is_wide) + &lacks)
+        }
         // The pod has ended, so the state of its node does not matter.
         Some(_) if pod.is_terminal() => None,
         Some(node) => Some(node_problems(connection, &pod, node).await?),
