@@ -22,6 +22,7 @@ fn clusters_lose_nodes_and_api_servers() {
         begin("stopped agent", a_pod_leaves_a_node_whose_agent_stands_still),
         begin("cut link", a_pod_leaves_a_node_that_is_cut_off),
         begin("minority", no_pod_moves_while_fewer_than_half_are_heard),
+        begin("not ready", a_node_that_cannot_work_keeps_its_pods),
         begin("operator", an_operator_taints_a_node_and_deletes_it),
     ];
     let failed: Vec<&str> = cases.into_iter().filter_map(|(name, case)| case.join().is_err().then_some(name)).collect();
@@ -196,6 +197,25 @@ async fn no_pod_moves_while_fewer_than_half_are_heard() {
     cluster.until_moved(&mover.pod).await;
     cluster.local.restart("a").expect("started again");
     cluster.leaves_nothing(&mover.pod).await;
+}
+
+async fn a_node_that_cannot_work_keeps_its_pods() {
+    const LACK: &str = "the names of Services do not work";
+    let cluster = start(&["a"], 1).await;
+    let running = Started::new(&cluster, plain("runs", "a", "")).await;
+    // The DNS server ends with its lock file, and the directory keeps the next one from starting.
+    let run_dir = cluster.local.names().expect("the cluster is up").node_run_dir(0);
+    std::fs::create_dir(run_dir.join("dns.draft")).expect("a directory");
+    std::fs::remove_file(run_dir.join("dns.lock")).expect("a DNS server runs");
+    until_output_contains(&cluster, &["describe", "node", "a"], LACK).await;
+    until_output_contains(&cluster, &["why", "runs"], LACK).await;
+    cluster.create(plain("waits", "''", "")).await;
+    until_output_contains(&cluster, &["why", "waits"], LACK).await;
+    running.assert_untouched(&cluster).await;
+
+    std::fs::remove_dir(run_dir.join("dns.draft")).expect("removed");
+    cluster.until_phase("waits", "Running").await;
+    running.assert_untouched(&cluster).await;
 }
 
 async fn an_operator_taints_a_node_and_deletes_it() {
