@@ -7,13 +7,14 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 6] = [
+const TARGETS: [(&str, Option<&str>); 7] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
     ("shim_protocol", None),
     ("kubernetes", None),
     ("job_indexes", None),
+    ("cron_schedule", None),
 ];
 
 /// The version of cargo-fuzz that the targets were written for.
