@@ -18,6 +18,10 @@ const CUSTOM_RESOURCES: &str = include_str!("../../../deploy/extensions/backups.
 const WORKLOADS: [&str; 5] =
     ["deployment/shop", "deployment/stranger", "statefulset/db", "statefulset/archive", "daemonset/client"];
 const PODS_WITH_DATA: [&str; 2] = ["db-0", "archive-0"];
+/// A pod in the scope of the quota `no-affinity`.
+const POD_WITH_AFFINITY: &str = "{apiVersion: v1, kind: Pod, metadata: {name: apart}, spec: {containers: [{name: main, \
+    image: minipod.local/busybox}], affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: \
+    [{topologyKey: kubernetes.io/hostname, namespaces: [other], labelSelector: {}}]}}}}";
 
 /// Kinds, and the fields of their objects that an upgrade must leave as they are.
 const UNCHANGED: [(&str, &str); 11] = [
@@ -177,6 +181,10 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
         });
         assert!(refused.is_empty(), "{store}: requests to the API have failed: {refused:#?}");
         minictl(&bin_dir(), &user.home, &["check"]).expect("all invariants hold");
+
+        // The upgrade denies nothing that was allowed.
+        user.run(&["get", "clusterrolebinding", "minipod:external-ips"]);
+        planted::apply(POD_WITH_AFFINITY, |apply| user.try_once(apply)).expect("the stored quota has no effect");
 
         // A pod that the new programs create finds the data of the old one.
         for pod in PODS_WITH_DATA {

@@ -88,3 +88,11 @@ spec:
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {storageClassName: "", accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+# Version 0.1.1 stores this scope without effect. The upgrade must not make it deny pods.
+apiVersion: v1
+kind: ResourceQuota
+metadata: {name: no-affinity}
+spec:
+  hard: {pods: "0"}
+  scopeSelector: {matchExpressions: [{scopeName: CrossNamespacePodAffinity, operator: Exists}]}
