@@ -86,6 +86,12 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
     }
     if minipod_proto::node_loss::is_marked_silent(node) {
         line(&mut out, 1, "what follows is what it said last; the log of minipod-nodeagent there says why");
+    } else if minipod_proto::node_loss::unreachable(node).is_some()
+        && !node.is_ready()
+        && !minipod_proto::node_loss::is_shut_down(node)
+    {
+        // A node that was not ready before it became silent keeps its reason.
+        line(&mut out, 1, "that is what it said last: it is silent now");
     }
     for problem in network_problems(name, node, now) {
         line(&mut out, 0, &problem);
@@ -256,6 +262,12 @@ mod tests {
         let silent = trouble(&[("Ready", "Unknown", "not heard from")]);
         assert!(silent.starts_with("node a is not ready for 60s: not heard from\n  what follows"), "{silent}");
         assert_eq!(trouble(&[("Ready", "False", "no network")]), "node a is not ready for 60s: no network\n");
+        let mut both = Node::default();
+        both.status_mut().set_condition("Ready", "False", "DNSFailed", "no names", then);
+        minipod_proto::node_loss::set_unreachable(&mut both, now);
+        assert!(
+            node_problems("a", Some(&both), now).ends_with("no names\n  that is what it said last: it is silent now\n")
+        );
         let cut_off = trouble(&[well, ("NetworkUnavailable", "True", "no way to b")]);
         assert_eq!(cut_off, "node a does not reach all other nodes' pods for 60s: no way to b\n");
         let mut outside = Node::default();
