@@ -67,6 +67,13 @@ impl DnsProcess {
         if running(&path).is_some_and(|(_, how)| how == wanted) {
             return Ok(());
         }
+        let started = self.start(&arguments, &wanted);
+        started.map_err(|error| io::Error::new(error.kind(), format!("start the DNS server: {error}")))
+    }
+
+    /// Starts a server, and waits until it answers. `wanted` describes its program and arguments.
+    fn start(&mut self, arguments: &[OsString], wanted: &str) -> io::Result<()> {
+        let path = self.paths.dns_lock();
         let draft = draft_of(&path);
         // A server with the draft runs only if an agent was killed before its rename.
         let mut lock = kill_holder(&draft)?;
@@ -83,7 +90,7 @@ impl DnsProcess {
             BufReader::new(output).read_line(&mut line)?;
         }
         if line.trim() != READY {
-            return Err(io::Error::other(format!("the DNS server has ended: {}", line.trim())));
+            return Err(io::Error::other(format!("it has ended: {}", line.trim())));
         }
         fs::rename(draft, path)
     }
