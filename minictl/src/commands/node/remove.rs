@@ -59,7 +59,7 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
     }
     // The member comes last, because minictl may be connected to its API server.
     if let Some(member) = member {
-        let mut servers = vec![client.clone()];
+        let mut servers: Vec<Client> = client.each().collect();
         for address in members::staying_servers(&all, member, client) {
             servers.push(connection.client_of_server(&address)?);
         }
