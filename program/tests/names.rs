@@ -29,7 +29,7 @@ fn the_name_or_the_first_argument_chooses_the_part() {
 
 #[test]
 fn traces_name_the_part() {
-    // The collector is this socket, which nobody serves. The scheduler ends at once, because its login is no kubeconfig.
+    // The collector is this socket, which nobody serves. The scheduler ends at once: its login is no kubeconfig.
     let collector = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = format!("http://{}", collector.local_addr().expect("an address"));
     let login = tempfile::NamedTempFile::new().expect("a file");

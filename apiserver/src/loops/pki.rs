@@ -51,8 +51,8 @@ pub async fn run(keeper: Arc<Keeper>, hosts: impl Fn() -> Vec<String> + Send, ur
     }
 }
 
-/// Whether a certificate must be renewed. Clients judge it by the wall clock, which may have been wrong at its issue. If
-/// that clock has gone back, the certificate may not be valid yet.
+/// Whether a certificate must be renewed. Clients judge it by the wall clock, which may have been wrong at its issue.
+/// If that clock has gone back, the certificate may not be valid yet.
 fn is_due(issued: SystemTime, now: SystemTime) -> bool {
     !now.duration_since(issued).is_ok_and(|age| age <= RENEW_AFTER)
 }
