@@ -72,6 +72,8 @@ async fn retry<F: Future<Output = Result<(), ApiError>>>(write: impl Fn() -> F) 
 /// Version 0.1.1 needed no right for `externalIPs`, so the users of an upgraded cluster get that right, once. A server
 /// writes the key before the default roles. So a cluster that has roles without the key is an upgraded one.
 async fn keep_external_ips(registry: &Registry) -> Result<(), ApiError> {
+    // The cache's first list may be of an old revision.
+    registry.catch_up().await?;
     let has_roles = registry.cache.get(Kind::ClusterRole, "system:aggregate-to-edit").is_some();
     let key = keys::external_ips_decided();
     if registry.storage.get(key.clone()).await?.0.is_some() {

@@ -17,7 +17,8 @@ fn cluster() -> Cluster {
 }
 
 fn create(cluster: &mut Cluster, kind: Kind, yaml: &str) {
-    let json = minipod_proto::manifest::parse_value(yaml).expect("YAML");
+    let mut json = minipod_proto::manifest::parse_value(yaml).expect("YAML");
+    json["kind"] = kind.name().into();
     let object = minipod_proto::v1::Object::from_json(kind, json).expect("an object");
     cluster.perform(Plan { writes: vec![Write::Create(object)], ..Plan::default() });
 }
