@@ -171,7 +171,9 @@ impl Cluster {
 
     fn update(&mut self, wanted: &Object, results: &mut Results) {
         let old = self.objects.get(wanted.kind_of().expect("a kind"), &wanted.key()).expect("an object");
-        let stored = self.mutated(wanted);
+        let mut stored = self.mutated(wanted);
+        // An update cannot rename an object.
+        stored.meta_mut().expect("metadata").name.clone_from(&wanted.meta().name);
         results.effects.push(Effect::of_update(&old, wanted, &stored));
         self.put(stored);
     }

@@ -149,9 +149,15 @@ fn writes_without_effect_become_ever_rarer() {
 fn a_new_change_passes_while_another_is_held_back() {
     let mut cluster =
         cluster("ReplicaSet", "", Kind::EndpointSlice, |json| json["metadata"]["labels"]["a"] = "b".into());
+    for _ in 0..20 {
+        cluster.pass(30);
+    }
+    assert!(cluster.warnings.iter().any(|it| it.contains("undoes each change")), "{:?}", cluster.warnings);
+    let pod = cluster.names("Pod");
     for (phase, ready) in [("Ready", "true"), ("Running", "false")].into_iter().cycle().take(30) {
-        let pod = cluster.pass(1).names("Pod");
-        assert_eq!(cluster.set_phase(&pod, phase).column("EndpointSlice", "/endpoints/0/conditions/ready"), ready);
+        // After many undone updates, even a new change may wait for a second.
+        cluster.set_phase(&pod, phase).pass(1);
+        assert_eq!(cluster.column("EndpointSlice", "/endpoints/0/conditions/ready"), ready);
     }
 }
 

@@ -7,7 +7,7 @@ use super::charge;
 use crate::fake::Cluster;
 
 fn object(kind: Kind, spec: &str) -> Object {
-    let json = manifest::parse_value(&format!("{{metadata: {{name: a}}, spec: {spec}}}")).expect("YAML");
+    let json = manifest::parse_value(&format!("{{kind: {kind}, metadata: {{name: a}}, spec: {spec}}}")).expect("YAML");
     Object::from_json(kind, json).expect("an object")
 }
 
