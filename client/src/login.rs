@@ -21,11 +21,11 @@ pub const LOCAL_ADMIN: &str = "/var/lib/minipod/store/pki/admin.conf";
 /// Time limit for a connection within this machine.
 const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The login of [`find_context`]. `None` also if that context has `as` or `proxy-url`, which a [`Login`] cannot hold.
+/// The login of [`find_context`]. `None` also if that context has `as`, which a [`Login`] cannot hold.
 #[must_use]
 pub fn find(server: &str, config: Option<&Path>) -> Option<Login> {
     let found = find_context(server, config, None).ok()??;
-    (found.impersonation.is_none() && found.proxy.is_none()).then_some(found.login)
+    found.impersonation.is_none().then_some(found.login)
 }
 
 /// The context for a server, from the first file that has one. `config` overrides the path of minictl's configuration.

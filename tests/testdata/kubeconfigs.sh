@@ -65,7 +65,7 @@ fails 'the proxy at 127.0.0.1:1' minictl --kubeconfig proxy.conf get pods
 
 echo "The role edit is enough to look at a pod."
 admin create -f - <<END
-{apiVersion: v1, kind: Node, metadata: {name: m2}}
+{apiVersion: v1, kind: Node, metadata: {name: m2}, status: {allocatable: {pods: "1"}}}
 END
 admin create -n shop -f - <<END
 {apiVersion: v1, kind: Pod, metadata: {name: db}, spec: {nodeName: m2, containers: [{name: c, image: x}]}}
@@ -96,7 +96,7 @@ echo "Logins name all API servers."
 mkdir -p /var/lib/minipod/store
 cp -r far/pki /var/lib/minipod/store/
 rm /var/lib/minipod/store/pki/*.conf
-minipod-apiserver --store=http://127.0.0.1:2379 --data-dir=/var/lib/minipod/store --listen=off \
+minipod-apiserver --store=etcd://127.0.0.1:2379 --data-dir=/var/lib/minipod/store --listen=off \
     --secure-listen=127.0.0.1:6443 2>near.log &
 near=$!
 eventually grep 127.0.0.2:6443 /var/lib/minipod/store/pki/admin.conf

@@ -16,15 +16,24 @@ impl Kubeconfig {
     /// The login of `context`, or of the current context if `context` is `None`. `path` is the path of the kubeconfig
     /// file. Relative paths in the kubeconfig start from that file's directory.
     ///
+    /// A [`Login`] has no proxy. Its user connects directly, as daemons of version 0.1.1 did, and a warning says so.
+    ///
     /// # Errors
-    /// As [`Kubeconfig::resolve`]. Also when the context has `as` or `proxy-url`, which a [`Login`] cannot hold.
+    /// As [`Kubeconfig::resolve`]. Also when the context has `as`, which a [`Login`] cannot hold.
     pub fn login(&self, context: Option<&str>, path: &Path) -> Result<Login, KubeconfigError> {
-        let field = match self.resolve(context, path, None)? {
-            ResolvedContext { impersonation: Some(_), .. } => "as",
-            ResolvedContext { proxy: Some(_), .. } => "proxy-url",
-            resolved => return Ok(resolved.login),
-        };
-        Err(content(path, format!("this program does not support the field {field}: use a login without it")))
+        let name = &self.context(context, path)?.cluster;
+        let mut direct = self.clone();
+        for entry in &mut direct.clusters {
+            if entry.name == *name && !entry.cluster.proxy_url.is_empty() {
+                tracing::warn!(file = %path.display(), "this program does not use proxy-url, and connects directly");
+                entry.cluster.proxy_url.clear();
+            }
+        }
+        let resolved = direct.resolve(context, path, None)?;
+        if resolved.impersonation.is_some() {
+            return Err(content(path, "this program does not support the field as: use a login without it".to_owned()));
+        }
+        Ok(resolved.login)
     }
 
     /// All that a context says, as in [`Kubeconfig::login`]. `token` replaces the credentials of the context's user.
@@ -109,9 +118,10 @@ impl Kubeconfig {
         let login = Login {
             server_name: Some(cluster.tls_server_name.clone()).filter(|name| !name.is_empty()),
             namespace: context.namespace.clone(),
-            ..Login::anonymous(&with_port(&cluster.server), trust)
+            ..Login::anonymous(&cluster.server, trust)
         };
         let mut resolved = ResolvedContext { login, other_servers: Vec::new(), impersonation: None, proxy };
+        resolved.add_servers(at_port_443(&cluster.server));
         resolved.add_servers(listed_servers(cluster).map_err(wrong)?);
         Ok(resolved)
     }
@@ -172,16 +182,14 @@ fn listed_servers(cluster: &ClusterFields) -> Result<Vec<String>, String> {
     if !list.servers.contains(&cluster.server) {
         return Ok(Vec::new());
     }
-    Ok(list.servers.iter().map(|server| with_port(server)).collect())
+    Ok(list.servers)
 }
 
-/// In a kubeconfig, `https://HOST` means the port 443. Other addresses of minipod have the default 6443.
-fn with_port(server: &str) -> String {
-    match server.strip_prefix("https://").map(|rest| rest.trim_end_matches('/')) {
-        // Colons inside the brackets of an IPv6 address do not begin a port.
-        Some(host) if !host.contains('/') && host.rfind(':') <= host.rfind(']') => format!("https://{host}:443"),
-        _ => server.to_owned(),
-    }
+/// The second address of `https://HOST` without a port. That means 6443 for minipod's clients, and 443 for kubectl.
+fn at_port_443(server: &str) -> Option<String> {
+    let host = server.strip_prefix("https://")?.trim_end_matches('/');
+    // Colons inside the brackets of an IPv6 address do not begin a port.
+    (!host.contains('/') && host.rfind(':') <= host.rfind(']')).then(|| format!("https://{host}:443"))
 }
 
 /// Reads values that the kubeconfig either contains itself or refers to by a file name.

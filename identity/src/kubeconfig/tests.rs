@@ -127,8 +127,11 @@ fn each_field_of_a_cluster_is_honoured_or_refused() {
         format!("server: '{server}', extensions: [{{name: minipod.dev/servers, extension: {{servers: {servers}}}}}]")
     };
     for (cluster, expected) in [
-        ("server: 'https://a/', disable-compression: true".to_owned(), "https://a:443"),
-        ("server: 'https://[::1]', extensions: [{name: other, extension: 7}]".to_owned(), "https://[::1]:443"),
+        ("server: 'https://a/', disable-compression: true".to_owned(), "https://a/,https://a:443"),
+        (
+            "server: 'https://[::1]', extensions: [{name: other, extension: 7}]".to_owned(),
+            "https://[::1],https://[::1]:443",
+        ),
         (listing("https://b:1", "['https://a:1', 'https://b:1', 'https://a:1']"), "https://b:1,https://a:1"),
         (listing("https://edited:1", "['https://a:1', 'https://b:1']"), "https://edited:1"),
         (listing("https://a:1", "['https://a:1', 'http://b:1']"), "want https://HOST:PORT"),
@@ -151,6 +154,14 @@ fn a_copy_of_a_context_keeps_its_limits() {
     assert_eq!(copy.resolve(None, path, None).expect("a context"), context);
     let refusal = copy.login(None, path).expect_err("a bare login would have more rights").to_string();
     assert!(refusal.contains("the field as"), "{refusal}");
+}
+
+#[test]
+fn a_daemon_starts_with_any_proxy_url() {
+    let text = "{clusters: [{name: c, cluster: {server: 'https://a', proxy-url: 'https://p'}}],
+        contexts: [{name: x, context: {cluster: c}}]}";
+    let file = Kubeconfig::parse(text, Path::new("x")).expect("it can be read");
+    assert_eq!(file.login(Some("x"), Path::new("x")).expect("a login").server, "https://a");
 }
 
 #[test]
