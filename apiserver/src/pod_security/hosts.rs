@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use minipod_proto::v1::{Container, PodSpec};
+use minipod_proto::v1::PodSpec;
 
 use super::{
     Violation,
-    subject::{Subject, named, plural, quoted},
+    subject::{Container, Subject, containers, named, plural, quoted},
 };
 
 /// The first minor version that has the rule.
@@ -20,15 +20,14 @@ pub struct HostCall {
     target: String,
 }
 
-/// The calls of a pod. Debug containers have neither probes nor hooks.
+/// The calls of a pod.
 #[must_use]
 pub fn host_calls(spec: &PodSpec) -> BTreeSet<HostCall> {
-    spec.all_containers().flat_map(calls_of).collect()
+    containers(spec).flat_map(|container| calls_of(&container)).collect()
 }
 
 fn calls_of(container: &Container) -> Vec<HostCall> {
-    let probes = [&container.liveness_probe, &container.readiness_probe, &container.startup_probe];
-    let probes = probes.into_iter().flatten().map(|probe| (&probe.http_get, &probe.tcp_socket));
+    let probes = container.probes.into_iter().flatten().map(|probe| (&probe.http_get, &probe.tcp_socket));
     let hooks = container.lifecycle.iter().flat_map(|lifecycle| [&lifecycle.post_start, &lifecycle.pre_stop]);
     let mut calls = Vec::new();
     for (http, tcp) in probes.chain(hooks.flatten().map(|hook| (&hook.http_get, &hook.tcp_socket))) {
@@ -46,9 +45,9 @@ fn calls_of(container: &Container) -> Vec<HostCall> {
 pub(super) fn check(pod: &Subject) -> Option<Violation> {
     let mut names = BTreeSet::new();
     let mut hosts = BTreeSet::new();
-    for container in pod.spec.all_containers() {
-        for call in calls_of(container) {
-            names.insert(container.name.as_str());
+    for container in containers(pod.spec) {
+        for call in calls_of(&container) {
+            names.insert(container.name);
             hosts.insert(call.host);
         }
     }

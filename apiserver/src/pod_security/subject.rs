@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minipod_proto::v1::{ContainerPort, ObjectMeta, PodSecurityContext, PodSpec, SecurityContext};
+use minipod_proto::v1::{ContainerPort, Lifecycle, ObjectMeta, PodSecurityContext, PodSpec, Probe, SecurityContext};
 
 /// A pod, or the template of pods, and the version whose rules apply.
 pub(super) struct Subject<'a> {
@@ -29,6 +29,8 @@ pub(super) struct Container<'a> {
     pub(super) image: &'a str,
     pub(super) ports: &'a [ContainerPort],
     pub(super) context: Option<&'a SecurityContext>,
+    pub(super) probes: [&'a Option<Box<Probe>>; 3],
+    pub(super) lifecycle: Option<&'a Lifecycle>,
 }
 
 /// All containers of a pod: init containers, app containers and debug containers, in this order.
@@ -38,12 +40,16 @@ pub(super) fn containers(spec: &PodSpec) -> impl Iterator<Item = Container<'_>> 
         image: &container.image,
         ports: &container.ports,
         context: container.security_context.as_deref(),
+        probes: [&container.liveness_probe, &container.readiness_probe, &container.startup_probe],
+        lifecycle: container.lifecycle.as_deref(),
     });
     let others = spec.all_containers().map(|container| Container {
         name: &container.name,
         image: &container.image,
         ports: &container.ports,
         context: container.security_context.as_deref(),
+        probes: [&container.liveness_probe, &container.readiness_probe, &container.startup_probe],
+        lifecycle: container.lifecycle.as_deref(),
     });
     others.chain(debug)
 }

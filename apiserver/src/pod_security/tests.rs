@@ -446,7 +446,9 @@ fn rules_see_containers_of_all_kinds() {
         "appArmorProfile": {"type": "X"}, "seLinuxOptions": {"type": "X"},
     });
     for list in ["initContainers", "containers", "ephemeralContainers"] {
-        let container = json!({"name": "it", "securityContext": bad, "ports": [{"containerPort": 1, "hostPort": 1}]});
+        let mut container = json!({"name": "it", "securityContext": bad});
+        container["ports"] = json!([{"containerPort": 1, "hostPort": 1}]);
+        container["livenessProbe"] = json!({"tcpSocket": {"host": "h", "port": 1}});
         let pod = pod(&json!({list: [container]}));
         let rules = baseline::RULES.iter().chain(restricted::RULES).map(|rule| rule.id);
         let without: Vec<&str> = rules.filter(|rule| told(rule, 33, &pod).is_none()).collect();

@@ -56,6 +56,7 @@ impl Cluster {
         self.objects.0.remove(&(kind, key.to_owned()));
         if !json.is_null() {
             let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+            json["kind"] = kind.name().into();
             json["metadata"]["namespace"] = namespace.into();
             json["metadata"]["name"] = name.into();
             let object = Object::from_json(kind, json).expect("an object");
@@ -167,6 +168,7 @@ fn any_changes_lead_to_what_a_new_server_finds() {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (seed >> 33) as usize % limit
     };
+    let mut steps_with_members = 0;
     for step in 0..2_000 {
         let namespace = ["a", "b"][below(2)];
         let key = format!("{namespace}/x{}", below(3));
@@ -188,7 +190,9 @@ fn any_changes_lead_to_what_a_new_server_finds() {
         let mut fresh = PolicySet::default();
         fresh.apply(resolver.take_changes());
         assert_eq!(peers(&cluster.node), peers(&fresh), "step {step}");
+        steps_with_members += usize::from(peers(&fresh).iter().any(|members| !members.is_empty()));
     }
+    assert!(steps_with_members > 1_000, "{steps_with_members}");
 }
 
 /// A rule with so many exceptions, and as many ports.

@@ -60,7 +60,7 @@ fn veths_here() -> Vec<String> {
     links_here().into_iter().filter(|link| link.alias.starts_with("minipod:")).map(|link| link.name).collect()
 }
 
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let end = Instant::now() + Duration::from_secs(10);
     while !is_so() {
         assert!(Instant::now() < end, "not within 10 s: {what}; links: {:?}", links_here());

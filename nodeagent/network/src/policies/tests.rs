@@ -14,7 +14,7 @@ use minipod_proto::v1::{
 };
 
 use super::*;
-use crate::tests::{ip_says, netns, on_a_node, open};
+use crate::tests::{ip_says, netns, on_a_node, open, wait_until};
 use crate::{Netns, Network, PortMapping, Protocol};
 
 const BRIDGE: &str = "mptest0";
@@ -110,7 +110,13 @@ impl Node {
     }
 
     fn socket(&self, pod: usize, address: IpAddr, port: u16) -> UdpSocket {
-        let socket = self.pods[pod].run(|| UdpSocket::bind((address, port))).expect("entered").expect("bound");
+        // A program that another test starts holds a copy of the last socket at this port for a moment.
+        let mut socket = None;
+        wait_until("the port is free", || {
+            socket = self.pods[pod].run(|| UdpSocket::bind((address, port))).expect("entered").ok();
+            socket.is_some()
+        });
+        let socket = socket.expect("bound");
         socket.set_broadcast(true).expect("broadcast");
         socket
     }
