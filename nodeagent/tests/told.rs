@@ -2,8 +2,6 @@
 
 mod support;
 
-use std::os::unix::fs::PermissionsExt as _;
-
 use minipod_proto::v1::{EmptyDirVolumeSource, Lifecycle, PodSecurityContext, SecurityContext, Volume, VolumeMount};
 use support::*;
 
@@ -82,9 +80,13 @@ fn containers_may_open_as_many_files_as_the_agent_was_given() {
         // Start the agent like a service manager does: with a low soft limit and a higher hard limit for open files.
         let agent = node.program.display().to_string();
         let wrapper = node.data_dir().join("agent");
-        std::fs::write(&wrapper, format!("#!/bin/sh\nulimit -Sn 300; ulimit -Hn 900; exec {agent} \"$@\"\n"))
+        let text = wrapper.with_extension("txt");
+        std::fs::write(&text, format!("#!/bin/sh\nulimit -Sn 300; ulimit -Hn 900; exec {agent} \"$@\"\n"))
             .expect("written");
-        std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755)).expect("a program");
+        // Another process writes the program. A child of a parallel test could inherit this process's descriptor for
+        // writing, and the kernel refuses to run a file that is open for writing.
+        let installed = std::process::Command::new("install").arg(&text).arg(&wrapper).status();
+        assert!(installed.expect("install runs").success());
         node.program = wrapper;
         node.start(&[]);
         let uid = "uid-files";
