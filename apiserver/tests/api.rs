@@ -818,7 +818,8 @@ async fn two_servers_give_each_address_to_one_service() {
         results
             .iter()
             .filter_map(|it| it.as_ref().err())
-            .all(|it| it.message().contains("--service-cidr has nothing free"))
+            .all(|it| it.message().contains("--service-cidr has nothing free")),
+        "{results:?}"
     );
 
     let (holder, address) =
