@@ -19,8 +19,8 @@ const FORMS: &str = "KEY=VALUE:EFFECT or KEY:EFFECT sets a taint, KEY:EFFECT- or
 
 #[derive(Debug, Args)]
 pub struct TaintArgs {
-    /// node NAME… or node/NAME…, then KEY[=VALUE]:EFFECT to set, KEY[:EFFECT]- to remove. EFFECT is NoSchedule,
-    /// PreferNoSchedule or NoExecute, which also ends the pods that do not tolerate it.
+    /// node NAME… or node/NAME…, then KEY=VALUE:EFFECT or KEY:EFFECT to set, KEY:EFFECT- or KEY- to remove. EFFECT is
+    /// NoSchedule, PreferNoSchedule or NoExecute, which also ends the pods that do not tolerate it.
     #[arg(required = true, value_name = "node [NAME] TAINT")]
     pub words: Vec<String>,
     /// The nodes with these labels, such as pool=gpu.
