@@ -86,7 +86,7 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
             pod_selector: String::new(),
             grace_period: None,
             delete_emptydir_data: options.delete_emptydir_data,
-            timeout: Duration::ZERO,
+            timeout: Duration::MAX,
             ignore_daemonsets: true,
             force: true,
             dry_run: false,
