@@ -161,7 +161,8 @@ impl OneObjectArgs {
     pub async fn get(&self, connection: &Connection, kinds: &[Kind]) -> Result<(Kind, Object), CliError> {
         match parse(&self.object)?.as_slice() {
             [Target { kind, names }] if names.len() == 1 && kinds.contains(kind) => {
-                Ok((*kind, connection.client.get_object(*kind, &connection.namespace, &names[0]).await?))
+                let namespace = if kind.namespaced() { connection.namespace.as_str() } else { "" };
+                Ok((*kind, connection.client.get_object(*kind, namespace, &names[0]).await?))
             }
             _ => {
                 let kinds: Vec<String> = kinds.iter().map(|kind| kind.name().to_ascii_lowercase()).collect();
