@@ -1,7 +1,11 @@
 //! Stores the cluster's settings when this server starts, and then follows the changes that other servers make. The
 //! rules are in [`crate::settings`].
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use minipod_daemon::backoff::Backoff;
 use minipod_proto::{Kind, v1::Object};
@@ -17,6 +21,8 @@ use crate::{
 
 /// The first and the longest pause between two attempts to reach the store.
 const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+/// Failures are not logged for this long, because a store that starts has no leader yet.
+const QUIET_START: Duration = Duration::from_secs(1);
 /// The pause between two attempts to write into a full store. Each attempt reads all nodes.
 const FULL_PAUSE: Duration = Duration::from_secs(30);
 
@@ -24,8 +30,14 @@ const FULL_PAUSE: Duration = Duration::from_secs(30);
 pub async fn run(registry: Arc<Registry>, sessions: Arc<Sessions>, recorder: Recorder, own: Chosen) {
     let task = Task { registry, sessions, recorder, own };
     let mut pauses = Backoff::new(RETRY.0, RETRY.1);
+    let begun = Instant::now();
+    let mut logged = String::new();
     while let Err(error) = task.propose().await {
-        tracing::debug!(%error, "the cluster's settings wait for the store");
+        let reason = error.to_string();
+        if reason != logged && begun.elapsed() > QUIET_START {
+            tracing::warn!(reason, "the cluster's settings and the secure port wait for the store");
+            logged = reason;
+        }
         tokio::time::sleep(if matches!(error, StoreError::Full { .. }) { FULL_PAUSE } else { pauses.next_wait() })
             .await;
     }
