@@ -32,8 +32,7 @@ pub fn build() -> Result<(), String> {
     let depends = control.lines().find_map(|line| line.strip_prefix("Depends: ")).unwrap_or_default();
     apt(&draft, &["clean"])?;
     apt(&draft, &["update"])?;
-    let download = ["install", "--yes", "--download-only", "--no-install-recommends"];
-    apt(&draft, &download.into_iter().chain(depends.split(", ")).collect::<Vec<_>>())?;
+    apt(&draft, &["satisfy", "--yes", "--download-only", "--no-install-recommends", depends])?;
     fs::rename(&draft, &root).map_err(|e| format!("move {}: {e}", draft.display()))
 }
 
