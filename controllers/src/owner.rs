@@ -141,7 +141,9 @@ pub(crate) fn reference_to(owner: &Object) -> OwnerReference {
 pub(crate) fn is_same(a: &Json, b: &Json) -> bool {
     match (a, b) {
         (Json::Object(left), Json::Object(right)) => {
-            left.keys().chain(right.keys()).all(|key| is_same(&a[key], &b[key]))
+            // A second comparison of the common fields would double the work at each level.
+            let only_right = right.keys().filter(|key| !left.contains_key(key.as_str()));
+            left.keys().chain(only_right).all(|key| is_same(&a[key], &b[key]))
         }
         (Json::Array(a), Json::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b)),
         (Json::Null, other) | (other, Json::Null) => match other {
@@ -204,4 +206,17 @@ pub(crate) fn letters(text: &str, length: usize) -> String {
 pub(crate) fn name_with(stem: &str, end: &str, limit: usize) -> String {
     let stem: String = stem.chars().take(limit.saturating_sub(end.len() + 1)).collect();
     format!("{}-{end}", stem.trim_end_matches('.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deeply_nested_values_can_be_compared() {
+        let nested = |inner: Json| (0..100).fold(inner, |inner, _| json!({"a": inner}));
+        let value = nested(json!({"b": 1}));
+        assert!(is_same(&value, &nested(json!({"b": 1, "c": 0}))));
+        assert!(!is_same(&value, &nested(json!({"b": 1, "c": 2}))));
+    }
 }
