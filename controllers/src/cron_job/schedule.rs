@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use jiff::{
     SignedDuration, Timestamp,
-    civil::Date,
+    civil::{Date, DateTime},
     tz::{AmbiguousOffset, TimeZone},
 };
 
@@ -112,17 +112,14 @@ impl Calendar {
     /// The moments of a date at which the zone's clocks show a selected time. When the clocks are changed, they skip
     /// some times, or show them twice.
     fn times_of(&self, date: Date, zone: &TimeZone) -> Vec<i64> {
+        let midnight_s = regular_midnight_s(date, zone);
         let mut times = Vec::new();
         for hour in (0..24).filter(|hour| self.hours.has(*hour)) {
             for minute in (0..60).filter(|minute| self.minutes.has(*minute)) {
-                let shown = date.at(hour, minute, 0, 0);
-                let offsets = match zone.to_ambiguous_timestamp(shown).offset() {
-                    AmbiguousOffset::Unambiguous { offset } => [Some(offset), None],
-                    AmbiguousOffset::Fold { before, after } => [Some(before), Some(after)],
-                    AmbiguousOffset::Gap { .. } => [None, None],
-                };
-                let moments = offsets.into_iter().flatten().filter_map(|offset| offset.to_timestamp(shown).ok());
-                times.extend(moments.map(|moment| moment.as_second()));
+                match midnight_s {
+                    Some(midnight_s) => times.push(midnight_s + 3_600 * i64::from(hour) + 60 * i64::from(minute)),
+                    None => times.extend(moments_s(date.at(hour, minute, 0, 0), zone).into_iter().flatten()),
+                }
             }
         }
         times
@@ -140,6 +137,23 @@ impl Calendar {
             next_s: days(|date| date.tomorrow().ok()).find_map(|times| times.filter(|time| *time > now_s).min()),
         }
     }
+}
+
+/// The moments at which the zone's clocks show a time: none, one or two.
+fn moments_s(shown: DateTime, zone: &TimeZone) -> [Option<i64>; 2] {
+    let offsets = match zone.to_ambiguous_timestamp(shown).offset() {
+        AmbiguousOffset::Unambiguous { offset } => [Some(offset), None],
+        AmbiguousOffset::Fold { before, after } => [Some(before), Some(after)],
+        AmbiguousOffset::Gap { .. } => [None, None],
+    };
+    offsets.map(|offset| Some(offset?.to_timestamp(shown).ok()?.as_second()))
+}
+
+/// The beginning of a date; `None` if the zone's clocks are changed on that date.
+fn regular_midnight_s(date: Date, zone: &TimeZone) -> Option<i64> {
+    let [Some(first_s), None] = moments_s(date.at(0, 0, 0, 0), zone) else { return None };
+    let last_minute_s = first_s + 23 * 3_600 + 59 * 60;
+    (moments_s(date.at(23, 59, 0, 0), zone) == [Some(last_minute_s), None]).then_some(first_s)
 }
 
 /// The scheduled times on both sides of a moment, in seconds since the Unix epoch.
