@@ -4,6 +4,7 @@
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bits {
     words: Vec<u64>,
+    len: usize,
 }
 
 impl Bits {
@@ -23,6 +24,7 @@ impl Bits {
         }
         if let Some(word) = self.words.get_mut(index) {
             let bit = 1 << (id % 64);
+            self.len = self.len + usize::from(member) - usize::from(*word & bit != 0);
             *word = if member { *word | bit } else { *word & !bit };
         }
     }
@@ -39,7 +41,7 @@ impl Bits {
 
     /// Number of members.
     pub fn len(&self) -> usize {
-        self.words.iter().map(|word| word.count_ones() as usize).sum()
+        self.len
     }
 
     /// The members, ascending.
@@ -76,10 +78,11 @@ mod tests {
     #[test]
     fn members_come_and_go() {
         let mut bits = Bits::default();
-        for id in [0, 63, 64, 200] {
+        for id in [0, 63, 64, 200, 64] {
             bits.set(id, true);
         }
         bits.set(63, false);
+        bits.set(62, false);
         bits.set(9999, false);
         assert_eq!(bits.iter().collect::<Vec<_>>(), [0, 64, 200]);
         assert_eq!((bits.len(), bits.words().len()), (3, 4));
