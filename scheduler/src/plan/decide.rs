@@ -239,10 +239,12 @@ impl<'a> Search<'a> {
         let (nodes, class) = (&self.core.nodes, self.class);
         let mut best: Option<Best> = None;
         for group in &self.partition.groups {
-            let Some((top, _)) = group.nodes.last() else { continue };
+            let Some((top, top_complement)) = group.nodes.last() else { continue };
             let Some(domain_score) = self.score_group(group) else { continue };
             let change = nodes.rank_change(group.shape, class.needs.weight);
-            if best.is_some_and(|(other, rank, _)| (domain_score, top.saturating_add(change)) < (other, rank)) {
+            // The id counts too: in a cluster of equal nodes, the best nodes of all zones have the same rank.
+            let ceiling = (domain_score, top.saturating_add(change), Reverse(!top_complement));
+            if best.is_some_and(|best| ceiling < best) {
                 continue;
             }
             let bound = nodes.rank_bound(group.shape, &class.requests);

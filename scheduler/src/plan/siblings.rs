@@ -5,8 +5,8 @@
 //! The counters of `topology` do not suit this: each has an entry for every node, and each new class is compared with
 //! every counter. A cluster has thousands of families, so a *tally* has entries only for the nodes that have a sibling.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::class::Class;
@@ -30,12 +30,13 @@ pub enum Family {
     Services(Arc<[usize]>),
 }
 
-/// The pods of one owner or Service that count on a node and are not being deleted.
+/// The pods of one owner or Service that count on a node and are not being deleted. A search looks up
+/// each zone. Most tallies have few entries, so a tree is faster than a hash map.
 #[derive(Default)]
 struct Tally {
-    by_node: HashMap<NodeId, i64>,
+    by_node: BTreeMap<NodeId, i64>,
     /// The nodes without the label [`ZONE`] are one zone together.
-    by_zone: HashMap<u32, i64>,
+    by_zone: BTreeMap<u32, i64>,
 }
 
 impl Tally {
