@@ -241,16 +241,15 @@ fn a_group_that_fits_in_part_fits_not_at_all() {
 /// A cluster with `nodes` nodes of `node_cpu`, and `pods` pods of `pod_cpu` on each.
 fn full((nodes, node_cpu): (usize, &str), (pods, pod_cpu): (usize, &str)) -> Planner {
     let mut all = planner();
-    let small = pod("small", pod_cpu, "");
+    let Event::Pod(small) = bound(&pod("small", pod_cpu, ""), "n0", 0) else { unreachable!() };
     for at in 0..nodes {
         let name = format!("n{at}");
         all.observe(node(&name, node_cpu, &[], |node| {
             node.status_mut().allocatable.insert("pods".into(), "200".into());
         }));
         for one in 0..pods {
-            let mut small = small.clone();
-            small.meta_mut().uid = format!("uid-{at}-{one}");
-            all.observe(bound(&small, &name, 0));
+            let uid = format!("uid-{at}-{one}").into();
+            all.observe(Event::Pod(PodInfo { uid, node: Some(name.as_str().into()), ..small.clone() }));
         }
     }
     all

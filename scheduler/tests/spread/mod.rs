@@ -145,32 +145,39 @@ impl Model {
         self.nodes.insert(name.to_owned(), info);
     }
 
-    /// The crowding of a node for a pod, counted pod by pod.
-    fn crowding(&self, pod: &Pod, node: &str) -> i64 {
-        let weight = |domains: usize| (((domains + 2) as f64).ln() * 1000.0).round() as i64;
+    /// The node of each sibling of a pod.
+    fn homes(&self, pod: &Pod) -> Vec<&NodeInfo> {
         let app = &pod.meta().labels["app"];
         let is_sibling = |other: &&Pod| match pod.meta().controller() {
             Some(owner) => other.meta().controller() == Some(owner),
             None => self.services.contains(app) && other.meta().labels["app"] == *app,
         };
         let siblings = self.pods.iter().filter(is_sibling).filter(|other| !other.is_terminating());
-        let homes = siblings.filter_map(|other| self.nodes.get(other.node_name()?));
+        siblings.filter_map(|other| self.nodes.get(other.node_name()?)).collect()
+    }
+
+    /// The crowding of a node by siblings on the nodes `homes`, counted pod by pod.
+    fn crowding(&self, homes: &[&NodeInfo], node: &str) -> i64 {
+        let weight = |domains: usize| (((domains + 2) as f64).ln() * 1000.0).round() as i64;
+        let zone = self.nodes[node].labels.get(ZONE);
         let of_home = |home: &NodeInfo| {
-            let is_in_zone = !self.zones.is_empty() && home.labels.get(ZONE) == self.nodes[node].labels.get(ZONE);
+            let is_in_zone = !self.zones.is_empty() && home.labels.get(ZONE) == zone;
             i64::from(*home.name == *node) * weight(self.nodes.len()) + i64::from(is_in_zone) * weight(self.zones.len())
         };
-        homes.map(of_home).sum()
+        homes.iter().copied().map(of_home).sum()
     }
 
     /// Places a pod, and checks that it gets the node with the best score, and that the scores have the right crowding.
     fn place(&mut self, mut pod: Pod, case: &str) {
         let id = self.core.upsert_pod(PodInfo::new(&pod).unwrap()).unwrap();
         let chosen = self.core.decide(id);
+        let homes = self.homes(&pod);
+        let crowdings: Vec<i64> = self.nodes.keys().map(|name| self.crowding(&homes, name)).collect();
         let mut best = None;
-        for name in self.nodes.keys() {
+        for (name, crowding) in self.nodes.keys().zip(crowdings) {
             let node = self.core.node_id(name).unwrap();
             let score = self.core.score(id, node);
-            assert!(score.is_none_or(|score| score.crowding == Reverse(self.crowding(&pod, name))), "{case}: {name}");
+            assert!(score.is_none_or(|score| score.crowding == Reverse(crowding)), "{case}: {name}");
             best = best.max(score);
         }
         assert_eq!(chosen, best.map(|score| score.first.0), "{case}");
