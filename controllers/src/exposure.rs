@@ -1,5 +1,5 @@
-//! The ports that a Service asks for outside of its cluster IP (its *exposure*), and since when. If two Services ask for
-//! the same port, the first one keeps it.
+//! The ports that a Service asks for outside of its cluster IP (its *exposure*), and since when. If two Services ask
+//! for the same port, the first one keeps it.
 //!
 //! A Service has asked for most of its ports since its creation. The API server records later additions in the
 //! annotation [`ADDED_AT`], so that an old Service cannot take the port of a younger one with an update.
@@ -49,7 +49,7 @@ impl fmt::Display for Port {
     }
 }
 
-/// Where a Service wants its ports.
+/// The addresses at which a Service wants its ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     /// At all addresses of all nodes, as a LoadBalancer.

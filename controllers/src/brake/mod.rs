@@ -157,7 +157,7 @@ impl Brake {
         self.refusal.as_deref()
     }
 
-    /// Removes the writes that must wait from a plan for `subject`, and adds a warning and the time of the next attempt.
+    /// Removes the writes that must wait from a plan for `subject`. Adds a warning and the time of the next attempt.
     pub fn hold(&mut self, plan: &mut Plan, subject: &Object, moment: &Moment) {
         self.updates.retain(|_, undone| undone.same.is_recent(FREE_UPDATES, moment.now));
         self.creations.retain(|_, repeats| repeats.is_recent(FREE_CREATIONS, moment.now));

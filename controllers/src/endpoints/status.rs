@@ -34,7 +34,7 @@ pub(super) fn public_address(node: &Node) -> Option<&str> {
     node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| node.is_ready())
 }
 
-/// Where a Service answers.
+/// The addresses at which a Service answers, and the ports that it does not get.
 #[derive(Default)]
 struct Outcome<'a> {
     /// The addresses for the status of a LoadBalancer.

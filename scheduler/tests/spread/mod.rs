@@ -124,7 +124,7 @@ fn new_pods_are_taken_in_the_order_of_their_arrival() {
     assert_eq!(describe(planner.plan(0, 100)), ["z->a", "y->b"]);
 }
 
-/// A core, with plain lists of what it was told.
+/// A core, with plain lists of the objects that it has received.
 struct Model {
     core: Core,
     nodes: BTreeMap<String, NodeInfo>,
