@@ -43,6 +43,7 @@ pub mod namespaces;
 pub mod network;
 pub mod pki;
 pub mod policies;
+mod retry;
 pub mod roles;
 pub mod routes;
 pub mod settings;

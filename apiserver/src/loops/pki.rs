@@ -2,19 +2,16 @@
 
 use std::{
     sync::Arc,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
-use minipod_daemon::backoff::Backoff;
-
+use super::retry::retry;
 use crate::{
     cluster_keys::Keeper,
     error::ApiError,
     pki::{Pki, logins},
 };
 
-/// Longest pause between two attempts to get keys.
-const RETRY: Duration = Duration::from_secs(1);
 /// Interval at which the certificates are checked.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 /// The server's certificate is valid for a year, and is renewed after this time.
@@ -26,7 +23,7 @@ const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
 pub async fn run(keeper: Arc<Keeper>, hosts: impl Fn() -> Vec<String> + Send, url: Option<String>) {
     let mut certified_hosts = hosts();
     let mut issued = SystemTime::now();
-    let get = || async { Ok(Pki::new(keeper.agree().await?, certified_hosts.clone())?) };
+    let get = || async { Ok::<_, ApiError>(Pki::new(keeper.agree().await?, certified_hosts.clone())?) };
     let pki = retry("the secure port and the tokens of pods wait for the cluster's CA", get).await;
     let renew_logins = |pki: &Pki| {
         let Some(url) = &url else { return };
@@ -62,24 +59,6 @@ pub async fn follow_keys(keeper: Arc<Keeper>) {
     loop {
         keeper.cache.encryption_changed().await;
         retry("this server is behind with the encryption of Secrets", || keeper.follow()).await;
-    }
-}
-
-/// Repeats an attempt until it succeeds. Failures in the first second are not logged. After that, an error is logged
-/// when it differs from the last logged one.
-async fn retry<T, F: Future<Output = Result<T, ApiError>>>(warning: &str, attempt: impl Fn() -> F) -> T {
-    let (begun, mut last) = (Instant::now(), String::new());
-    let mut backoff = Backoff::new(Duration::from_millis(20), RETRY);
-    loop {
-        match attempt().await.map_err(|error| error.to_string()) {
-            Ok(value) => return value,
-            Err(reason) if reason != last && begun.elapsed() > RETRY => {
-                tracing::warn!(reason, "{warning}");
-                last = reason;
-            }
-            Err(_) => {}
-        }
-        tokio::time::sleep(backoff.next_wait()).await;
     }
 }
 

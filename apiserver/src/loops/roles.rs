@@ -1,10 +1,9 @@
 //! Tells [`Access`], which authorizes requests, of each change of the RBAC roles. Writes the default roles, and the
 //! rules of aggregated roles (ClusterRoles that collect the rules of other roles).
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures_util::future::{join_all, select_all};
-use minipod_daemon::backoff::Backoff;
 use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, defaults, external_ips_for_all, reconcile};
 use minipod_proto::{
     Kind,
@@ -12,6 +11,7 @@ use minipod_proto::{
 };
 use serde::Serialize;
 
+use super::retry::retry;
 use crate::{
     auth::{
         Access,
@@ -23,9 +23,6 @@ use crate::{
     registry::{ANY_WRITE, Registry},
     storage::{Guard, Write},
 };
-
-/// First and longest pause after a write that failed.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// Watches the roles in one loop, and writes roles in a concurrent one. So authorization works even while the store
 /// refuses writes.
@@ -39,11 +36,11 @@ pub async fn run(registry: Arc<Registry>, access: Arc<Access>) {
     };
     let writing = async {
         let mut changes = access.roles.changes();
-        retry(|| keep_external_ips(&registry)).await;
-        retry(|| write_defaults(&registry)).await;
+        retry("the default roles wait for the store", || keep_external_ips(&registry)).await;
+        retry("the default roles are not written yet", || write_defaults(&registry)).await;
         access.roles.defaults_are_stored();
         while changes.changed().await.is_ok() {
-            retry(|| write_aggregated(&registry)).await;
+            retry("the aggregated roles are not written yet", || write_aggregated(&registry)).await;
         }
     };
     tokio::join!(following, writing);
@@ -57,15 +54,6 @@ async fn follow(cache: &Arc<Cache>, roles: &Roles) -> Result<(), ApiError> {
     loop {
         roles.refresh();
         select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))).await.0?;
-    }
-}
-
-/// Repeats a write until it succeeds.
-async fn retry<F: Future<Output = Result<(), ApiError>>>(write: impl Fn() -> F) {
-    let mut pauses = Backoff::new(RETRY.0, RETRY.1);
-    while let Err(error) = write().await {
-        tracing::debug!(%error, "roles are not written yet");
-        tokio::time::sleep(pauses.next_wait()).await;
     }
 }
 

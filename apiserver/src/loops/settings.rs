@@ -1,15 +1,11 @@
 //! Stores the cluster's settings when this server starts, and then follows the changes that other servers make. The
 //! rules are in [`crate::settings`].
 
-use std::{
-    collections::HashMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use minipod_daemon::backoff::Backoff;
 use minipod_proto::{Kind, v1::Object};
 
+use super::retry::retry;
 use crate::{
     events::Recorder,
     keys::{self, Parsed},
@@ -19,34 +15,28 @@ use crate::{
     storage::{Guard, Item, Outcome, Storage, StoreError, Write},
 };
 
-/// The first and the longest pause between two attempts to reach the store.
-const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
-/// Failures are not logged for this long, because a store that starts has no leader yet.
-const QUIET_START: Duration = Duration::from_secs(1);
 /// The pause between two attempts to write into a full store. Each attempt reads all nodes.
 const FULL_PAUSE: Duration = Duration::from_secs(30);
 
 /// Proposes the settings of this server's command line, `own`, and keeps `registry.settings` up to date.
 pub async fn run(registry: Arc<Registry>, sessions: Arc<Sessions>, recorder: Recorder, own: Chosen) {
     let task = Task { registry, sessions, recorder, own };
-    let mut pauses = Backoff::new(RETRY.0, RETRY.1);
-    let begun = Instant::now();
-    let mut logged = String::new();
-    while let Err(error) = task.propose().await {
-        let reason = error.to_string();
-        if reason != logged && begun.elapsed() > QUIET_START {
-            tracing::warn!(reason, "the cluster's settings and the secure port wait for the store");
-            logged = reason;
-        }
-        tokio::time::sleep(if matches!(error, StoreError::Full { .. }) { FULL_PAUSE } else { pauses.next_wait() })
-            .await;
+    let waiting = "the cluster's settings and the secure port wait for the store";
+    while retry(waiting, || task.propose()).await == Proposal::StoreIsFull {
+        tracing::warn!("the cluster's settings are not stored yet, because the store is full");
+        tokio::time::sleep(FULL_PAUSE).await;
     }
     loop {
         task.registry.cache.settings_changed().await;
-        while task.follow().await.is_err() {
-            tokio::time::sleep(RETRY.1).await;
-        }
+        retry("this server is behind with the cluster's settings", || task.follow()).await;
     }
+}
+
+/// The result of a proposal. In both cases this server now works with the chosen settings.
+#[derive(PartialEq, Eq)]
+enum Proposal {
+    Stored,
+    StoreIsFull,
 }
 
 struct Task {
@@ -57,7 +47,7 @@ struct Task {
 }
 
 impl Task {
-    async fn propose(&self) -> Result<(), StoreError> {
+    async fn propose(&self) -> Result<Proposal, StoreError> {
         let storage = &self.registry.storage;
         loop {
             let (item, _) = storage.get(keys::SETTINGS).await?;
@@ -71,17 +61,17 @@ impl Task {
                 match storage.txn(vec![unchanged], vec![Write::Put(keys::SETTINGS.into(), chosen.encode())]).await {
                     Ok(Outcome::Done { .. }) => {}
                     Ok(Outcome::Lost { .. }) => continue,
-                    Err(error @ StoreError::Full { .. }) => {
+                    Err(StoreError::Full { .. }) => {
                         // The server must work all the same, because users free the store through it.
                         self.adopt(chosen.values);
-                        return Err(error);
+                        return Ok(Proposal::StoreIsFull);
                     }
                     Err(error) => return Err(error),
                 }
             }
             self.adopt(chosen.values);
             self.tell(stored.as_ref(), &chosen.values, &in_use);
-            return Ok(());
+            return Ok(Proposal::Stored);
         }
     }
 
