@@ -11,7 +11,7 @@ use crate::view::text;
 /// The default port of an API server.
 const SECURE_PORT: u16 = 6443;
 
-/// What happens to a member whose API server stops.
+/// The fate of a member whose API server stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Absence {
     /// It stays a member, and counts as failed until it returns.

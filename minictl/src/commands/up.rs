@@ -1,11 +1,10 @@
 //! `up`: starts a cluster on this machine that keeps running. `demo` starts its cluster with the same functions.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use minipod_client::Client;
-use minipod_proto::v1::{ImageLoadStart, ImageLoadSummary};
+use minipod_proto::v1::ImageLoadStart;
 
 use super::image;
 use crate::built_in;
@@ -15,9 +14,6 @@ use crate::local::{self, LocalCluster, NodeOptions, Options, Store};
 
 /// The resources of a node if the user names none.
 const RESOURCES: &str = "cpu=4,memory=2Gi";
-/// How long the images wait for an agent to connect, and the pause between two attempts.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-const CONNECT_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct UpArgs {
@@ -175,7 +171,7 @@ pub fn archives_in(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
 pub async fn load_images(client: &Client, archives: &[PathBuf]) -> Result<Vec<String>, CliError> {
     let mut names = Vec::new();
     for archive in archives {
-        let summary = load_when_connected(client, archive).await?;
+        let summary = image::load(client, archive, ImageLoadStart::default(), false).await?;
         if summary.nodes.is_empty() {
             return Err(CliError::usage(
                 format!("{} was loaded into no node", archive.display()),
@@ -193,19 +189,6 @@ pub async fn load_images(client: &Client, archives: &[PathBuf]) -> Result<Vec<St
     names.sort();
     names.dedup();
     Ok(names)
-}
-
-/// Loads an archive, and tries again while a node has no session. In a cluster that has kept its data, a node is still
-/// stored as ready before its agent has connected.
-async fn load_when_connected(client: &Client, archive: &Path) -> Result<ImageLoadSummary, CliError> {
-    let deadline = Instant::now() + CONNECT_TIMEOUT;
-    loop {
-        let summary = image::load(client, archive, ImageLoadStart::default(), false).await?;
-        if Instant::now() >= deadline || !summary.nodes.iter().any(|node| node.error.contains("has no session")) {
-            return Ok(summary);
-        }
-        tokio::time::sleep(CONNECT_PAUSE).await;
-    }
 }
 
 /// Runs `work`. Ctrl-C drops it, which removes everything that it has started.

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use minipod_client::{Client, Credentials, Options as ClientOptions, Query};
+use minipod_client::{Client, ClientError, Credentials, Options as ClientOptions, Query};
 use minipod_identity::user::{MASTERS, NODES, SCHEDULER, User};
 use minipod_proto::Resource;
 use minipod_proto::v1::Node;
@@ -238,17 +238,9 @@ impl LocalCluster {
         let start = Instant::now();
         loop {
             self.check_alive()?;
-            let listed = self.client.list::<Node>(&Query::all()).await;
-            let state = match listed {
-                Ok(list) => {
-                    let ready = |node: &NodeOptions| list.items.iter().any(|n| n.name() == node.name && n.is_ready());
-                    let missing: Vec<&str> =
-                        self.options.nodes.iter().filter(|node| !ready(node)).map(|node| node.name.as_str()).collect();
-                    if missing.is_empty() {
-                        return Ok(());
-                    }
-                    format!("not ready: {}", missing.join(", "))
-                }
+            let state = match self.unready_nodes().await {
+                Ok(missing) if missing.is_empty() => return Ok(()),
+                Ok(missing) => format!("not ready: {}", missing.join(", ")),
                 Err(error) => error.to_string(),
             };
             if start.elapsed() > START_TIMEOUT {
@@ -260,6 +252,19 @@ impl LocalCluster {
             }
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    async fn unready_nodes(&self) -> Result<Vec<String>, ClientError> {
+        let listed = self.client.list::<Node>(&Query::all()).await?.items;
+        let mut missing: Vec<String> = self.options.nodes.iter().map(|node| node.name.clone()).collect();
+        missing.retain(|name| !listed.iter().any(|node| node.name() == name && node.is_ready()));
+        if missing.is_empty() && self.options.keeps_data {
+            // A node is still stored as ready from the last run. Only an answer shows that its agent has connected.
+            let answers = self.client.list_images(Vec::new()).await?.nodes.into_iter();
+            let is_own = |name: &str| self.options.nodes.iter().any(|node| node.name == name);
+            missing.extend(answers.filter(|it| is_own(&it.node) && !it.error.is_empty()).map(|it| it.node));
+        }
+        Ok(missing)
     }
 
     /// Fails if a daemon has ended, because the cluster cannot become ready without it.

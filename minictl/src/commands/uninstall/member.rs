@@ -15,7 +15,7 @@ use crate::services::store_dir::StoreDir;
 const REMEDY: &str = "nothing was removed; start the other API servers, remove dead ones with `minictl node remove \
     NAME`, or go on all the same: minictl uninstall --force";
 
-/// What must happen in the cluster's store before this machine's API server stops.
+/// The change of the cluster's store that must come before this machine's API server stops.
 pub enum Departure {
     /// The machine has no member, or its member stays.
     Nothing,
