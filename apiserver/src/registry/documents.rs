@@ -115,7 +115,7 @@ pub(super) fn check(old: Option<&Object>, new: &Object) -> Vec<Problem> {
             problems => problems,
         }),
         Some(Kind::CronJob) => Ok(match rules::problems(old, document) {
-            none if none.is_empty() => cron_job::problem(old, document).into_iter().collect(),
+            none if none.is_empty() => cron_job::problem(&document.to_json()["spec"]).into_iter().collect(),
             problems => problems,
         }),
         Some(kind) if kind.is_open() => Ok(rules::problems(old, document)),

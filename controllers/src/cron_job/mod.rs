@@ -13,7 +13,7 @@ use minipod_kube_schema::text;
 use minipod_proto::{
     Kind,
     problem::Problem,
-    v1::{Document, ObjectMeta, Time},
+    v1::{ObjectMeta, Time},
 };
 pub use schedule::{Around, Schedule};
 use serde_json::{Value as Json, json};
@@ -36,13 +36,12 @@ struct Timetable {
 
 enum Rule {
     Standard(Schedule),
-    /// A schedule that Kubernetes refuses, but that minipod 0.1.1 has stored, such as one with the day `L`. It keeps
-    /// its meaning.
+    /// A schedule that Kubernetes refuses and minipod 0.1.1 accepts, such as one with the day `L`.
     Extended(Box<Cron>),
 }
 
 impl Timetable {
-    fn of(spec: &Json, is_stored: bool) -> Result<Timetable, Problem> {
+    fn of(spec: &Json) -> Result<Timetable, Problem> {
         let schedule = text(&spec["schedule"]);
         let wrong = |why: &str| {
             let message = format!("found {schedule:.60?}: want five fields such as \"*/5 * * * *\" ({why})");
@@ -56,8 +55,7 @@ impl Timetable {
             Err(why) => {
                 let parser =
                     CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).sloppy_ranges(true);
-                let cron = parser.build().parse(schedule).ok().filter(|_| is_stored);
-                Rule::Extended(Box::new(cron.ok_or_else(|| wrong(&why))?))
+                Rule::Extended(Box::new(parser.build().parse(schedule).map_err(|_| wrong(&why))?))
             }
         };
         let zone = match text(&spec["timeZone"]) {
@@ -90,12 +88,10 @@ impl Timetable {
     }
 }
 
-/// Checks the schedule and the time zone of a CronJob, and returns the first problem. `old` is the stored CronJob.
+/// Checks the schedule and the time zone in the spec of a CronJob, and returns the first problem.
 #[must_use]
-pub fn problem(old: Option<&Document>, new: &Document) -> Option<Problem> {
-    let spec = new.to_json()["spec"].take();
-    let is_stored = old.is_some_and(|old| old.to_json()["spec"]["schedule"] == spec["schedule"]);
-    Timetable::of(&spec, is_stored).err()
+pub fn problem(spec: &Json) -> Option<Problem> {
+    Timetable::of(spec).err()
 }
 
 fn job_name(cron: &Owner, due: Time) -> String {
@@ -111,7 +107,7 @@ pub(crate) fn plan(cron: &Owner, moment: &Moment, plan: &mut Plan) {
     };
     let last = latest("lastScheduleTime", &|job| job.meta().annotations.get(SCHEDULED)?.parse().ok());
     let since = last.or(cron.meta().creation_timestamp);
-    let times = Timetable::of(cron.spec(), true).map(|timetable| timetable.around(moment.now, since));
+    let times = Timetable::of(cron.spec()).map(|timetable| timetable.around(moment.now, since));
     let (due, next) = times.as_ref().ok().copied().unwrap_or_default();
     let due = due.filter(|due| since.is_none_or(|since| due.unix_ms() > since.unix_ms()));
     // The name shows that a time has its Job, even if a webhook has removed the Job's annotation or owner.
@@ -203,17 +199,18 @@ mod tests {
             ("30 2 * * *", "Europe/Berlin", "2026-03-28T01:30:00Z 2026-03-30T00:30:00Z"),
             ("30 2 25,26 10 *", "Europe/Berlin", "2025-10-26T01:30:00Z 2026-10-25T00:30:00Z"),
             ("@every 1h30m", "", "2026-03-28T11:30:30Z 2026-03-28T13:00:30Z"),
+            // Kubernetes refuses these two.
+            ("0 0 * * 7", "", "2026-03-22T00:00:00Z 2026-03-29T00:00:00Z"),
+            ("0 0 L * *", "", "2026-02-28T00:00:00Z 2026-03-31T00:00:00Z"),
             ("@every 59s", "", "spec.schedule"),
-            ("0 0 * * 7", "", "spec.schedule"),
-            ("0 0 L * *", "", "spec.schedule"),
-            ("5-1 * * * *", "", "spec.schedule"),
+            ("0 0 * * 8", "", "spec.schedule"),
             ("*/0 * * * *", "", "spec.schedule"),
             ("TZ=UTC * * * * *", "", "spec.schedule"),
             ("* * * * * *", "", "spec.schedule"),
             ("61 * * * *", "", "spec.schedule"),
             ("* * * * *", "../Mars", "spec.timeZone"),
         ] {
-            let found = Timetable::of(&json!({"schedule": schedule, "timeZone": zone}), false);
+            let found = Timetable::of(&json!({"schedule": schedule, "timeZone": zone}));
             let found = found.map(|it| it.around(now, Some(now.plus_seconds(-7_200))));
             let times = |(last, next): (Option<Time>, Option<Time>)| {
                 last.iter().chain(&next).map(Time::to_string).collect::<Vec<_>>()
@@ -245,13 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_schedule_that_kubernetes_refuses_keeps_running() {
-        let cron = |schedule: &str| {
-            Document::from_json(json!({"kind": "CronJob", "spec": {"schedule": schedule}})).expect("a CronJob")
-        };
-        let stored = cron("0 0 L * *");
-        assert_eq!(problem(Some(&stored), &stored), None);
-        assert!(problem(Some(&stored), &cron("0 1 L * *")).is_some() && problem(None, &stored).is_some());
+    fn a_schedule_that_kubernetes_refuses_gets_its_jobs() {
         // The cluster's clock begins on the 15th of January.
         let spec = format!("{{schedule: '0 0 L * *', jobTemplate: {{spec: {{{TEMPLATE}}}}}}}");
         let mut cluster = Cluster::with(&format!("kind: CronJob\nmetadata: {{name: a}}\nspec: {spec}"));
