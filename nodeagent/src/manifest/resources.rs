@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minipod_podshim::protocol::Limits;
 use minipod_proto::quantity::Quantity;
-use minipod_proto::resources as pod_resources;
+use minipod_proto::resources::{self as pod_resources, ResourceError};
 use minipod_proto::v1::{Container, PodSpec, ResourceRequirements};
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 const CPU_PERIOD_US: u64 = 100_000;
 /// Smallest CPU quota that the kernel accepts, in microseconds.
 const MIN_QUOTA_US: u64 = 1_000;
+/// Largest CPU quota that the kernel accepts, in microseconds.
+const MAX_QUOTA_US: u64 = (1 << 44) - 1;
 
 /// Requests and limits as plain numbers. `None` where the manifest has no value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -66,10 +68,7 @@ impl Resources {
     #[must_use]
     pub fn of_pod(spec: &PodSpec) -> Self {
         let requests = pod_resources::pod_requests(spec).unwrap_or_default();
-        let all_limits = pod_resources::pod_limits(spec).unwrap_or_default();
-        let amount = |resources: &pod_resources::Resources, name: &str| {
-            u64::try_from(resources.get(name)).ok().filter(|amount| *amount > 0)
-        };
+        let positive = |amount: i64| u64::try_from(amount).ok().filter(|amount| *amount > 0);
         let has_limit = |container: &Container, name: &str| {
             container.resources.as_ref().is_some_and(|resources| resources.limits.contains_key(name))
         };
@@ -77,12 +76,12 @@ impl Resources {
             let stated = spec.resources.as_ref().is_some_and(|resources| resources.limits.contains_key(name));
             let mut containers = spec.init_containers.iter().chain(&spec.containers);
             let bounded = stated || containers.all(|container| has_limit(container, name));
-            amount(&all_limits, name).filter(|_| bounded)
+            positive(pod_limit(spec, name)).filter(|_| bounded)
         };
         Self {
-            cpu_request_milli: amount(&requests, "cpu"),
+            cpu_request_milli: positive(requests.cpu_milli),
             cpu_limit_milli: limit("cpu"),
-            memory_request_bytes: amount(&requests, "memory"),
+            memory_request_bytes: positive(requests.memory_bytes),
             memory_limit_bytes: limit("memory"),
         }
     }
@@ -120,14 +119,15 @@ impl Resources {
     /// The cgroup values. CPU shares and weight come from the request, the CPU quota from the limit.
     #[must_use]
     pub fn cgroup(&self) -> CgroupValues {
-        let cpu_shares = self.cpu_request_milli.map_or(2, |milli| (milli * 1024 / 1000).clamp(2, 262_144));
+        let cpu_shares =
+            self.cpu_request_milli.map_or(2, |milli| (milli.saturating_mul(1024) / 1000).clamp(2, 262_144));
         CgroupValues {
             cpu_shares,
             cpu_weight: weight_of(cpu_shares),
             cpu_quota_us: self
                 .cpu_limit_milli
                 .filter(|milli| *milli > 0)
-                .map(|milli| (milli * CPU_PERIOD_US / 1000).max(MIN_QUOTA_US)),
+                .map(|milli| (milli.saturating_mul(CPU_PERIOD_US) / 1000).clamp(MIN_QUOTA_US, MAX_QUOTA_US)),
             memory_limit_bytes: self.memory_limit_bytes.filter(|bytes| *bytes > 0),
         }
     }
@@ -152,6 +152,26 @@ impl Resources {
     #[must_use]
     pub fn parent_limits(&self) -> Limits {
         Limits { oom_group: false, ..self.limits() }
+    }
+}
+
+/// The sum of the pod's limits for one resource; 0 if there is none. A sum that overflows has the largest amount, and
+/// does not affect the other resources. The API server refuses such a sum only for requests.
+#[must_use]
+pub fn pod_limit(spec: &PodSpec, name: &str) -> i64 {
+    if let Ok(limits) = pod_resources::pod_limits(spec) {
+        return limits.get(name);
+    }
+    let mut spec = spec.clone();
+    spec.overhead.retain(|resource, _| resource == name);
+    let containers = spec.containers.iter_mut().chain(&mut spec.init_containers);
+    for stated in containers.filter_map(|container| container.resources.as_mut()).chain(spec.resources.as_deref_mut()) {
+        stated.limits.retain(|resource, _| resource == name);
+    }
+    match pod_resources::pod_limits(&spec) {
+        Ok(limits) => limits.get(name),
+        Err(ResourceError::Overflow { .. }) => i64::MAX,
+        Err(ResourceError::Quantity { .. }) => 0,
     }
 }
 
@@ -193,6 +213,20 @@ mod tests {
         assert_eq!(values(&[], &[("cpu", "2"), ("memory", "64Mi")]), (2048, 174, Some(200_000), Some(64 << 20)));
         assert_eq!(values(&[("cpu", "1m")], &[("cpu", "1m")]), (2, 1, Some(1_000), None));
         assert_eq!(values(&[("cpu", "9000")], &[]), (262_144, 10_000, None, None));
+    }
+
+    #[test]
+    fn a_sum_that_overflows_removes_no_limit() {
+        let limits_of_two = |limits: &[(&str, &str)]| {
+            let resources = Some(requirements(&[("cpu", "1"), ("memory", "1Mi")], limits));
+            let container = Container { resources, ..Container::default() };
+            let spec = PodSpec { containers: vec![container.clone(), container], ..PodSpec::default() };
+            let values = Resources::of_pod(&spec).cgroup();
+            (values.cpu_quota_us, values.memory_limit_bytes)
+        };
+        assert_eq!(limits_of_two(&[("cpu", "1"), ("memory", "5Ei")]), (Some(200_000), Some(i64::MAX.unsigned_abs())));
+        assert_eq!(limits_of_two(&[("cpu", "5P"), ("memory", "1Gi")]), (Some(MAX_QUOTA_US), Some(2 << 30)));
+        assert_eq!(limits_of_two(&[("cpu", "1"), ("ephemeral-storage", "5Ei")]), (Some(200_000), None));
     }
 
     #[test]

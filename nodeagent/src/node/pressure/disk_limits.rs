@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use minipod_proto::quantity::Quantity;
-use minipod_proto::resources::{EPHEMERAL_STORAGE, amount_text, pod_limits};
+use minipod_proto::resources::{EPHEMERAL_STORAGE, amount_text};
 use minipod_proto::v1::{Pod, Volume};
 
 use crate::manifest::CRITICAL_PRIORITY;
+use crate::manifest::resources::pod_limit;
 
 /// A pod's disk use.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -63,7 +64,7 @@ pub fn judge(pod: &Pod, usage: &DiskUse) -> Option<String> {
             return Some(format!("Usage of EmptyDir volume \"{}\" exceeds the limit \"{limit}\". ", volume.name));
         }
     }
-    let limit = pod_limits(spec).map(|limits| limits.get(EPHEMERAL_STORAGE)).unwrap_or(0);
+    let limit = pod_limit(spec, EPHEMERAL_STORAGE);
     if limit > 0 && i128::from(usage.total_bytes()) > i128::from(limit) {
         let limit = amount_text(EPHEMERAL_STORAGE, limit);
         return Some(format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. "));
