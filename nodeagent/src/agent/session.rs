@@ -135,6 +135,7 @@ impl Agent {
 
     async fn take_snapshot(&self, pods: Vec<Pod>) {
         self.host.sources.settle();
+        self.policies.save().await;
         self.policies.note_snapshot(&pods);
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;
@@ -146,6 +147,7 @@ impl Agent {
 
     async fn take_pod(&self, pod: Pod) {
         let uid = pod.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default();
+        self.policies.save().await;
         self.policies.note_pod(&pod);
         let has_projection = pod.spec().volumes.iter().any(is_projection);
         // A change usually concerns only the pod's status, which this agent has reported itself. Then there is nothing

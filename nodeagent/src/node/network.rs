@@ -422,7 +422,7 @@ impl NodeNetwork {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::path::Path;
 
     use nix::sched::{CloneFlags, unshare};
@@ -431,7 +431,7 @@ mod tests {
     use crate::net::{Netns, Tunnel};
 
     /// Settings with the defaults of the agent's flags.
-    fn config_of_test(data_dir: &Path) -> NetConfig {
+    pub(in crate::node) fn config_of_test(data_dir: &Path) -> NetConfig {
         NetConfig {
             bridge: "mptest0".to_owned(),
             pod_cidr: "10.99.0.0/24".parse().expect("a range"),

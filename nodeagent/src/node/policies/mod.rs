@@ -31,8 +31,10 @@ pub struct NodePolicies {
     network: Arc<NodeNetwork>,
     /// Never locked while nft runs, so that a pod without a policy does not wait.
     state: Mutex<State>,
-    /// Locked before `state`.
-    followers: Mutex<Followers>,
+    /// Locked before `file`.
+    rules: Mutex<PolicyRules>,
+    /// Locked before `state`, and never while nft runs.
+    file: Mutex<Writer>,
     changed: Notify,
 }
 
@@ -44,13 +46,6 @@ struct State {
     adopted: Vec<Pod>,
     /// The records that the file lacks.
     unsaved: Vec<u8>,
-}
-
-/// The parts that follow [`State`].
-#[derive(Debug)]
-struct Followers {
-    rules: PolicyRules,
-    file: Writer,
 }
 
 impl NodePolicies {
@@ -65,7 +60,8 @@ impl NodePolicies {
         Self {
             network,
             state: Mutex::new(State { known, knowledge, adopted, unsaved: Vec::new() }),
-            followers: Mutex::new(Followers { rules, file: Writer::new(paths) }),
+            rules: Mutex::new(rules),
+            file: Mutex::new(Writer::new(paths)),
             changed: Notify::new(),
         }
     }
@@ -93,6 +89,19 @@ impl NodePolicies {
         if !state.known.awaits_pods() {
             self.changed.notify_one();
         }
+    }
+
+    /// Waits until the file has all policies. Call it before the agent takes a pod from an API server. Otherwise an
+    /// agent that restarts without an API server could find the pod, and start it without its policy.
+    pub async fn save(self: &Arc<Self>) {
+        // In this order, because a writer takes the records while it has the file's lock.
+        let is_taken = self.state().unsaved.is_empty();
+        if is_taken && self.file.try_lock().is_ok() {
+            return;
+        }
+        let this = Arc::clone(self);
+        // An error means that the agent is ending.
+        let _ = tokio::task::spawn_blocking(move || this.write_file(|_| ())).await;
     }
 
     /// Takes the API server's list of all pods of this node.
@@ -178,11 +187,11 @@ impl NodePolicies {
     }
 
     async fn follow_apart(self: &Arc<Self>, checks: bool) {
-        let Some(network) = self.network.now() else { return };
+        let Some(network) = self.network.now() else { return self.save().await };
         let this = Arc::clone(self);
         let work = move || {
             if checks {
-                lock(&this.followers).rules.check();
+                lock(&this.rules).check();
             }
             this.follow(&network)
         };
@@ -192,20 +201,30 @@ impl NodePolicies {
 
     fn follow(&self, network: &Network) -> Result<(), String> {
         let range = network.ranges().0;
-        let mut followers = lock(&self.followers);
-        let mut state = self.state();
-        // Without the policies, the kernel's rules are the best that the node has.
-        if state.knowledge != Knowledge::Complete {
-            return Ok(());
-        }
-        let write = followers.file.prepare(mem::take(&mut state.unsaved), &state.known);
-        let plan = state.known.plan(range);
-        drop(state);
+        let mut rules = lock(&self.rules);
         // The file comes first, so that it is never older than the kernel's rules.
-        followers.file.write(&write);
-        let outcome = followers.rules.apply(plan).map_err(|error| error.to_string());
+        let Some(plan) = self.write_file(|known| known.plan(range)) else {
+            // Without the policies, the kernel's rules are the best that the node has.
+            return Ok(());
+        };
+        let outcome = rules.apply(plan).map_err(|error| error.to_string());
         self.network.problems.note(Part::Policies, outcome.clone());
         outcome
+    }
+
+    /// Writes the present state to the file, and returns the result of `derive` for that same state. `None` if the
+    /// agent does not know the policies.
+    fn write_file<T>(&self, derive: impl FnOnce(&mut KnownPolicies) -> T) -> Option<T> {
+        let mut file = lock(&self.file);
+        let mut state = self.state();
+        if state.knowledge != Knowledge::Complete {
+            return None;
+        }
+        let write = file.prepare(mem::take(&mut state.unsaved), &state.known);
+        let derived = derive(&mut state.known);
+        drop(state);
+        file.write(&write);
+        Some(derived)
     }
 
     /// Locks the state. The adopted pods have their addresses if the network is open.
@@ -226,4 +245,29 @@ impl NodePolicies {
 
 fn uid_of(pod: &Pod) -> &str {
     pod.metadata.as_ref().map_or("", |meta| &meta.uid)
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{PolicyChanges, SelectingPolicy};
+
+    use super::*;
+    use crate::node::network::tests::config_of_test;
+
+    #[tokio::test]
+    async fn the_next_agent_has_each_saved_policy_although_no_rule_was_made() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let paths = Paths::new(dir.path(), dir.path());
+        let network = Arc::new(NodeNetwork::new(config_of_test(dir.path()), paths.pod_cidr()));
+        let load = || Arc::new(NodePolicies::load(network.clone(), &paths, PolicyRules::new("mptest0"), Vec::new()));
+        let first = load();
+        for (key, is_complete) in [("n/a", true), ("n/b", false)] {
+            let policies = vec![SelectingPolicy { key: key.to_owned(), ..SelectingPolicy::default() }];
+            let policy_changes = Some(PolicyChanges { policies, is_complete, ..PolicyChanges::default() });
+            first.take(&mut NetworkRules { policy_changes, is_complete, ..NetworkRules::default() });
+            first.save().await;
+            let wanted = first.state().known.complete();
+            assert_eq!(load().state().known.complete(), wanted, "{key}");
+        }
+    }
 }
