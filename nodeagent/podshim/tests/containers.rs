@@ -4,12 +4,13 @@ mod support;
 
 use std::fs;
 use std::process::Command;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use minipod_podshim::protocol::{
     Capabilities, ContainerSpec, EventKind, Fault, Limits, LogSpec, Mount, MountKind, Propagation, RequestKind,
     ResponseKind, Rlimit, SandboxSpec, Sysctl, User,
 };
-use support::{Pod, until};
+use support::{Pod, alive, until};
 
 #[test]
 fn exit_codes_output_and_environment() {
@@ -710,25 +711,48 @@ fn an_end_is_known_although_the_supervisor_dies_before_it_is_told() {
     assert!(!saved_events(pod.dir.path()).iter().any(|event| matches!(event.kind, Some(EventKind::Ended(_)))));
 }
 
+/// Runs a container whose last line is `last_line`, and waits until its log has that line. A slow machine may take any
+/// time as long as the log grows.
+fn run_until_logged(pod: &mut Pod, spec: ContainerSpec, last_line: &str) {
+    /// The supervisor reports an end before the log is whole only if the log thread has stalled for this long.
+    const STALL: Duration = Duration::from_secs(2);
+    let name = spec.name.clone();
+    let path = spec.log.as_ref().expect("a log").path.clone();
+    let pid = pod.start(spec).pid;
+    let size = || fs::metadata(&path).map_or(0, |meta| meta.len());
+    while alive(pid) {
+        let before = size();
+        until("more output", size, |now| *now != before || !alive(pid));
+    }
+    let ended = pod.agent.ended(&name);
+    let reported = SystemTime::now();
+    assert_eq!(ended.exit_code, 0);
+    let log_end = format!(" stdout F {last_line}\n");
+    let is_whole = || fs::read(&path).is_ok_and(|log| log.ends_with(log_end.as_bytes()));
+    // The margin is for the rounding of both clocks.
+    let stalled = UNIX_EPOCH + Duration::from_millis(ended.finished_wall_ms - 10) + STALL;
+    assert!(reported >= stalled || is_whole(), "the end of {name} is reported before its log is whole");
+    until("the last line", is_whole, |is_whole| *is_whole);
+}
+
 #[test]
 fn big_output_arrives_whole_and_rotates() {
     let mut pod = Pod::new();
-    let (ended, output) = pod.run("big", "seq 1 300000; echo end");
-    assert_eq!(ended.exit_code, 0);
+    let spec = pod.spec("big", "seq 1 300000; echo end");
+    run_until_logged(&mut pod, spec, "end");
+    let output = pod.output("big", 0);
     let expected: String = (1..=300_000).map(|number| format!("{number}\n")).collect();
     assert!(output == format!("{expected}end\n"), "{} bytes arrived", output.len());
 
     let path = pod.data.path().join("rotated").to_string_lossy().into_owned();
     let mut spec = pod.spec("rotating", "seq 1 100000");
     spec.log = Some(LogSpec { path: path.clone(), max_bytes: 1 << 20, max_files: 3 });
-    pod.run_spec(spec);
+    run_until_logged(&mut pod, spec, "100000");
     let size = |name: String| fs::metadata(name).map(|meta| meta.len()).unwrap_or(0);
     for name in [path.clone(), format!("{path}.1"), format!("{path}.2")] {
         let bytes = size(name.clone());
         assert!(bytes > 0 && bytes <= 1 << 20, "{name}: {bytes}");
     }
     assert_eq!(size(format!("{path}.3")), 0);
-    let last = fs::read_to_string(&path).expect("log");
-    assert!(last.ends_with(" stdout F 100000\n"));
     pod.stop();
 }
