@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 7] = [
+const TARGETS: [(&str, Option<&str>); 9] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
@@ -15,13 +15,15 @@ const TARGETS: [(&str, Option<&str>); 7] = [
     ("kubernetes", None),
     ("job_indexes", None),
     ("cron_schedule", None),
+    ("socket_tables", None),
+    ("rules_file", None),
 ];
 
 /// The version of cargo-fuzz that the targets were written for.
 const CARGO_FUZZ: &str = "0.13.2";
 
-/// Checks the formatting of all targets, and compiles them with clippy. This needs neither cargo-fuzz nor a compiler for
-/// C++, because it leaves out the fuzzer's engine.
+/// Checks the formatting of all targets, and compiles them with clippy. This leaves out the fuzzer's engine, so it
+/// needs neither cargo-fuzz nor a compiler for C++.
 ///
 /// # Errors
 /// When a target does not compile or has a warning, or when `fuzz/Cargo.lock` is out of date.

@@ -2,8 +2,10 @@
 //!
 //! The file begins with a complete `NetworkRules` message. Each change is appended as field 15, so a change costs its
 //! own size for the writer and the reader. When the changes have outgrown the beginning, the agent replaces the file.
-//! A file of version 0.1.1 is one without changes. Nothing is flushed to the disk: after a power cut, a reader takes the
-//! changes up to the first damaged one.
+//! A file of version 0.1.1 is one without changes. The agent does not flush the file to the disk. After a power cut, a
+//! reader takes the changes up to the first damaged one.
+//!
+//! The fuzz target `rules_file` includes this module, so it uses no other module of its crate.
 
 use std::{
     fs::{self, File},
@@ -224,6 +226,41 @@ mod tests {
         assert!(writer.is_current());
         writer.append(&change(&"x".repeat(CHANGES_BYTES)));
         assert_eq!((shown(&reader.news()).as_str(), writer.is_current()), ("", false));
+    }
+
+    #[test]
+    fn a_damaged_byte_costs_no_earlier_message() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("rules");
+        for seed in 0..200_usize {
+            // A linear congruential generator.
+            let mut state = seed;
+            let mut below = |end: usize| {
+                state = state.wrapping_mul(1_103_515_245).wrapping_add(12_345);
+                (state >> 8) % end
+            };
+            let mut writer = RulesWriter::new(path.clone());
+            writer.replace([service("a")].iter(), &ReservedAddresses::default()).expect("written");
+            let mut ends = vec![fs::read(&path).expect("read").len()];
+            let mut written = Vec::new();
+            for _ in 0..below(6) {
+                let next = change(&"x".repeat(below(300)));
+                writer.append(&next);
+                ends.push(fs::read(&path).expect("read").len());
+                written.push(next);
+            }
+            let mut bytes = fs::read(&path).expect("read");
+            let (whole, used) = parse(&bytes);
+            assert_eq!(whole[1..], written[..], "seed {seed}");
+            assert_eq!(used, bytes.len(), "seed {seed}");
+
+            let place = below(bytes.len());
+            let intact = ends.iter().filter(|end| **end <= place).count();
+            assert_eq!(parse(&bytes[..place]).0, whole[..intact], "seed {seed}");
+            bytes[place] = below(256).to_le_bytes()[0];
+            // The beginning has no length, so damage at the key of the first change can look like a part of it.
+            assert!(parse(&bytes).0.starts_with(&whole[..intact]) || place == ends[0], "seed {seed}");
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, Stat
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 use netlink_sys::{Socket, SocketAddr};
 
+use super::socket_tables::{Bound, TCP_LISTENS, UDP_LISTENS, parse_sctp, parse_socket};
 use crate::Protocol;
 
 /// Size of the receive buffer. The kernel puts at most 32 KiB into one answer of a dump.
@@ -27,30 +28,24 @@ pub(super) struct Listener {
     pub port: u16,
 }
 
-/// A line of the kernel's list of sockets.
-#[derive(Debug, PartialEq, Eq)]
-struct Bound {
-    address: IpAddr,
-    port: u16,
-    inode: u32,
-}
-
 /// All listeners, without those that only the machine itself or only IPv6 clients reach.
 pub(super) fn all() -> BTreeSet<Listener> {
     // A file is missing if the kernel lacks its protocol.
     let read = |file: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
     let mut all = BTreeSet::new();
-    for protocol in [Protocol::Tcp, Protocol::Udp] {
+    for (protocol, state) in [(Protocol::Tcp, TCP_LISTENS), (Protocol::Udp, UDP_LISTENS)] {
         // Without an answer, a socket counts as one for IPv4 too. That is the safe side.
         let only_ipv6 = LazyCell::new(|| only_ipv6(protocol).unwrap_or_default());
         let text = read(protocol.name()) + &read(&format!("{}6", protocol.name()));
-        for Bound { address, port, inode } in text.lines().filter_map(|line| parse_socket(line, protocol)) {
+        for Bound { address, port, inode } in text.lines().filter_map(|line| parse_socket(line, state)) {
             if address != Ipv6Addr::UNSPECIFIED || !only_ipv6.contains(&inode) {
                 all.extend(listener(address, protocol, port));
             }
         }
     }
-    all.extend(read("sctp/eps").lines().flat_map(parse_sctp));
+    for (address, port) in read("sctp/eps").lines().flat_map(parse_sctp) {
+        all.extend(listener(address, Protocol::Sctp, port));
+    }
     all
 }
 
@@ -62,37 +57,6 @@ fn listener(address: IpAddr, protocol: Protocol, port: u16) -> Option<Listener> 
         }
         _ => None,
     }
-}
-
-/// Reads a line of `/proc/net/tcp` or of a file like it; `None` if the socket does not listen.
-fn parse_socket(line: &str, protocol: Protocol) -> Option<Bound> {
-    // The states LISTEN and, for a UDP socket without a peer, CLOSE.
-    let listening = if protocol == Protocol::Tcp { "0A" } else { "07" };
-    let mut fields = line.split_whitespace();
-    let (address, port) = fields.nth(1)?.split_once(':')?;
-    if fields.nth(1)? != listening {
-        return None;
-    }
-    // The kernel prints each four bytes of the address as a number in the machine's byte order.
-    let mut bytes = Vec::new();
-    for start in (0..address.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(address.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
-    }
-    let address = match <[u8; 4]>::try_from(&bytes[..]) {
-        Ok(four) => IpAddr::from(four),
-        Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?),
-    };
-    Some(Bound { address, port: u16::from_str_radix(port, 16).ok()?, inode: fields.nth(5)?.parse().ok()? })
-}
-
-/// Reads a line of `/proc/net/sctp/eps`. Its fourth field is the state, the sixth the port, and the addresses begin at
-/// the ninth.
-fn parse_sctp(line: &str) -> Vec<Listener> {
-    const LISTEN: &str = "10";
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let [_, _, _, LISTEN, _, port, _, _, addresses @ ..] = &fields[..] else { return Vec::new() };
-    let one = |address: &&str| listener(address.parse().ok()?, Protocol::Sctp, port.parse().ok()?);
-    addresses.iter().filter_map(one).collect()
 }
 
 /// The inodes of the listening sockets with the option `IPV6_V6ONLY`, which only sock_diag(7) tells.
@@ -170,35 +134,5 @@ mod tests {
             assert_eq!(shown(all()), "tcp/*:1 tcp/*:4 udp/*:7 tcp/192.0.2.1:5 tcp/192.0.2.1:6");
         };
         std::thread::spawn(test).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    }
-
-    #[test]
-    fn sctp_endpoints_are_read() {
-        for (line, want) in [
-            (" ENDPT     SOCK   STY SST HBKT LPORT   UID INODE LADDRS", ""),
-            ("       0        0 2   10  29   2905      0 41 0.0.0.0 ", "sctp/*:2905"),
-            ("       0        0 2   10  29   2905      0 41 127.0.0.1 192.0.2.1 ", "sctp/192.0.2.1:2905"),
-            ("       0        0 2   7   29   2905      0 41 0.0.0.0 ", ""),
-        ] {
-            assert_eq!(shown(parse_sctp(line)), want, "{line}");
-        }
-    }
-
-    #[test]
-    fn any_address_is_read_back_and_no_cut_line_is_a_socket() {
-        for seed in 0..200 {
-            let mut rng = fastrand::Rng::with_seed(seed);
-            let bytes = rng.u128(..).to_be_bytes();
-            let (address, length) = match rng.bool() {
-                true => (IpAddr::from(bytes), 16),
-                false => (IpAddr::from(*bytes.first_chunk::<4>().expect("four bytes")), 4),
-            };
-            let (words, _) = bytes[..length].as_chunks::<4>();
-            let hex = words.iter().fold(String::new(), |hex, word| format!("{hex}{:08X}", u32::from_ne_bytes(*word)));
-            let port = rng.u16(..);
-            let line = format!("  0: {hex}:{port:04X} 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 7");
-            assert_eq!(parse_socket(&line, Protocol::Tcp), Some(Bound { address, port, inode: 7 }), "seed {seed}");
-            assert_eq!(parse_socket(&line[..rng.usize(..line.len())], Protocol::Tcp), None, "seed {seed}");
-        }
     }
 }

@@ -4,6 +4,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `listeners.rs` | reads the ports on which programs of the machine listen |
+//! | `socket_tables.rs` | parses the kernel's tables of sockets |
 //! | `machine.rs` | the addresses and ports that are not free for Services |
 //! | `grants.rs` | decides which Service gets which port outside of the cluster IPs |
 //! | `frontends.rs` | decides which addresses lead to which endpoints on this node |
@@ -15,6 +16,7 @@ mod grants;
 mod listeners;
 mod machine;
 mod sessions;
+mod socket_tables;
 mod table;
 #[cfg(test)]
 mod testing;

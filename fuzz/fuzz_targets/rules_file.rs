@@ -1,0 +1,38 @@
+//! Fuzzes the reader of the file in which a node keeps the Services. No bytes may make the reader panic, and damage at
+//! the end of the file must not cost an earlier change.
+#![no_main]
+
+// The crate of this file would bring the library for DNS along.
+#[path = "../../nodeagent/dns/src/rules_file.rs"]
+mod rules_file;
+
+use std::fs::{self, File};
+use std::io::Write as _;
+
+use libfuzzer_sys::fuzz_target;
+use minipod_proto::v1::{NetworkRules, ReservedAddresses};
+use rules_file::{RulesReader, RulesWriter};
+
+fuzz_target!(|input: (Vec<String>, &[u8])| {
+    let (keys, damage) = input;
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("rules");
+    fs::write(&path, damage).expect("written");
+    assert!(RulesReader::new(path.clone()).news().first().is_none_or(|first| first.is_complete));
+
+    let mut writer = RulesWriter::new(path.clone());
+    writer.replace(std::iter::empty(), &ReservedAddresses::default()).expect("written");
+    let mut follower = RulesReader::new(path.clone());
+    assert_eq!(follower.news().len(), 1);
+    let mut written = Vec::new();
+    for key in keys {
+        let change = NetworkRules { removed_services: vec![key], ..NetworkRules::default() };
+        writer.append(&change);
+        if writer.is_current() {
+            written.push(change);
+        }
+    }
+    File::options().append(true).open(&path).and_then(|mut file| file.write_all(damage)).expect("written");
+    assert!(follower.news().starts_with(&written));
+    assert!(RulesReader::new(path).news().get(1..).unwrap_or_default().starts_with(&written));
+});
