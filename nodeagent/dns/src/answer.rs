@@ -34,7 +34,7 @@ pub(crate) struct Resolver {
     nameservers: Nameservers,
 }
 
-/// What the server itself knows about a name.
+/// The result of looking for a name in the zone.
 enum Found {
     /// The name exists, and has these records of all types.
     Records(Vec<RData>),

@@ -2,7 +2,7 @@
 //! nameservers.
 //!
 //! The server is a separate process, so it keeps answering while the agent or the API server is down. The agent keeps
-//! the Services in a file, and replaces that file as a whole.
+//! the Services in a file, and the server follows the changes of that file.
 #![forbid(unsafe_code)]
 
 mod answer;

@@ -24,8 +24,7 @@ const DRAIN: Duration = Duration::from_secs(5);
 
 /// The settings of the server.
 pub struct Settings {
-    /// The file in which the agent stores the Services, as a `NetworkRules` message. The server ignores a message
-    /// without `is_complete`.
+    /// The file in which the agent stores the Services, see [`crate::RulesWriter`].
     pub services: PathBuf,
     /// Returns the upstream nameservers, which get the queries for names outside the cluster.
     pub upstream: Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>,

@@ -24,7 +24,7 @@ struct Unanswered {
 #[derive(Debug, Default)]
 pub(crate) struct Upstream(HashMap<SocketAddr, Unanswered>);
 
-/// Where a query goes.
+/// The nameservers that get a query.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// The nameservers to ask, one after the other.

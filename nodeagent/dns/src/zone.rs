@@ -9,8 +9,8 @@
 //!
 //! Cluster IPs and the endpoints of headless Services also have PTR records for reverse lookups.
 //!
-//! Each name above such a name exists too, without records. A resolver that is told that a name does not exist may
-//! conclude that no name below it does (RFC 8020).
+//! The parents of these names exist too, without records. If the server answered `NXDomain` for a parent, a resolver
+//! could conclude that no name below it exists (RFC 8020).
 
 use std::{collections::HashMap, net::Ipv4Addr};
 

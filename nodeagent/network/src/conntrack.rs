@@ -50,7 +50,7 @@ pub(super) struct Connection {
     pub(super) protocol: u8,
     /// The destination port.
     pub(super) port: u16,
-    /// Where the packets really go: the destination after its translation.
+    /// The destination after the address translation.
     pub(super) receiver: SocketAddrV4,
 }
 

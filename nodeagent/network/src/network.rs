@@ -422,7 +422,7 @@ impl Network {
     /// Whether [`Network::open`] or the last [`Network::repair`] has set up forwarding and the packet rules.
     ///
     /// # Errors
-    /// What the machine lacks.
+    /// A text that names the missing program or the failed step.
     pub fn rules_outcome(&self) -> Result<(), String> {
         self.shared.lock().rules_outcome.clone()
     }

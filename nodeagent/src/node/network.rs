@@ -73,7 +73,7 @@ impl FromStr for Ranges {
 /// The pod network of this node.
 #[derive(Debug)]
 pub struct NodeNetwork {
-    /// What keeps the node from being ready. The other parts of the node record their problems here too.
+    /// The problems that keep the node from being ready. The other parts of the node record theirs here too.
     pub problems: Problems,
     /// The network's settings. The ranges in it are not used.
     config: NetConfig,

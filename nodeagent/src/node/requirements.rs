@@ -12,7 +12,7 @@ use crate::report::chain;
 /// Checks the system calls and the file system from which a container's root is made. `version` is the kernel's.
 ///
 /// # Errors
-/// What the kernel lacks.
+/// A text that names the missing feature or right.
 pub fn check_kernel(version: &str) -> Result<(), String> {
     // The mount is attached to no directory, and ends with its descriptor.
     let mounted = new_mount(c"tmpfs", &[], 0).and_then(|tree| set_attributes(tree, false, libc::MOUNT_ATTR_RDONLY, 0));

@@ -26,7 +26,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// How often it checks that no other program has deleted the packet rules, and resolves the names of the API servers.
 const REPAIR_EVERY: Duration = Duration::from_secs(30);
 
-/// What the API servers have sent.
+/// The Services and the reserved addresses that the API servers have sent.
 #[derive(Debug, Default)]
 struct Known {
     /// By key.

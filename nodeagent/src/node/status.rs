@@ -37,7 +37,7 @@ pub struct Measured<'a> {
     /// If the node's pods belong to another cluster than the API server, the message that explains why the node is not
     /// ready. Otherwise empty.
     pub other_cluster: &'a str,
-    /// What keeps the node from doing its work, if anything does.
+    /// The problems that keep the node from doing its work; `None` if it has none.
     pub lack: Option<&'a Lack>,
     /// Whether the machine is shutting down.
     pub is_shutting_down: bool,

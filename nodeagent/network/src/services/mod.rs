@@ -103,7 +103,7 @@ impl ServiceRules {
             firewall::nft(&commands).map_err(NetError::Rules)?;
         }
         if table.is_new {
-            // Endpoints may have gone while the agent was away, and senders may have begun while the rules were missing.
+            // Endpoints may have gone while the agent was down. Senders may have begun while the rules were missing.
             self.unsettled.extend(self.routing.frontends().targets.keys().copied().filter(sessions::has_sessions));
             if let Err(error) = firewall::nft(&table::failover(&place)) {
                 tracing::warn!(%error, "new connections to Services may fail in the seconds after a node has died");
