@@ -274,7 +274,7 @@ impl Parts {
         let (sessions, recorder) = (Arc::clone(&self.sessions), self.recorder.clone());
         tokio::spawn(contact::run(registry(), sessions, recorder, config.node_grace, shutdown.clone()));
         loops::spawn(space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
-        loops::spawn(namespaces::run(registry(), config.has_controllers), shutdown);
+        loops::spawn(namespaces::run(registry()), shutdown);
         loops::spawn(roles::run(registry(), Arc::clone(&self.access)), shutdown);
         loops::spawn(budgets::run(registry()), shutdown);
         loops::spawn(claims::run(registry(), Arc::clone(&self.tunnels)), shutdown);

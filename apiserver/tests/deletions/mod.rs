@@ -1,5 +1,6 @@
 //! Deletions that wait for other objects.
 
+use minipod_apiserver::{serve::Config, settings::Setting};
 use minipod_proto::{
     Kind, manifest,
     v1::{ListRequest, Object, PatchRequest},
@@ -8,12 +9,27 @@ use serde_json::Value as Json;
 
 use crate::support::*;
 
+const KIND: &str = "CustomResourceDefinition";
+const NAME: &str = "shops.example.com";
+
 async fn make(server: &Server, kind: Kind, yaml: &str) {
     let mut json = manifest::parse_value(yaml).expect("YAML");
     json["apiVersion"] = kind.api_version().into();
     json["kind"] = kind.name().into();
     let object = Object::from_json(kind, json).expect("an object");
     server.objects().await.create(create(object)).await.expect("created");
+}
+
+async fn define_shops(server: &Server) {
+    let version = "{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}";
+    let spec = format!(
+        "{{group: example.com, scope: Namespaced, names: {{plural: shops, kind: Shop}}, versions: [{version}]}}"
+    );
+    make(server, Kind::CustomResourceDefinition, &format!("{{metadata: {{name: {NAME}}}, spec: {spec}}}")).await;
+}
+
+fn owner(kind: &str) -> String {
+    format!("ownerReferences: [{{apiVersion: example.com/v1, kind: {kind}, name: a, uid: u}}]")
 }
 
 async fn read(server: &Server, kind: &str, namespace: &str, name: &str) -> Json {
@@ -84,21 +100,13 @@ async fn the_pods_of_a_namespace_go_first_and_its_status_names_what_is_left() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_definition_outlasts_the_dependents_of_its_objects_across_a_restart() {
-    const KIND: &str = "CustomResourceDefinition";
-    const NAME: &str = "shops.example.com";
     let Cluster { etcd, server } = Cluster::start().await;
-    let owner =
-        |kind: &str| format!("ownerReferences: [{{apiVersion: example.com/v1, kind: {kind}, name: a, uid: u}}]");
     for number in 0..40 {
         let meta = format!("metadata: {{name: m{number}, labels: {{of: shop}}, {}}}", owner("Shop"));
         make(&server, Kind::ConfigMap, &meta).await;
     }
     make(&server, Kind::ConfigMap, &format!("metadata: {{name: other, {}}}", owner("Other"))).await;
-    let version = "{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}";
-    let spec = format!(
-        "{{group: example.com, scope: Namespaced, names: {{plural: shops, kind: Shop}}, versions: [{version}]}}"
-    );
-    make(&server, Kind::CustomResourceDefinition, &format!("{{metadata: {{name: {NAME}}}, spec: {spec}}}")).await;
+    define_shops(&server).await;
     server.objects().await.delete(delete(KIND, "", NAME)).await.expect("marked");
     server.stop().await;
 
@@ -108,4 +116,19 @@ async fn a_definition_outlasts_the_dependents_of_its_objects_across_a_restart() 
     let left = server.objects().await.list(request).await.expect("listed").into_inner();
     assert_eq!(left.items.len(), 0);
     assert_eq!(read(&server, "ConfigMap", "default", "other").await["metadata"]["deletionTimestamp"], Json::Null);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_definition_waits_for_no_dependents_in_a_cluster_without_controllers() {
+    let Cluster { etcd, server } = Cluster::with(|config| config.has_controllers = false).await;
+    // A registration waits until the cluster's settings are stored.
+    register(&server, node("n", "1", "1Gi", "10")).await;
+    make(&server, Kind::ConfigMap, &format!("metadata: {{name: m, {}}}", owner("Shop"))).await;
+    define_shops(&server).await;
+    server.stop().await;
+
+    let without_flags = Server::start(Config { unnamed: Setting::ALL.into(), ..config(&etcd) }).await;
+    without_flags.objects().await.delete(delete(KIND, "", NAME)).await.expect("marked");
+    until_gone(&without_flags, KIND, "", NAME).await;
+    assert_eq!(read(&without_flags, "ConfigMap", "default", "m").await["metadata"]["deletionTimestamp"], Json::Null);
 }

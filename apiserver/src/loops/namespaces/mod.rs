@@ -27,21 +27,17 @@ const CHECK_PAUSE: Duration = Duration::from_millis(500);
 const CONCURRENT_DELETIONS: usize = 128;
 
 /// Creates `default` if it does not exist, and then empties deleted namespaces and CustomResourceDefinitions.
-/// `has_collector` says whether minipod's own garbage collector runs.
-pub async fn run(registry: Arc<Registry>, has_collector: bool) {
+pub async fn run(registry: Arc<Registry>) {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
     while let Err(error) = ensure_default(&registry).await {
         tracing::debug!(%error, "namespace default is not there yet");
         tokio::time::sleep(backoff.next_wait()).await;
     }
-    tokio::join!(
-        follow(&registry, Kind::Namespace, has_collector),
-        follow(&registry, Kind::CustomResourceDefinition, has_collector)
-    );
+    tokio::join!(follow(&registry, Kind::Namespace), follow(&registry, Kind::CustomResourceDefinition));
 }
 
 /// Empties and removes the objects of `kind` (namespaces or definitions) that are marked for deletion.
-async fn follow(registry: &Registry, kind: Kind, has_collector: bool) {
+async fn follow(registry: &Registry, kind: Kind) {
     let Ok(filter) = Filter::everything(kind) else { return };
     loop {
         // With a watch, this task does not poll while nothing is being deleted.
@@ -50,7 +46,7 @@ async fn follow(registry: &Registry, kind: Kind, has_collector: bool) {
             let mut terminating = registry.cache.all(kind);
             terminating.retain(|entry| entry.object.meta().deletion_timestamp.is_some());
             for entry in &terminating {
-                if let Err(error) = empty(registry, kind, entry, has_collector).await {
+                if let Err(error) = empty(registry, kind, entry).await {
                     tracing::warn!(%kind, name = entry.key, %error, "an object that is deleted cannot be emptied yet");
                 }
             }
@@ -112,14 +108,15 @@ async fn delete_contents(registry: &Registry, kind: Kind, name: &str) -> Result<
     }
 }
 
-async fn empty(registry: &Registry, kind: Kind, marked: &Entry, has_collector: bool) -> Result<(), ApiError> {
+async fn empty(registry: &Registry, kind: Kind, marked: &Entry) -> Result<(), ApiError> {
     // The creation of an object fails if its namespace has changed meanwhile, so no object appears after the namespace
     // is marked for deletion. A cache that shows the mark therefore shows all objects of the namespace.
     registry.cache.reach(marked.revision).await?;
     let deleted = delete_contents(registry, kind, &marked.key).await;
     registry.catch_up().await?;
     let mut left = contents(&registry.cache, kind, &marked.key)?;
-    if left.is_empty() && kind == Kind::CustomResourceDefinition && has_collector {
+    // Without the controllers, no garbage collector of minipod would remove the dependents.
+    if left.is_empty() && kind == Kind::CustomResourceDefinition && registry.settings.known().await?.has_controllers {
         let Some(dependents) = registry.cache.dependents_of_definition(&marked.key) else { return Ok(()) };
         left = dependents;
     }
