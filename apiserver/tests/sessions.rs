@@ -341,6 +341,34 @@ async fn a_policy_comes_before_its_pod_in_the_form_that_the_agent_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_reserved_addresses_follow_a_range_that_another_server_has_changed() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let until_reserved = async |range: &str, api_address: &str| {
+        // The change ends all sessions, so the agent connects only when the server has the range.
+        eventually("the server has the range", || async {
+            let found = register(server, node("n1", "4", "4Gi", "10")).await.api_servers.unwrap_or_default();
+            if found.service_address == api_address { Ok(()) } else { Err(found.service_address) }
+        })
+        .await;
+        let hello = AgentHello { node: "n1".into(), wants_network_rules: true, ..AgentHello::default() };
+        let mut agent = Agent::with_hello(server, hello).await;
+        loop {
+            if let server_message::Message::NetworkRules(rules) = agent.next_message().await
+                && rules.reserved_addresses.is_some_and(|reserved| reserved.service_cidr == range)
+            {
+                break;
+            }
+        }
+    };
+    until_reserved("10.43.0.0/16", "10.43.0.1").await;
+    let mut changed = config(&cluster.etcd);
+    changed.service_range = "10.96.0.0/12".parse().expect("a range");
+    let _other = Server::start(changed).await;
+    until_reserved("10.96.0.0/12", "10.96.0.1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_session_tells_what_its_pods_refer_to_and_nothing_else() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;

@@ -20,6 +20,7 @@ use crate::{
     members::Members,
     nodes::network::{Rows, RuleTable},
     registry::Registry,
+    settings::ServiceRange,
 };
 
 /// The minimum pause between two updates of the table, because each update sends a message to every node.
@@ -33,21 +34,25 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sender<Option<Arc<RuleTable>>>) {
     let cache = &*registry.cache;
     super::routes::caught_up(cache, &registry.storage).await;
-    let service_cidr = registry.settings.until(|_| true).await.services.to_string();
+    let range = registry.settings.until(|_| true).await.services;
     let follower = cache.follow(|kind, _| matches!(kind, Kind::Service | Kind::EndpointSlice | Kind::Namespace));
     let mut services = Services::default();
-    let mut reserver = Reserver { members, service_cidr, of_store: Vec::new(), due: Instant::now() };
+    let mut reserver = Reserver { members, range, of_store: Vec::new(), due: Instant::now() };
     let mut number = 0;
     loop {
-        // Both arms are cancel safe.
+        // All arms are cancel safe.
         let changes = tokio::select! {
             changes = follower.next() => changes,
             () = tokio::time::sleep_until(reserver.due.into()), if !services.exposed.is_empty() => Some(Vec::new()),
+            _ = registry.settings.until(|now| now.services != reserver.range) => Some(Vec::new()),
         };
         let start = Instant::now();
         let update = services.follow(cache, changes).await;
         let mut has_changed = update.has_new_rows;
-        if number == 0 || update.has_new_addresses || (!services.exposed.is_empty() && start >= reserver.due) {
+        let range = registry.settings.get().services;
+        let has_new_range = std::mem::replace(&mut reserver.range, range) != range;
+        let is_due = !services.exposed.is_empty() && start >= reserver.due;
+        if number == 0 || update.has_new_addresses || has_new_range || is_due {
             let reserved = reserver.reserve(&registry, &services.exposed).await;
             has_changed |= services.rows.set_reserved(reserved);
         }
@@ -142,7 +147,7 @@ impl Services {
 /// Determines the addresses that no Service may take.
 struct Reserver {
     members: Members,
-    service_cidr: String,
+    range: ServiceRange,
     /// The last known addresses of the store's members.
     of_store: Vec<String>,
     due: Instant,
@@ -150,7 +155,7 @@ struct Reserver {
 
 impl Reserver {
     async fn reserve(&mut self, registry: &Registry, exposed: &Exposed) -> ReservedAddresses {
-        let mut reserved = ReservedAddresses { service_cidr: self.service_cidr.clone(), ..Default::default() };
+        let mut reserved = ReservedAddresses { service_cidr: self.range.to_string(), ..Default::default() };
         if exposed.is_empty() {
             return reserved;
         }
