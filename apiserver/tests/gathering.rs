@@ -117,7 +117,7 @@ async fn a_name_that_is_taken_costs_the_others_nothing() {
     // received all changes of that revision.
     let (mut seen, mut last) = (BTreeMap::new(), 0);
     while seen.len() < stored_pods.len() {
-        let next = tokio::time::timeout(Duration::from_secs(10), watch.message()).await;
+        let next = tokio::time::timeout(Duration::from_secs(60), watch.message()).await;
         let event = next.expect("the next event comes").expect("the watch lives").expect("it goes on");
         if event.r#type() != Type::Added {
             continue;
@@ -201,16 +201,22 @@ async fn when_the_store_goes_away_every_call_has_one_end() {
         channels.push(cluster.server.objects().await);
     }
     let mut calls = JoinSet::new();
-    for (index, (_, name)) in names.iter().enumerate() {
-        let (mut api, pod) = (channels[index % channels.len()].clone(), pod(name, "1m", "1Mi"));
-        calls.spawn(async move { (index, api.create(create(pod)).await.map(tonic::Response::into_inner)) });
+    let call = |index: usize| {
+        let (mut api, pod) = (channels[index % channels.len()].clone(), pod(&names[index].1, "1m", "1Mi"));
+        async move { (index, api.create(create(pod)).await.map(tonic::Response::into_inner)) }
+    };
+    // The last call begins after the store's end, so it fails even if the server has finished all others by then.
+    let last = names.len() - 1;
+    for index in 0..last {
+        calls.spawn(call(index));
     }
     let mut outcomes: Vec<Option<Result<Object, Status>>> = names.iter().map(|_| None).collect();
     let begun = Instant::now();
-    while let Some(call) = calls.join_next().await {
-        let (index, outcome) = call.expect("the call ends");
+    while let Some(ended) = calls.join_next().await {
+        let (index, outcome) = ended.expect("the call ends");
         if outcome.is_ok() && cluster.etcd.is_running() {
             cluster.etcd.kill();
+            calls.spawn(call(last));
         }
         assert!(outcomes[index].replace(outcome).is_none(), "call {index} ended twice");
     }

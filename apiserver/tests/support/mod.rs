@@ -68,6 +68,9 @@ impl Etcd {
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster", &format!("default={peer}"), "--logger", "zap", "--log-level", "error"])
+            // On a busy disk, one fsync can outlast the API server's time limits. Tests kill only the process, and the
+            // kernel then still has all that etcd has written.
+            .env("ETCD_UNSAFE_NO_FSYNC", "true")
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
