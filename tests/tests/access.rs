@@ -272,6 +272,8 @@ async fn what_people_type_who_know_kubectl() {
     );
     ran(&["wait", "pod/web", "--for=condition=Ready", "--timeout=1m"]);
     assert_eq!(ran(&["get", "pod", "web", "-o", "jsonpath={.spec.containers[*].name} {.status.phase}"]), "web Running");
+    // A pod without a probe is ready before its script has written anything.
+    wait::until_true("the pod's output", || !ran(&["logs", "web", "web"]).is_empty()).await;
     assert_eq!(ran(&["logs", "web", "web"]), "up\n");
     ran(&["label", "pod", "web", "tier=front"]);
     ran(&["patch", "pod", "web", "-p", "{metadata: {annotations: {note: seen}}}"]);

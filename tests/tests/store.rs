@@ -13,6 +13,9 @@ use serde_json::Value;
 use support::{Server, start_etcd, temporary, until};
 use tempfile::TempDir;
 
+/// The defaults, 2 s and 5 s, are too short for a busy machine.
+const ETCDCTL_TIMEOUTS: [&str; 2] = ["--dial-timeout=30s", "--command-timeout=60s"];
+
 impl Server {
     fn apply(&self, root: &TempDir, name: &str, value: &str) -> Output {
         self.send("apply", root, name, value)
@@ -42,7 +45,8 @@ impl Server {
 
 fn etcdctl(endpoint: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new("etcdctl");
-    command.env("ETCDCTL_API", "3").arg(format!("--endpoints={endpoint}")).args(arguments).stdin(Stdio::null());
+    command.env("ETCDCTL_API", "3").arg(format!("--endpoints={endpoint}")).args(ETCDCTL_TIMEOUTS);
+    command.args(arguments).stdin(Stdio::null());
     command.output().expect("etcdctl does not start: install Debian's etcd-client (apt-get install etcd-client)")
 }
 
@@ -279,8 +283,9 @@ fn objects_move_to_an_etcd_and_back() {
 fn a_full_store_says_so_keeps_room_for_deleting_and_recovers_by_itself() {
     let root = temporary();
     let mut server = Server::new(&root, "small");
-    // Keep little history, so that the store soon compacts deleted data.
-    server.start_embedded(&["--store-quota=16Mi", "--keep-history=1s"]);
+    // Keep little history, so that the store soon compacts deleted data. With less, a busy server's cache could fall
+    // behind the compaction.
+    server.start_embedded(&["--store-quota=16Mi", "--keep-history=5s"]);
     let endpoint = server.endpoint();
     let megabyte = "x".repeat(1_000_000);
     let mut accepted = 0;
@@ -288,11 +293,13 @@ fn a_full_store_says_so_keeps_room_for_deleting_and_recovers_by_itself() {
         // `create` and not `apply`: `apply` stores a copy of the manifest in an annotation, and annotations cannot be
         // this large.
         let output = server.send("create", &root, &format!("large-{accepted}"), &megabyte);
-        if output.status.success() {
+        let errors = text(&output.stderr);
+        // On a busy disk a write can time out. The next attempt shows whether it has happened.
+        if output.status.success() || errors.contains("exists already") {
             accepted += 1;
             return Err(format!("{accepted} were taken"));
         }
-        Ok(text(&output.stderr))
+        if errors.contains("full") { Ok(errors) } else { Err(errors) }
     });
     assert!(
         message.contains("full") && message.contains("--store-quota") && message.contains("minictl store status"),
@@ -313,7 +320,7 @@ fn a_full_store_says_so_keeps_room_for_deleting_and_recovers_by_itself() {
     fs::write(&value, vec![b'x'; 900_000]).expect("written");
     let put = |key: &str| {
         let mut command = Command::new("etcdctl");
-        command.env("ETCDCTL_API", "3").args(["--endpoints", &endpoint, "put", key]);
+        command.env("ETCDCTL_API", "3").args(ETCDCTL_TIMEOUTS).args(["--endpoints", &endpoint, "put", key]);
         command.stdin(File::open(&value).expect("the value")).output().expect("etcdctl runs")
     };
     let refusal = (0..40).map(|number| put(&format!("/other/{number}"))).find(|output| !output.status.success());
