@@ -75,6 +75,11 @@ struct Expected {
     sender: oneshot::Sender<Ends>,
 }
 
+/// Whether one more request of this party may wait.
+fn has_room(waiting: &HashMap<String, Expected>, party: &str) -> bool {
+    waiting.len() < WAITING || waiting.values().filter(|expected| expected.party == party).count() < WAITING_FOR_EACH
+}
+
 /// The frames from an agent, and the sender of frames to the agent.
 type Ends = (Streaming<TunnelFrame>, mpsc::Sender<Result<TunnelFrame, Status>>);
 
@@ -166,8 +171,7 @@ impl Tunnels {
         let (sender, receiver) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            let own = || waiting.values().filter(|expected| expected.party == open.party).count();
-            if waiting.len() >= WAITING && own() >= WAITING_FOR_EACH {
+            if !has_room(&waiting, &open.party) {
                 return Err(ApiError::TooLarge(format!("{WAITING} requests wait for nodes already; try again later")));
             }
             waiting.insert(id.clone(), Expected { node: node.to_owned(), party: open.party.clone(), sender });
@@ -239,4 +243,22 @@ impl Tunnel {
 /// Wraps a frame for sending.
 pub fn frame(frame: Frame) -> Result<TunnelFrame, Status> {
     Ok(TunnelFrame { frame: Some(frame) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_waiting_requests_of_one_party_lock_no_other_party_out() {
+        let mut waiting = HashMap::new();
+        for (party, wanted) in [("ann", WAITING), ("bob", WAITING_FOR_EACH), ("ann", 0), ("", WAITING_FOR_EACH)] {
+            let before = waiting.len();
+            while has_room(&waiting, party) && waiting.len() - before <= wanted {
+                let expected = Expected { node: "a".into(), party: party.into(), sender: oneshot::channel().0 };
+                waiting.insert(waiting.len().to_string(), expected);
+            }
+            assert_eq!(waiting.len() - before, wanted, "{party:?}");
+        }
+    }
 }

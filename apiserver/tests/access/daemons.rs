@@ -12,12 +12,15 @@ use minipod_identity::{
 };
 use minipod_proto::{
     Kind,
-    v1::{identities_client::IdentitiesClient, nodes_client::NodesClient, *},
+    v1::{
+        identities_client::IdentitiesClient, images_client::ImagesClient, nodes_client::NodesClient,
+        store_admin_client::StoreAdminClient, *,
+    },
 };
 use tokio_stream::StreamExt;
 use tonic::{Code, Streaming, transport::Channel};
 
-use super::{kubernetes::User, object, refused};
+use super::{binding, kubernetes::User, object, refused};
 use crate::{
     Secure,
     support::{eventually, node, register},
@@ -54,6 +57,30 @@ async fn session(secure: &Secure, report: Option<PodStatusReport>) -> Streaming<
 async fn next(session: &mut Streaming<ServerMessage>) -> server_message::Message {
     let next = tokio::time::timeout(Duration::from_secs(30), session.message()).await.expect("a message in time");
     next.expect("no error").and_then(|next| next.message).expect("a message")
+}
+
+/// Opens the tunnel for the next request that `is_wanted`, sends `frames`, and then stays silent.
+async fn open_tunnel(
+    secure: &Secure,
+    session: &mut Streaming<ServerMessage>,
+    is_wanted: impl Fn(&OpenStream) -> bool,
+    mut frames: Vec<tunnel_frame::Frame>,
+) -> Streaming<TunnelFrame> {
+    let id = loop {
+        if let server_message::Message::OpenStream(open) = next(session).await
+            && is_wanted(&open)
+        {
+            break open.stream_id;
+        }
+    };
+    frames.insert(0, tunnel_frame::Frame::Open(id));
+    let frames: Vec<TunnelFrame> = frames.into_iter().map(|frame| TunnelFrame { frame: Some(frame) }).collect();
+    let opened = agent(secure, "a").tunnel(tokio_stream::iter(frames).chain(tokio_stream::pending())).await;
+    opened.expect("a tunnel").into_inner()
+}
+
+async fn unbind(secure: &Secure, user: &str) {
+    secure.admin().delete_object(Kind::ClusterRoleBinding, "", user, &DeleteOptions::default()).await.expect("deleted");
 }
 
 #[tokio::test]
@@ -161,6 +188,74 @@ async fn a_stream_counts_for_its_user() {
         party = next_party() => assert_eq!(party, "", "the API server's own request"),
         answer = admin.accept_node("a") => panic!("{answer:?}"),
     }
+}
+
+#[tokio::test]
+async fn a_call_to_the_server_of_an_api_service_ends_with_its_right() {
+    let secure = two_nodes().await;
+    let admin = secure.admin();
+    admin.patch_object(Kind::Pod, "default", "a", r#"{"metadata": {"labels": {"app": "a"}}}"#).await.expect("a label");
+    let mut pod: Pod = admin.get("default", "a").await.expect("the pod");
+    let ready = PodCondition { r#type: "Ready".into(), status: "True".into(), ..PodCondition::default() };
+    pod.status_mut().conditions.push(ready);
+    admin.update_status(pod).await.expect("the pod is ready");
+    secure.add(object("Service", "name: s", "spec: {selector: {app: a}, ports: [{port: 443}]}")).await;
+    let spec = "spec: {group: example.com, version: v1, groupPriorityMinimum: 100, versionPriority: 1, \
+                insecureSkipTLSVerify: true, service: {namespace: default, name: s, port: 443}}";
+    secure.add(object("APIService", "name: v1.example.com", spec)).await;
+    let user = User::with_role(&secure, "cluster-admin", "").await;
+    // A session begins only when the cache has all earlier writes.
+    let mut session = session(&secure, None).await;
+
+    let revoke = async {
+        // The API server's own check of the APIService asks for tunnels too.
+        let is_of_user = |open: &OpenStream| open.party.contains("service accounts");
+        let tunnel = open_tunnel(&secure, &mut session, is_of_user, Vec::new()).await;
+        unbind(&secure, "system:serviceaccount:default:cluster-admin").await;
+        tunnel
+    };
+    let call = user.ask("GET /apis/example.com/v1/shops", serde_json::Value::Null);
+    let (answer, _tunnel) = tokio::join!(tokio::time::timeout(Duration::from_secs(60), call), revoke);
+    let (code, status) = answer.expect("the call ends");
+    assert_eq!(code, 403, "{status}");
+}
+
+#[tokio::test]
+async fn transfers_of_images_and_snapshots_end_with_their_right() {
+    let secure = two_nodes().await;
+    secure.add(binding("", "eve", "cluster-admin")).await;
+    secure.add(object("ConfigMap", "name: large", &format!("data: {{k: {}}}", "x".repeat(900_000)))).await;
+    let mut session = session(&secure, None).await;
+    let images = || ImagesClient::new(secure.user("eve", ""));
+
+    let start = image_load_request::Message::Start(ImageLoadStart { nodes: vec!["a".into()], ..Default::default() });
+    let file = tokio_stream::once(ImageLoadRequest { message: Some(start) }).chain(tokio_stream::pending());
+    let mut loader = images();
+    let load = tokio::spawn(async move { loader.load(file).await });
+    let _loading = open_tunnel(&secure, &mut session, |_| true, Vec::new()).await;
+
+    let request = ImageSaveRequest { nodes: vec!["a".into()], image: "i".into(), images: Vec::new() };
+    let first_bytes = vec![tunnel_frame::Frame::Data(vec![0_u8; 8].into())];
+    let mut saver = images();
+    let (saved, _saving) = tokio::join!(saver.save(request), open_tunnel(&secure, &mut session, |_| true, first_bytes));
+    let saved = saved.expect("the image begins").into_inner();
+
+    // With this window, the server cannot send the whole snapshot before the test reads it.
+    let credentials = secure.options("eve", "").credentials.expect("a login");
+    let narrow = credentials.channel(&secure.url(), |endpoint| endpoint.initial_stream_window_size(1_u32 << 16));
+    let mut store = StoreAdminClient::new(narrow.expect("a channel"));
+    let snapshot = store.snapshot(StoreSnapshotRequest {}).await.expect("the snapshot begins").into_inner();
+
+    unbind(&secure, "eve").await;
+    // The server checks all long calls in one round. So when the first ones have ended, the snapshot is refused too.
+    let ends = async {
+        let of_load = load.await.expect("the task").err();
+        let of_save = saved.filter_map(Result::err).next().await;
+        [of_load, of_save, snapshot.filter_map(Result::err).next().await]
+    };
+    let ends = tokio::time::timeout(Duration::from_secs(60), ends).await.expect("the calls end");
+    let codes = ends.each_ref().map(|end| end.as_ref().map(tonic::Status::code));
+    assert_eq!(codes, [Some(Code::PermissionDenied); 3], "{ends:?}");
 }
 
 #[tokio::test]
