@@ -39,7 +39,7 @@ pub const FILESYSTEM: &str = "Filesystem";
 /// Name of the resource that a claim requests: its size.
 pub const STORAGE: &str = "storage";
 
-/// What the cluster knows of a claim's directory.
+/// The recorded state of a claim's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Directory<'a> {
     /// The claim has no node, or an API server of an earlier version has bound it.
@@ -96,7 +96,7 @@ impl PersistentVolumeClaim {
         self.meta().annotations.get(SELECTED_NODE).map(String::as_str)
     }
 
-    /// What the cluster knows of the claim's directory.
+    /// The recorded state of the claim's directory.
     pub fn directory(&self) -> Directory<'_> {
         match self.meta().annotations.get(DIRECTORY).map(String::as_str) {
             Some(NOT_MADE) => Directory::NotMade,

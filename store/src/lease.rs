@@ -102,8 +102,8 @@ impl Leases {
         Some(lease.ttl)
     }
 
-    /// Applies the pairs of [`Due::checkpoint_numbers`]. It records the remaining seconds of each lease, so that the lease
-    /// does not get its full time again after a restart or a change of the leader.
+    /// Applies the pairs of [`Due::checkpoint_numbers`]. It records the remaining seconds of each lease, so that the
+    /// lease does not get its full time again after a restart or a change of the leader.
     pub fn checkpoint(&mut self, pairs: impl IntoIterator<Item = [i64; 2]>) {
         // Entries of versions before 0.1.2 name no epoch.
         let mut known_epoch = u64::MAX;
@@ -161,8 +161,8 @@ pub struct Due {
 }
 
 impl Due {
-    /// The numbers of the log entry for the checkpoints; none if no checkpoint is due. The first pair has the last epoch
-    /// at the time of the decision, under an id that no lease has. So a member of an older version skips that pair.
+    /// The numbers of the log entry for the checkpoints; none if no checkpoint is due. The first pair has the last
+    /// epoch at the time of the decision, under an id that no lease has. So older members skip that pair.
     #[must_use]
     pub fn checkpoint_numbers(&self) -> Vec<[i64; 2]> {
         if self.checkpoints.is_empty() {
@@ -295,8 +295,8 @@ mod tests {
         assert_eq!(restarted.remaining_s(7, leases.get(7).unwrap(), start), Some(601));
     }
 
-    /// Leases 7, 8 and 9 of 1,000 s, and their checkpoints after 400 s. After that decision, 8 is renewed and 9 is granted
-    /// again.
+    /// Leases 7, 8 and 9 of 1,000 s, and their checkpoints after 400 s. After that decision, 8 is renewed and 9 is
+    /// granted again.
     fn overtaken_checkpoints() -> (Leases, Vec<[i64; 2]>) {
         let (mut leases, mut clock, start) = (Leases::default(), Clock::default(), Instant::now());
         for id in [7, 8, 9] {

@@ -36,7 +36,8 @@ pub enum Kind {
     /// Ids of expired leases, each with its epoch. A renewal changes the epoch, so the command spares a lease that was
     /// renewed in the meantime.
     LeaseExpire = 8,
-    /// Ids of leases, each with its remaining seconds. [`crate::lease::Due::checkpoint_numbers`] describes the first pair.
+    /// Ids of leases, each with its remaining seconds. For the first pair, see
+    /// [`crate::lease::Due::checkpoint_numbers`].
     LeaseCheckpoint = 9,
     /// Three numbers: 1 to raise the alarm or 0 to clear it, the member's id, and the kind of alarm.
     Alarm = 10,

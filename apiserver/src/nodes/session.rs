@@ -222,7 +222,7 @@ async fn must_end(end: &mut watch::Receiver<Option<Ending>>) -> Ending {
     }
 }
 
-/// What the agent has of the cluster's tables. An agent of version 0.1.0 gets only routes.
+/// The state of each table that the session sends. An agent of version 0.1.0 gets only routes.
 struct AgentTables {
     routes: AgentRoutes,
     rules: Option<AgentRules>,

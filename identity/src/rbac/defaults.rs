@@ -248,8 +248,8 @@ pub fn defaults() -> ClusterObjects {
     ClusterObjects { roles, bindings }
 }
 
-/// The binding that lets everybody who may write a Service give it `externalIPs`, as version 0.1.1 did. It is no default
-/// binding: a cluster gets it once, at its upgrade.
+/// The binding that lets everybody who may write a Service give it `externalIPs`, as version 0.1.1 did. It is no
+/// default binding: a cluster gets it once, at its upgrade.
 #[must_use]
 pub fn external_ips_for_all() -> ClusterRoleBinding {
     same_name(EXTERNAL_IPS, vec![Subject::group(AUTHENTICATED)])

@@ -1,11 +1,11 @@
-//! Decides the next state of a bound claim from what is known of its node. No I/O.
+//! Decides the next state of a bound claim from the facts about its node. No I/O.
 
 use minipod_proto::{
     claims::Directory,
     v1::{ContainerStatus, PersistentVolumeClaim, Pod},
 };
 
-/// What is known of a claim's directory on its node.
+/// The result of a search for a claim's directory on its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Finding<'a> {
     /// The Node object does not exist.
@@ -43,8 +43,8 @@ impl Users {
     }
 }
 
-/// The claim in its next state, which may equal the present one. `users` must be from before the node was asked,
-/// because a pod may make the directory and start right after the answer.
+/// The claim in its next state, which may equal the present one. The caller must read `users` before it asks the
+/// node, because a pod may make the directory and start right after the answer.
 pub fn next_state(claim: &PersistentVolumeClaim, finding: Finding<'_>, users: Users) -> PersistentVolumeClaim {
     let had_directory = match claim.directory() {
         Directory::Made | Directory::At(_) => true,
