@@ -352,7 +352,8 @@ impl Session<'_> {
                 biased;
                 next = pods.next() => {
                     if let Some(policies) = &mut policies {
-                        self.send_all(policies.before_pods().await.into_iter().map(EncodedMessage::NetworkRules)).await?;
+                        let first = policies.before_pods().await;
+                        self.send_all(first.into_iter().map(EncodedMessage::NetworkRules)).await?;
                     }
                     self.messages_of(next, &mut sources, false)
                 }

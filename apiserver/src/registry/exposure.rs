@@ -87,7 +87,8 @@ impl Registry {
             let has_it = |it: &&Exposure| it.ports.contains(port) && it.places.iter().any(|at| self.is_on_nodes(*at));
             if let Some(owner) = others.iter().find(has_it) {
                 problems.push(format!(
-                    "spec.ports: found the nodePort {}: service {} has this port of the nodes: want another one, or none",
+                    "spec.ports: found the nodePort {}: service {} has this port of the nodes: want another one, or \
+                     none",
                     port.number, owner.key
                 ));
             }
