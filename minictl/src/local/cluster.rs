@@ -14,7 +14,7 @@ use super::claim::claim;
 use super::error::LocalError;
 use super::logins::{self, Logins};
 use super::network;
-use super::options::{NodeOptions, Options, Store};
+use super::options::{Options, Store};
 use super::process::{self, Daemon, Launch};
 use super::remove::{power_off, remove};
 use super::saved::Saved;
