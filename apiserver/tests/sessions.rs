@@ -351,6 +351,12 @@ async fn the_reserved_addresses_follow_a_range_that_another_server_has_changed()
             if found.service_address == api_address { Ok(()) } else { Err(found.service_address) }
         })
         .await;
+        eventually("the Service kubernetes has the first address", || async {
+            let found = server.objects().await.get(get("Service", "default", "kubernetes")).await;
+            let found = found.map_err(|status| status.to_string())?.into_inner().to_json();
+            if found["spec"]["clusterIP"] == api_address { Ok(()) } else { Err(found.to_string()) }
+        })
+        .await;
         let hello = AgentHello { node: "n1".into(), wants_network_rules: true, ..AgentHello::default() };
         let mut agent = Agent::with_hello(server, hello).await;
         loop {

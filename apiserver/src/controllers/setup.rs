@@ -1,11 +1,11 @@
-//! Prepares a cluster for the controllers, at each start of an API server.
+//! Prepares a cluster for the controllers, at each start of an API server and when the cluster's settings change.
 
-use std::time::Duration;
+use std::{net::Ipv4Addr, time::Duration};
 
 use minipod_daemon::backoff::Backoff;
 use minipod_proto::{
     Kind, claims,
-    v1::{Document, Object, ObjectMeta, Time},
+    v1::{DeleteRequest, Document, Object, ObjectMeta, Time},
 };
 use serde_json::json;
 
@@ -13,7 +13,7 @@ use crate::{
     cache::uid_digest,
     error::ApiError,
     keys,
-    registry::Registry,
+    registry::{Registry, addresses::API_SERVICE},
     storage::{Guard, Write},
 };
 
@@ -23,6 +23,10 @@ pub(super) async fn run(registry: &Registry, started: Time) {
     let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
     while let Err(error) = note_old_dependents(registry, started).await {
         tracing::debug!(%error, "the controllers wait for the store");
+        tokio::time::sleep(pauses.next_wait()).await;
+    }
+    while let Err(error) = delete_outdated_api_service(registry).await {
+        tracing::debug!(%error, "the address of the Service kubernetes is not checked yet");
         tokio::time::sleep(pauses.next_wait()).await;
     }
     for object in built_in() {
@@ -58,6 +62,21 @@ async fn note_old_dependents(registry: &Registry, started: Time) -> Result<(), A
         let (guard, write) = (Guard::new(keys::old_dependents(), 0), Write::Put(keys::old_dependents(), list));
         registry.storage.txn(vec![guard], vec![write]).await?;
     }
+}
+
+/// Deletes the Service `kubernetes` if it has its address from a former range, so that it is created again. Its name
+/// leads to that address, but nodes and certificates know only the first address of the present range.
+async fn delete_outdated_api_service(registry: &Registry) -> Result<(), ApiError> {
+    let wanted = registry.settings.known().await?.services.api_address();
+    let Some(stored) = registry.read(Kind::Service, API_SERVICE).await? else { return registry.catch_up().await };
+    let address = stored.object.to_json()["spec"]["clusterIP"].as_str().and_then(|text| text.parse::<Ipv4Addr>().ok());
+    if address.is_none_or(|address| address == wanted) {
+        return Ok(());
+    }
+    let ObjectMeta { namespace, name, uid, .. } = stored.object.meta().clone();
+    let kind = Kind::Service.name().to_owned();
+    registry.delete(DeleteRequest { kind, namespace, name, uid, ..DeleteRequest::default() }).await?;
+    registry.catch_up().await
 }
 
 /// The built-in objects: the Service `kubernetes`, and the default StorageClass for volumes on nodes.

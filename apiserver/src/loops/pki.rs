@@ -10,6 +10,7 @@ use crate::{
     cluster_keys::Keeper,
     error::ApiError,
     pki::{Pki, logins},
+    settings::SettingsSlot,
 };
 
 /// Interval at which the certificates are checked.
@@ -20,7 +21,14 @@ const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
 /// Gets the CA, hands it to the rest of this server through `keeper.slot`, and then renews certificates for ever.
 /// `hosts` returns the present names and addresses of the server. `url` is its address for users; `None` without a TLS
 /// port.
-pub async fn run(keeper: Arc<Keeper>, hosts: impl Fn() -> Vec<String> + Send, url: Option<String>) {
+pub async fn run(
+    keeper: Arc<Keeper>,
+    settings: SettingsSlot,
+    hosts: impl Fn() -> Vec<String> + Send,
+    url: Option<String>,
+) {
+    // The certificate has the first address of the cluster's range of Services.
+    let mut services = settings.until(|_| true).await.services;
     let mut certified_hosts = hosts();
     let mut issued = SystemTime::now();
     let get = || async { Ok::<_, ApiError>(Pki::new(keeper.agree().await?, certified_hosts.clone())?) };
@@ -35,7 +43,9 @@ pub async fn run(keeper: Arc<Keeper>, hosts: impl Fn() -> Vec<String> + Send, ur
     keeper.slot.set(pki);
     let pki = keeper.slot.wait().await;
     loop {
-        tokio::time::sleep(CHECK_EVERY).await;
+        if let Ok(changed) = tokio::time::timeout(CHECK_EVERY, settings.until(|now| now.services != services)).await {
+            services = changed.services;
+        }
         renew_logins(&pki);
         let present_hosts = hosts();
         let now = SystemTime::now();

@@ -196,18 +196,18 @@ async fn serve(
 /// Runs the controllers while the cluster's settings ask for them, until the shutdown.
 async fn run_controllers(controllers: Arc<Controllers>, settings: SettingsSlot, shutdown: Shutdown) {
     loop {
-        let is_on = tokio::select! {
-            known = settings.until(|_| true) => known.has_controllers,
+        let known = tokio::select! {
+            known = settings.until(|_| true) => known,
             () = shutdown.asked() => return,
         };
         let work = async {
-            Arc::clone(&controllers).run(is_on, shutdown.clone()).await;
+            Arc::clone(&controllers).run(known.has_controllers, shutdown.clone()).await;
             shutdown.asked().await;
         };
         // The controllers may end at any moment, as they do when their process is killed.
         tokio::select! {
             () = work => return,
-            _ = settings.until(|now| now.has_controllers != is_on) => {}
+            _ = settings.until(|now| now.has_controllers != known.has_controllers || now.services != known.services) => {}
         }
     }
 }
@@ -235,13 +235,7 @@ impl Parts {
     fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
         let settings = self.registry.settings.clone();
-        let certify = pki::run(Arc::clone(&self.keeper), config.hosts(settings.clone()), url);
-        // The certificate has the first address of the cluster's range of Services.
-        let certify = async move {
-            settings.until(|_| true).await;
-            certify.await;
-        };
-        loops::spawn(certify, shutdown);
+        loops::spawn(pki::run(Arc::clone(&self.keeper), settings.clone(), config.hosts(settings), url), shutdown);
         if config.secure.is_some() {
             loops::spawn(loops::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
         }

@@ -88,7 +88,8 @@ fn services_beside(pods: ClusterCidr, before: &Chosen, own: &Chosen, in_use: &In
     let new = own.values.services;
     let is_old_named = before.names(Setting::ServiceCidr);
     let keeps_all = in_use.services.iter().all(|address| new.contains(*address) || !old.contains(*address));
-    if own.names(Setting::ServiceCidr) && !new.overlaps(pods) && (keeps_all || !is_old_named) {
+    let is_free = !new.overlaps(pods) && !in_use.services.contains(&new.api_address());
+    if own.names(Setting::ServiceCidr) && is_free && (keeps_all || !is_old_named) {
         return Some(new);
     }
     if !old.overlaps(pods) {
@@ -223,6 +224,8 @@ mod tests {
             ("api:10.96.0.1", "", "service-cidr=10.96.0.0/16"),
             ("api:10.96.0.17", "", "service-cidr=10.96.0.16/28"),
             ("api:10.43.0.1 svc:10.43.7.7", "| service-cidr=10.96.0.0/12 |", "service-cidr=10.96.0.0/12"),
+            // The API needs the first address.
+            ("svc:10.43.7.1", "| service-cidr=10.43.7.0/24", ""),
             ("svc:10.96.7.7", "service-cidr=10.96.0.0/16 | service-cidr=10.97.0.0/16", "service-cidr=10.96.0.0/16"),
             ("svc:10.96.7.7", "service-cidr=10.96.0.0/16 | service-cidr=10.96.0.0/12", "service-cidr=10.96.0.0/12"),
         ] {
