@@ -57,16 +57,19 @@ pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
     let next_revision = old().map(|set| number(set, REVISION)).max().unwrap_or(0) + 1;
     let revision = new.map(|new| number(&sets[new], REVISION).max(next_revision));
     let limits = Limits::of(spec);
-    let is_complete = status::write(deployment, (&sets, new.zip(revision)), &limits, moment, plan);
-    // Warn only together with a new status, so that a Deployment at rest writes no events.
-    if let NewSet::Altered(index) = found
-        && !plan.writes.is_empty()
-    {
-        let message = format!(
+    let alteration = new.filter(|_| matches!(found, NewSet::Altered(_))).map(|index| {
+        format!(
             "a mutating webhook or a user has changed the template of replica set {}: the pods get that template",
             sets[index].name()
-        );
-        plan.warning = Some(("TemplateChanged", message));
+        )
+    });
+    let is_complete =
+        status::write(deployment, (&sets, new.zip(revision)), alteration.as_deref(), &limits, moment, plan);
+    // Warn only together with a new status, so that a Deployment at rest writes no events.
+    if let Some(message) = alteration
+        && !plan.writes.is_empty()
+    {
+        plan.warning = Some((status::TEMPLATE_CHANGED, message));
     }
     // The next step depends on the counts in the ReplicaSets' statuses. So wait until each status reflects the latest
     // spec of its ReplicaSet.

@@ -15,12 +15,16 @@ const PROGRESSING: &str = "Progressing";
 const FINISHED: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
+/// The type and the reason of a condition, and the reason of its event.
+pub(super) const TEMPLATE_CHANGED: &str = "TemplateChanged";
 
 /// Plans a write of the status and the revision, if they have changed. Returns whether the rollout is complete. `new`
-/// has the new ReplicaSet's index in `sets`, and its revision.
+/// has the new ReplicaSet's index in `sets`, and its revision. `alteration` is the message for a new ReplicaSet whose
+/// template differs from the Deployment's.
 pub(super) fn write(
     deployment: &Owner,
     (sets, new): (&[Owner], Option<(usize, i64)>),
+    alteration: Option<&str>,
     limits: &Limits,
     moment: &Moment,
     plan: &mut Plan,
@@ -59,6 +63,10 @@ pub(super) fn write(
     match failure {
         Some(failure) => conditions.set("ReplicaFailure", "True", text(&failure["reason"]), text(&failure["message"])),
         None => conditions.remove("ReplicaFailure"),
+    }
+    match alteration {
+        Some(message) => conditions.set(TEMPLATE_CHANGED, "True", TEMPLATE_CHANGED, message),
+        None => conditions.remove(TEMPLATE_CHANGED),
     }
     status["conditions"] = conditions.into_json();
     if has_new_revision || !is_same(deployment.status(), &status) {

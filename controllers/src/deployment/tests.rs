@@ -62,3 +62,14 @@ fn labels_that_are_copied_from_a_pod_need_one_replica_set() {
         assert_eq!((cluster.all("ReplicaSet").len(), cluster.warnings.len()), (2, 0), "{template}");
     }
 }
+
+#[test]
+fn an_edit_of_the_replica_set_is_reported_until_the_next_update() {
+    let mut cluster = cluster("replicas: 1");
+    let set = format!("ReplicaSet {}", cluster.names("ReplicaSet"));
+    cluster.patch(&set, "spec: {template: {spec: {containers: [{name: c, image: edited}]}}}").pass(60);
+    assert_eq!(cluster.column("Deployment", "/status/conditions/2/type"), "TemplateChanged");
+    assert_eq!(cluster.warnings.len(), 1, "{:?}", cluster.warnings);
+    cluster.patch("Deployment a", NEW_IMAGE).set_phase("", "Ready");
+    assert_eq!(cluster.column("Deployment", "/status/conditions/2/type"), "");
+}

@@ -65,7 +65,7 @@ pub fn lines(kind: Kind, object: &Json, pods: &[Pod], events: &[Event]) -> Vec<S
         });
     }
     let is_bad = |it: &&Json| match text(&it["type"]) {
-        "PortConflict" | "ReplicaFailure" | "ScalingLimited" => it["status"] == "True",
+        "PortConflict" | "ReplicaFailure" | "ScalingLimited" | "TemplateChanged" => it["status"] == "True",
         "AbleToScale" | "ScalingActive" => it["status"] == "False",
         _ => false,
     };
