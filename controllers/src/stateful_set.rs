@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Range};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind, Phase, Resource, manifest,
-    v1::{Object, ObjectMeta, PersistentVolumeClaimVolumeSource, Pod, Volume},
+    v1::{Container, ContainerStatus, Object, ObjectMeta, PersistentVolumeClaimVolumeSource, Pod, Volume},
 };
 use serde_json::{Value as Json, json};
 
@@ -145,8 +145,8 @@ impl Set<'_> {
         }
     }
 
-    /// Deletes the pods of an abandoned update that have never been ready, and returns whether there are any. They
-    /// would hold up all other steps. A pod that has been ready may be recovering its data, so it waits for its turn.
+    /// Deletes the pods of an abandoned update that have never been ready or only crash, and returns whether there are
+    /// any. They would hold up all other steps. Any other pod may be recovering its data, so it waits for its turn.
     fn delete_abandoned(&self, plan: &mut Plan) -> bool {
         if self.owner.spec()["updateStrategy"]["type"] == "OnDelete" {
             return false;
@@ -155,15 +155,14 @@ impl Set<'_> {
             // An adopted pod may have no revision.
             !["", self.current, self.revisions.newest()].contains(&revision_of(pod))
                 && is_active(pod)
-                && has_never_been_ready(pod)
+                && (has_never_been_ready(pod) || only_crashes(pod))
         };
         let wanted = self.pods.range(self.wanted.clone()).map(|(_, pod)| pod);
         let abandoned: Vec<&Object> = wanted.filter(|(_, pod)| is_abandoned(pod)).map(|(object, _)| *object).collect();
         for pod in &abandoned {
             // The deletion fails if the pod has become ready meanwhile.
             plan.writes.push(Write::Delete(Target::unchanged(pod), Propagation::Background));
-            let message =
-                format!("deleted pod {}: it has never been ready, and its template is outdated", pod.meta().name);
+            let message = format!("deleted pod {}: it does not start, and its template is outdated", pod.meta().name);
             plan.events.push(("SuccessfulDelete", message));
         }
         !abandoned.is_empty()
@@ -285,15 +284,41 @@ fn has_never_been_ready(pod: &Pod) -> bool {
     !is_ready(pod) && since_ms("Ready").is_some_and(|ready_ms| ready_ms <= first_ms)
 }
 
+/// Whether no process of the pod runs, because each container has ended right after its start. Without a probe, such a
+/// container is ready for a moment at each start, so the condition `Ready` does not tell whether the pod has worked.
+fn only_crashes(pod: &Pod) -> bool {
+    const LONGEST_RUN_MS: i64 = 2_000;
+    let runs = |status: &ContainerStatus| status.state.as_ref().is_some_and(|state| state.running.is_some());
+    let last_run_ms = |status: &ContainerStatus| {
+        let run = status.last_state.as_ref()?.terminated.as_ref()?;
+        Some(run.finished_at?.unix_ms() - run.started_at?.unix_ms())
+    };
+    let crashes = |container: &Container| {
+        let status = pod.status().container_statuses.iter().find(|status| status.name == container.name);
+        let waiting = status.filter(|status| status.state.as_ref().is_some_and(|state| state.waiting.is_some()));
+        container.readiness_probe.is_none()
+            && container.startup_probe.is_none()
+            && waiting.and_then(last_run_ms).is_some_and(|run_ms| run_ms <= LONGEST_RUN_MS)
+    };
+    pod.spec().containers.iter().all(crashes) && !pod.status().init_container_statuses.iter().any(runs)
+}
+
 fn revision_of(pod: &Pod) -> &str {
     pod.meta().labels.get(LABEL).map_or("", String::as_str)
 }
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{Pod, Time};
+    use minipod_proto::{
+        Kind,
+        v1::{Object, Pod, Time},
+    };
+    use serde_json::json;
 
-    use crate::fake::{Cluster, TEMPLATE};
+    use crate::{
+        Plan, Write,
+        fake::{Cluster, TEMPLATE},
+    };
 
     #[test]
     fn a_pod_that_is_ending_holds_its_name_and_the_pods_below_it() {
@@ -333,6 +358,30 @@ mod tests {
             let images = cluster.patch("StatefulSet a", &image(next)).column("Pod", "/spec/containers/0/image");
             assert_eq!(images, want, "{fields} {phases:?} {next}");
             assert_eq!(cluster.column("Pod", "/metadata/uid") == before, want == "old bad", "{phases:?} {next}");
+        }
+    }
+
+    #[test]
+    fn a_pod_that_is_ready_only_for_the_moment_before_each_crash_is_replaced() {
+        for (more, state, run_s, want) in [
+            ("", "waiting", 0, "old old"),
+            ("", "waiting", 30, "old bad"),
+            ("", "running", 0, "old bad"),
+            (", readinessProbe: {exec: {command: [a]}}", "waiting", 0, "old bad"),
+            ("}, {name: other, image: other", "waiting", 0, "old bad"),
+        ] {
+            let spec = format!("{{replicas: 2, {TEMPLATE}}}");
+            let mut cluster = Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {spec}"));
+            cluster.set_phase("", "Ready").set_phase("", "Ready").patch("StatefulSet a", &image(&format!("bad{more}")));
+            // The first pod is not ready meanwhile, so that the update does not reach it.
+            cluster.set_phase("a-0", "Running").set_phase("a-1", "Ready").pass(5).set_phase("a-1", "Running");
+            let mut pod = cluster.set_phase("a-0", "Ready").all("Pod").remove(1);
+            let run = json!({"startedAt": Time::from_unix(100, 0), "finishedAt": Time::from_unix(100 + run_s, 0)});
+            pod["status"]["containerStatuses"] =
+                json!([{"name": "c", "state": {state: {}}, "lastState": {"terminated": run}}]);
+            let writes = vec![Write::Status(Object::from_json(Kind::Pod, pod).expect("a pod"))];
+            cluster.perform(Plan { writes, ..Plan::default() }).patch("StatefulSet a", &image("old"));
+            assert_eq!(cluster.column("Pod", "/spec/containers/0/image"), want, "{more} {state} {run_s}");
         }
     }
 
