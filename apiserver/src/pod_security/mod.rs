@@ -16,7 +16,10 @@ mod tests;
 
 use std::{collections::BTreeSet, fmt};
 
-use minipod_proto::v1::{ObjectMeta, Pod, PodSpec};
+use minipod_proto::{
+    Resource as _,
+    v1::{ObjectMeta, Pod, PodSpec},
+};
 
 pub use self::hosts::{HostCall, host_calls};
 pub use self::policy::{Level, Policy, Standard, Version};
@@ -111,6 +114,35 @@ pub fn refuse_host_calls(enforced: Standard, spec: &PodSpec, stored: &BTreeSet<H
     }
     let violation = hosts::check(&Subject { metadata: &ObjectMeta::default(), spec, minor })?;
     Some(format!("violates PodSecurity \"{enforced}\": {violation}"))
+}
+
+/// The warning about the pods of a namespace that violate its new standard `enforced`. `None` if no pod does.
+#[must_use]
+pub fn warn_of_existing<'a>(enforced: Standard, pods: impl Iterator<Item = &'a Pod>) -> Option<String> {
+    const NAMED_PODS: usize = 5;
+    let mut names = Vec::new();
+    let mut reasons = BTreeSet::new();
+    for pod in pods {
+        let violations = evaluate(enforced.level, enforced.version, pod.meta(), pod.spec());
+        if !violations.is_empty() {
+            names.push(pod.name());
+            reasons.extend(violations.iter().map(|violation| violation.reason));
+        }
+    }
+    if names.is_empty() {
+        return None;
+    }
+    let more = match names.len().saturating_sub(NAMED_PODS) {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    names.truncate(NAMED_PODS);
+    let reasons: Vec<&str> = reasons.into_iter().collect();
+    Some(format!(
+        "existing pods violate PodSecurity \"{enforced}\": {}{more} ({})",
+        names.join(", "),
+        reasons.join(", ")
+    ))
 }
 
 /// Whether a change of a pod must be checked against the policy. That is so if the change brings a new image or a new

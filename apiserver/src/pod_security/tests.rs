@@ -597,6 +597,23 @@ fn a_pod_is_refused_or_has_warnings() {
 }
 
 #[test]
+fn a_new_standard_names_the_pods_that_violate_it() {
+    let (good, plain) = good_and_plain();
+    let warning = |level, plain_pods: usize| {
+        let mut pods = vec![pod(&good)];
+        pods.extend((0..plain_pods).map(|_| pod(&plain)));
+        warn_of_existing(Standard { level, version: Version::Latest }, pods.iter())
+    };
+    assert_eq!(warning(Level::Restricted, 0), None);
+    assert_eq!(warning(Level::Baseline, 1), None);
+    let reasons = "allowPrivilegeEscalation != false, runAsNonRoot != true, seccompProfile, unrestricted capabilities";
+    for (plain_pods, names) in [(1, "p"), (7, "p, p, p, p, p and 2 more")] {
+        let wanted = format!("existing pods violate PodSecurity \"restricted:latest\": {names} ({reasons})");
+        assert_eq!(warning(Level::Restricted, plain_pods), Some(wanted));
+    }
+}
+
+#[test]
 fn only_new_images_and_debug_containers_are_significant() {
     let spec = |value: Value| pod(&value).spec().clone();
     let old = spec(json!({"containers": [{"name": "a", "image": "x"}, {"name": "b", "image": "y"}]}));

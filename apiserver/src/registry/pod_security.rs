@@ -10,12 +10,17 @@ use minipod_proto::{
 
 use super::{Registry, admission};
 use crate::{
+    cache::Filter,
     error::ApiError,
     notes::{self, Violation},
     pod_security::{
         HostCall, Level, Outcome, Policy, decide_with_stored, host_calls, is_significant, refuse_host_calls,
+        warn_of_existing,
     },
 };
+
+/// The most pods that are compared with the new standard of their namespace. The request waits while they are decoded.
+const CHECKED_PODS: usize = 3_000;
 
 impl Registry {
     /// The level of namespaces without the label `pod-security.kubernetes.io/enforce`.
@@ -60,7 +65,8 @@ impl Registry {
             let wrong = |object: &Object| Policy::of(&object.meta().labels, self.default_level()).1;
             let known: Vec<String> = wrong(old).iter().map(ToString::to_string).collect();
             let added: Vec<String> = wrong(new).iter().map(ToString::to_string).collect();
-            return admission::problems(&added.into_iter().filter(|wrong| !known.contains(wrong)).collect::<Vec<_>>());
+            admission::problems(&added.into_iter().filter(|wrong| !known.contains(wrong)).collect::<Vec<_>>())?;
+            return self.check_existing_pods(old, new);
         }
         if old.meta().generation != new.meta().generation
             && let Some(example) = template_of(new)
@@ -74,6 +80,25 @@ impl Registry {
         }
         let namespace = self.cache.get(Kind::Namespace, new.namespace());
         namespace.map_or(Ok(()), |namespace| self.check_in(&namespace.object, new, &host_calls(old.spec())))
+    }
+
+    /// Warns of the pods that violate the standard which a namespace begins to enforce. These pods run on, so their
+    /// users would otherwise learn of it only when a controller cannot replace one.
+    fn check_existing_pods(&self, old: &Object, new: &Object) -> Result<(), ApiError> {
+        let enforced_by = |namespace: &Object| Policy::of(&namespace.meta().labels, self.default_level()).0.enforce;
+        let enforced = enforced_by(new);
+        if enforced.level == Level::Privileged || enforced == enforced_by(old) {
+            return Ok(());
+        }
+        let (entries, _) = self.cache.list(Kind::Pod, &Filter::parse(Kind::Pod, &new.meta().name, "", "")?);
+        let pods = entries.iter().take(CHECKED_PODS).filter_map(|entry| entry.object.as_pod());
+        let warning = warn_of_existing(enforced, pods);
+        notes::add(|notes| notes.warnings.extend(warning));
+        if entries.len() > CHECKED_PODS {
+            let warning = format!("only {CHECKED_PODS} of {} pods were compared with the new standard", entries.len());
+            notes::add(|notes| notes.warnings.push(warning));
+        }
+        Ok(())
     }
 
     /// Tells the author and the audit log if the pods of a workload would violate a standard. A controller creates
