@@ -45,7 +45,7 @@ pub const BOOTSTRAPPING: (&str, &str) = ("kubernetes.io/bootstrapping", "rbac-de
 /// with the value `false`.
 pub const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 /// The role that allows `externalIPs`.
-const EXTERNAL_IPS: &str = "minipod:external-ips";
+pub(super) const EXTERNAL_IPS: &str = "minipod:external-ips";
 /// The user name of Kubernetes' controller manager.
 const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
 

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use super::{
+    defaults::EXTERNAL_IPS,
     policy::{IndexedRole, PathRequest, Policy, Request},
     rule::qualified,
     types::RoleRef,
@@ -15,7 +16,7 @@ use crate::user::{ANONYMOUS, SERVICE_ACCOUNT, User};
 /// The role that allows everything. A reason names it, but never advises to bind it.
 const CLUSTER_ADMIN: &str = "cluster-admin";
 /// The default roles for people, the least powerful first.
-const FOR_PEOPLE: [&str; 4] = ["view", "edit", "admin", CLUSTER_ADMIN];
+const FOR_PEOPLE: [&str; 5] = [EXTERNAL_IPS, "view", "edit", "admin", CLUSTER_ADMIN];
 
 /// A denied request.
 struct Denial<'a> {

@@ -158,6 +158,12 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
              clusterrolebinding NAME --clusterrole=NAME --user=eve",
         ),
         (
+            Request { group: "minipod.dev", ..request(&eve, "use", "externalips", "web") },
+            "user \"eve\" cannot use externalips.minipod.dev in the namespace \"web\"; the roles cluster-admin and \
+             minipod:external-ips allow it: minictl create rolebinding NAME --clusterrole=minipod:external-ips \
+             --user=eve -n web",
+        ),
+        (
             request(&eve, "*", "*", ""),
             "user \"eve\" cannot * * at the cluster scope; the role cluster-admin allows it, and everything else",
         ),
