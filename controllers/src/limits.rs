@@ -74,6 +74,8 @@ fn check(item: &Json, given: &ResourceRequirements) -> Result<(), String> {
         map.get(resource).and_then(|text| text.parse::<Quantity>().ok())
     };
     let shown = |amount: Option<Quantity>| amount.map_or("none".to_owned(), |amount| amount.to_string());
+    // A claim has no limit: its request counts against the maximum.
+    let upper = if item["type"] == "PersistentVolumeClaim" { "requests" } else { "limits" };
     for field in ["min", "max", "maxLimitRequestRatio"] {
         for (resource, bound) in
             amounts(item, field).filter_map(|(name, bound)| Some((name, bound.parse::<Quantity>().ok()?)))
@@ -88,7 +90,7 @@ fn check(item: &Json, given: &ResourceRequirements) -> Result<(), String> {
                     format!("requests.{resource}: found {}: want at least {bound}", shown(request))
                 }
                 "max" if limit.is_none_or(|limit| limit > bound) => {
-                    format!("limits.{resource}: found {}: want at most {bound}", shown(limit))
+                    format!("{upper}.{resource}: found {}: want at most {bound}", shown(limit))
                 }
                 "maxLimitRequestRatio" if !is_within_ratio => {
                     format!(
@@ -109,6 +111,17 @@ mod tests {
     use minipod_proto::manifest;
 
     use super::*;
+
+    #[test]
+    fn a_claim_is_refused_for_its_request() {
+        let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: c}, \
+                     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 5Gi}}}}";
+        let mut claim = manifest::parse(claim).expect("a claim").remove(0);
+        let range = "spec: {limits: [{type: PersistentVolumeClaim, max: {storage: 1Gi}}]}";
+        let range = manifest::parse_value(range).expect("YAML");
+        let found = apply(&mut claim, &[range]).expect_err("the claim is too large");
+        assert!(found.starts_with("the claim: requests.storage: found 5Gi: want at most 1Gi"), "{found}");
+    }
 
     #[test]
     fn defaults_and_bounds() {
