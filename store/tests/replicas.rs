@@ -7,6 +7,7 @@ use etcd_client::{Client, GetOptions};
 use minipod_store::admin::remote::Remote;
 use minipod_store::admin::restore;
 use minipod_store::service::Cluster;
+use nix::sys::signal::Signal;
 use server::{Server, cluster, listed, until};
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
@@ -331,7 +332,28 @@ async fn a_member_that_was_away_when_it_was_removed_is_told() {
     servers[away].start();
     until("it is told", async || {
         let log = servers[away].log();
-        if log.contains("was removed from this cluster") { Ok(()) } else { Err(log) }
+        let is_warning = |line: &str| line.contains("WARN") && line.contains("was removed from this cluster");
+        if log.lines().any(is_warning) { Ok(()) } else { Err(log) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_links_stayed_open_when_it_was_removed_is_told() {
+    let root = tempfile::tempdir().expect("a directory");
+    let servers = cluster(root.path());
+    let first = leader(&servers.iter().collect::<Vec<_>>()).await;
+    let late = &servers[(first + 1) % 3];
+    let mut client = servers[first].client().await;
+    let members = client.member_list().await.expect("members");
+    let id = members.members().iter().find(|member| member.name() == late.name).expect("the late one").id();
+    late.signal(Signal::SIGSTOP);
+    let removed = client.member_remove(id).await;
+    late.signal(Signal::SIGCONT);
+    removed.expect("remove");
+    until("it is told", async || {
+        let log = late.log();
+        if log.contains("was removed from") { Ok(()) } else { Err(log) }
     })
     .await;
 }

@@ -203,7 +203,10 @@ pub async fn ended(store: Option<&Store>) -> String {
     match store {
         Some(store) => match store.ended().await {
             Ended::Failed(how) => how.to_string(),
-            other => format!("{other:?}"),
+            Ended::Stopped => "it was stopped".to_owned(),
+            Ended::Removed => "this member was removed from the cluster; run `minictl join TOKEN` here to bring it \
+                back, or `minictl uninstall`"
+                .to_owned(),
         },
         None => std::future::pending().await,
     }

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Request;
 use tonic::transport::Channel;
+use tonic::{Code, Request, Status};
 
 /// Waiting messages are combined into one frame until it has this many bytes.
 const FRAME_BYTES: usize = 1 << 20;
@@ -63,11 +63,11 @@ impl Sender {
                             backoff.reset();
                             broken.remove(url);
                         }
-                        if let Err(reason) = ended
-                            && broken.get(url) != Some(&reason)
+                        if let Err(status) = ended
+                            && broken.get(url) != Some(&reason_of(&status))
                         {
-                            tracing::info!(member = format!("{:x}", self.to), %url, %reason, "the link to a member broke");
-                            broken.insert(url, reason);
+                            self.log_end(url, &status);
+                            broken.insert(url, reason_of(&status));
                         }
                         if messages.is_closed() {
                             return;
@@ -90,6 +90,17 @@ impl Sender {
         }
     }
 
+    /// A link that broke comes back by itself. A refusal needs the operator.
+    fn log_end(&self, url: &str, status: &Status) {
+        let member = format!("{:x}", self.to);
+        let reason = reason_of(status);
+        if status.code() == Code::FailedPrecondition {
+            tracing::warn!(member, %url, %reason, "a member refuses this one");
+        } else {
+            tracing::info!(member, %url, %reason, "the link to a member broke");
+        }
+    }
+
     fn report_lost(&self, message: &Message) {
         self.inbox.tell(if message.get_msg_type() == MessageType::MsgSnapshot {
             Input::SnapshotSent(self.to, false)
@@ -99,18 +110,20 @@ impl Sender {
     }
 
     /// Streams messages until the queue is closed (`Ok`) or the stream breaks (`Err` with the reason).
-    async fn talk(&self, channel: Channel, messages: &mut mpsc::Receiver<Message>) -> Result<(), String> {
+    async fn talk(&self, channel: Channel, messages: &mut mpsc::Receiver<Message>) -> Result<(), Status> {
         // The channel holds two frames, so that the next frame is ready while one is being sent. The other messages
         // stay in the queue, where they can still be combined.
         let (frames, stream) = mpsc::channel(2);
         let mut request = Request::new(ReceiverStream::new(stream));
         add_identities(request.metadata_mut(), self.identity, self.to);
         let mut peer = client(channel.clone());
-        let mut call = Box::pin(async move { peer.talk(request).await });
+        let mut call = Box::pin(async move {
+            peer.talk(request).await.err().unwrap_or_else(|| Status::unavailable("the other side ended it"))
+        });
         loop {
             // `recv` is cancel safe, and `call` is only borrowed, so it continues in the next iteration.
             let first = tokio::select! {
-                ended = &mut call => return Err(ended.map_or_else(|status| reason_of(&status), |_| "the other side ended it".to_owned())),
+                status = &mut call => return Err(status),
                 message = messages.recv() => message,
             };
             let Some(first) = first else { return Ok(()) };
@@ -120,8 +133,8 @@ impl Sender {
             }
             // If the call ends first, the frame is dropped. That is harmless: raft repeats lost messages.
             tokio::select! {
-                ended = &mut call => return Err(ended.map_or_else(|status| reason_of(&status), |_| "the other side ended it".to_owned())),
-                sent = frames.send(frame) => if sent.is_err() { return Err("the stream ended".to_owned()) },
+                status = &mut call => return Err(status),
+                sent = frames.send(frame) => if sent.is_err() { return Err(Status::unavailable("the stream ended")) },
             }
         }
     }

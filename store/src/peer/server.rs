@@ -96,14 +96,20 @@ impl PeerService {
                 identity.member_id
             )));
         }
-        // The messages of a removed member have no effect. A member that was offline when it was removed learns of the
-        // removal only from this error.
+        self.refuse_removed(from)?;
+        Ok(from)
+    }
+
+    /// The messages of a removed member have no effect. A member that has missed its own removal learns of it only from
+    /// this error.
+    fn refuse_removed(&self, from: u64) -> Result<(), Status> {
         if self.replica.was_removed(from) {
             return Err(Status::failed_precondition(format!(
-                "member {from:x} was removed from this cluster, and its data directory is of no more use"
+                "member {from:x} was removed from this cluster, and its data directory is of no more use: an API \
+                 server comes back with `minictl join TOKEN`, and a member of a fixed list with an empty directory"
             )));
         }
-        Ok(from)
+        Ok(())
     }
 }
 
@@ -134,6 +140,8 @@ impl Peer for PeerService {
         let from = self.check(request.metadata())?;
         let mut frames = request.into_inner();
         while let Some(frame) = frames.message().await? {
+            // The stream may be older than the removal.
+            self.refuse_removed(from)?;
             for bytes in &frame.messages {
                 let message = decode(bytes, from)?;
                 // A snapshot's message is useless without the file, so it must come through `snapshot`.
