@@ -62,6 +62,7 @@ pub async fn run(connection: &Connection, options: &TaintArgs) -> Result<(), Cli
     if nodes.is_empty() {
         print_stderr!("nothing is selected");
     }
+    check_removals(&nodes, &changes)?;
     for node in nodes {
         let name = text::line(node.name()).to_string();
         let result = change_node(connection, options, node, &changes).await?;
@@ -125,18 +126,32 @@ fn change(word: &str) -> Result<Change, CliError> {
     Ok(Change { taint, is_removal })
 }
 
+/// Whether a change of the taint `named` applies to a node's `own` taint.
+fn means(named: &Taint, own: &Taint) -> bool {
+    own.key == named.key && (named.effect.is_empty() || own.effect == named.effect)
+}
+
+/// Refuses to remove a taint that none of the nodes has, because its key is probably misspelled.
+fn check_removals(nodes: &[Node], changes: &[Change]) -> Result<(), CliError> {
+    let exists = |named: &Taint| nodes.iter().flat_map(|node| &node.spec().taints).any(|own| means(named, own));
+    let missing = changes.iter().find(|change| change.is_removal && !exists(&change.taint));
+    let (Some(Change { taint, .. }), Some(first)) = (missing, nodes.first()) else { return Ok(()) };
+    let subject = match nodes.len() {
+        1 => format!("node {} has", first.name()),
+        count => format!("the {count} nodes have"),
+    };
+    let message = format!("{subject} no such taint {:?}; nothing was changed", taint.key);
+    Err(CliError::usage(message, format!("see the taints: minictl describe node {}", first.name())))
+}
+
 /// The node's taints after the changes. A taint that stays keeps its `timeAdded`.
 fn changed(node: &Node, changes: &[Change], overwrite: bool) -> Result<Vec<Taint>, CliError> {
     let mut taints = node.spec().taints.clone();
     for Change { taint, is_removal } in changes {
-        let is_meant = |own: &Taint| own.key == taint.key && (taint.effect.is_empty() || own.effect == taint.effect);
+        let is_meant = |own: &Taint| means(taint, own);
         match taints.iter().position(is_meant) {
-            None if *is_removal => {
-                let message = format!("node {} has no such taint {:?}; nothing was changed", node.name(), taint.key);
-                return Err(CliError::usage(message, format!("see its taints: minictl describe node {}", node.name())));
-            }
+            _ if *is_removal => taints.retain(|own| !is_meant(own)),
             None => taints.push(taint.clone()),
-            Some(_) if *is_removal => taints.retain(|own| !is_meant(own)),
             Some(at) if taints[at].value == taint.value => {}
             Some(at) if overwrite => taints[at] = taint.clone(),
             Some(at) => {
@@ -170,6 +185,18 @@ mod tests {
     }
 
     #[test]
+    fn a_removal_needs_the_taint_on_only_one_of_the_nodes() {
+        let mut nodes = [Node::default(), Node::default()];
+        nodes[1].spec_mut().taints.push(change("a:NoSchedule").expect("a taint").taint);
+        let removal = [change("a-").expect("a removal")];
+        assert!(check_removals(&nodes, &removal).is_ok());
+        for node in &nodes {
+            assert!(changed(node, &removal, false).expect("the taints").is_empty());
+        }
+        assert!(check_removals(&nodes, &[change("b-").expect("a removal")]).is_err());
+    }
+
+    #[test]
     fn the_table_of_taints() {
         let mut node = Node::default();
         node.spec_mut().taints = ["a=1:NoSchedule", "a:NoExecute"].map(|word| change(word).expect(word).taint).into();
@@ -192,7 +219,11 @@ mod tests {
             ("other", false, "nothing to change"),
         ] {
             let all: Vec<String> = ["node", "n"].into_iter().chain(words.split(' ')).map(str::to_owned).collect();
-            let found = match split(&all).and_then(|(_, changes)| changed(&node, &changes, overwrite)) {
+            let result = split(&all).and_then(|(_, changes)| {
+                check_removals(std::slice::from_ref(&node), &changes)?;
+                changed(&node, &changes, overwrite)
+            });
+            let found = match result {
                 Ok(taints) => {
                     let show = |taint: &Taint| format!("{}={}:{}", taint.key, taint.value, taint.effect);
                     format!("[{}]", taints.iter().map(show).collect::<Vec<_>>().join(" "))
