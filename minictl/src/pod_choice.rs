@@ -1,13 +1,13 @@
 //! Chooses the pod that `logs`, `exec`, `attach` and `port-forward` use for a word such as `deploy/web`. The order of
 //! the pods is kubectl's (`ByLogging` and `ActivePods` in its package `podutils`), but a pod that is being deleted
-//! comes after those that stay.
+//! comes after those that stay. Unlike kubectl, it leaves out the pods of other workloads with the same labels.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use minipod_client::Query;
 use minipod_kube_schema::rules::pod_selector;
-use minipod_proto::v1::{Object, Pod};
+use minipod_proto::v1::{Object, ObjectMeta, Pod};
 use minipod_proto::{Kind, Phase, Resource};
 use tokio::time::{Instant, sleep};
 
@@ -73,6 +73,13 @@ pub async fn select(
     let begun = Instant::now();
     loop {
         let mut pods = connection.client.list::<Pod>(&query).await?.items;
+        let sets = match kind {
+            // A user may lack the right to list them. The pods of all ReplicaSets count then.
+            Kind::Deployment => connection.client.list_objects(Kind::ReplicaSet, &query).await.ok(),
+            _ => None,
+        };
+        let sets: Vec<&ObjectMeta> = sets.iter().flat_map(|list| &list.items).map(Object::meta).collect();
+        pods.retain(|pod| !is_of_another(pod.meta(), kind, &object.meta().uid, &sets));
         pods.sort_by_cached_key(|pod| Rank::of(pod, purpose));
         let has_started = pods.first().is_some_and(|pod| pod.phase() != Phase::Pending && !pod.is_terminating());
         if !has_started && timeout.is_some_and(|timeout| begun.elapsed() < timeout) {
@@ -88,6 +95,19 @@ pub async fn select(
             (Some(first), _) => Ok(Selection { object, first, others: pods.collect() }),
             (None, _) => Err(CliError::NoPod { owner: name, namespace: connection.namespace.clone() }),
         };
+    }
+}
+
+/// Whether a pod belongs to another workload than the one with this `kind` and `uid`. `sets` are the known ReplicaSets.
+fn is_of_another(pod: &ObjectMeta, kind: Kind, uid: &str, sets: &[&ObjectMeta]) -> bool {
+    let Some(owner) = pod.controller() else { return false };
+    match kind {
+        Kind::Service => false,
+        Kind::Deployment if owner.kind == Kind::ReplicaSet.name() => {
+            let set = sets.iter().find(|set| set.uid == owner.uid);
+            set.and_then(|set| set.controller()).is_some_and(|deployment| deployment.uid != uid)
+        }
+        _ => owner.uid != uid,
     }
 }
 
@@ -128,7 +148,7 @@ impl Rank {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{ContainerStatus, Time};
+    use minipod_proto::v1::{ContainerStatus, OwnerReference, Time};
 
     use super::*;
 
@@ -153,6 +173,34 @@ mod tests {
             }
         }
         pod
+    }
+
+    fn owned(uid: &str, owner_kind: &str, owner_uid: &str) -> ObjectMeta {
+        let owner = OwnerReference {
+            kind: owner_kind.into(),
+            uid: owner_uid.into(),
+            controller: Some(true),
+            ..OwnerReference::default()
+        };
+        ObjectMeta { uid: uid.into(), owner_references: vec![owner], ..ObjectMeta::default() }
+    }
+
+    #[test]
+    fn a_workload_leaves_out_the_pods_of_others_with_its_labels() {
+        let own_set = owned("own-set", "Deployment", "named");
+        let other_set = owned("other-set", "Deployment", "other");
+        for (kind, pod, expected) in [
+            (Kind::Deployment, owned("", "ReplicaSet", "own-set"), false),
+            (Kind::Deployment, owned("", "ReplicaSet", "unknown-set"), false),
+            (Kind::Deployment, owned("", "ReplicaSet", "other-set"), true),
+            (Kind::Deployment, owned("", "DaemonSet", "other"), true),
+            (Kind::Deployment, ObjectMeta::default(), false),
+            (Kind::StatefulSet, owned("", "StatefulSet", "named"), false),
+            (Kind::StatefulSet, owned("", "Job", "other"), true),
+            (Kind::Service, owned("", "Job", "other"), false),
+        ] {
+            assert_eq!(is_of_another(&pod, kind, "named", &[&own_set, &other_set]), expected, "{kind} {pod:?}");
+        }
     }
 
     #[test]
