@@ -8,7 +8,7 @@ use minipod_client::{DeleteOptions, HttpRequest};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Document, Node, Object, ObjectMeta};
 
-use crate::args::duration_or_unlimited;
+use crate::args::{dry_run, duration_or_unlimited};
 use crate::connection::Connection;
 use crate::console::{self, print, print_stderr};
 use crate::error::CliError;
@@ -59,6 +59,25 @@ pub struct DeleteArgs {
     /// No error if an object does not exist.
     #[arg(long)]
     pub ignore_not_found: bool,
+    /// Say what would be deleted, and delete nothing.
+    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+        default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
+    pub dry_run: bool,
+}
+
+impl DeleteArgs {
+    /// An empty value leaves the parameter out.
+    fn dry_run_parameter(&self) -> (&'static str, &'static str) {
+        ("dryRun", if self.dry_run { "All" } else { "" })
+    }
+
+    fn dry_run_note(&self) -> &'static str {
+        if self.dry_run { " (dry run)" } else { "" }
+    }
+
+    fn waits(&self) -> bool {
+        self.wait && !self.dry_run
+    }
 }
 
 /// Kubernetes' `propagationPolicy`.
@@ -89,7 +108,7 @@ impl Cascade {
 pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), CliError> {
     let grace_seconds = grace_seconds(options)?;
     let (objects, custom) = choose(connection, options).await?;
-    if options.force {
+    if options.force && !options.dry_run {
         print_stderr!(
             "warning: the objects are removed at once; what runs of them on a node that cannot be reached runs on"
         );
@@ -106,17 +125,18 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
     }
     for chosen in objects {
         let kind = chosen.kind;
-        match delete_built_in(connection, &chosen, grace_seconds, options.cascade).await {
+        match delete_built_in(connection, &chosen, grace_seconds, options).await {
             Ok(left) => {
                 let how = if options.force { " (force)" } else { "" };
-                print(&format!("{} {:?} deleted{how}\n", kind.name().to_ascii_lowercase(), text::line(&chosen.name)))?;
+                let what = format!("{} {:?}", kind.name().to_ascii_lowercase(), text::line(&chosen.name));
+                print(&format!("{what} deleted{how}{}\n", options.dry_run_note()))?;
                 ending.extend(left.map(|object| (kind, object)));
             }
             Err(CliError::Client(error)) if error.is_not_found() && options.ignore_not_found => {}
             Err(error) => errors.push(error),
         }
     }
-    if options.wait {
+    if options.waits() {
         wait(connection, options, ending).await?;
     }
     console::report_all(errors, all)
@@ -172,21 +192,22 @@ async fn delete_built_in(
     connection: &Connection,
     chosen: &ChosenObject,
     grace_seconds: Option<i64>,
-    cascade: Cascade,
+    options: &DeleteArgs,
 ) -> Result<Option<Object>, CliError> {
     let ChosenObject { kind, namespace, name, .. } = chosen;
-    if cascade == Cascade::Background {
+    if options.cascade == Cascade::Background && !options.dry_run {
         let how = DeleteOptions { grace_seconds, ..DeleteOptions::default() };
         let (object, is_gone) = connection.client.delete_object(*kind, namespace, name, &how).await?;
         return Ok((!is_gone).then_some(object));
     }
-    // Only Kubernetes' HTTP API has the other policies. There, a path without a name means all objects.
+    // Only Kubernetes' HTTP API has dry runs and the other policies. There, a path without a name means all objects.
     if name.is_empty() {
         return Err(CliError::usage(format!("a {kind} has no name"), "name the object that you want to delete"));
     }
     let resource = Resource::of(*kind);
     let grace = grace_seconds.map(|seconds| seconds.to_string()).unwrap_or_default();
-    let path = resource.path(namespace, name, &[cascade.parameter(), ("gracePeriodSeconds", &grace)]);
+    let parameters = [options.cascade.parameter(), options.dry_run_parameter(), ("gracePeriodSeconds", grace.as_str())];
+    let path = resource.path(namespace, name, &parameters);
     let request = HttpRequest { method: "DELETE", ..HttpRequest::get(path) };
     let left = resource.send(connection, "delete", name, &request).await?;
     if left["metadata"]["deletionTimestamp"].is_null() { Ok(None) } else { resources::object(&left).map(Some) }
@@ -204,12 +225,12 @@ async fn delete_custom(
         return Err(CliError::usage(format!("a {} has no name", resource.kind), "give it one in metadata.name"));
     }
     let get = HttpRequest::get(resource.path(&namespace, name, &[]));
-    let path = resource.path(&namespace, name, &[options.cascade.parameter()]);
+    let path = resource.path(&namespace, name, &[options.cascade.parameter(), options.dry_run_parameter()]);
     let delete = HttpRequest { method: "DELETE", ..HttpRequest::get(path) };
     let mut left = resource.send(connection, "delete", name, &delete).await?;
     let (what, start) = (format!("{} {:?}", resource.kind.to_ascii_lowercase(), text::line(name)), Instant::now());
-    print(&format!("{what} deleted\n"))?;
-    while options.wait && !left["metadata"]["deletionTimestamp"].is_null() {
+    print(&format!("{what} deleted{}\n", options.dry_run_note()))?;
+    while options.waits() && !left["metadata"]["deletionTimestamp"].is_null() {
         if !options.timeout.is_zero() && start.elapsed() > options.timeout {
             let last = format!("it has the finalizers {}", left["metadata"]["finalizers"]);
             return Err(CliError::Waited {
