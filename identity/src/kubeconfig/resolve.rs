@@ -135,7 +135,9 @@ impl Kubeconfig {
             Some(context) => Ok(&context.context),
             None => {
                 let known: Vec<&str> = self.contexts().collect();
-                Err(content(path, format!("there is no context {name:?}, only: {}", known.join(", "))))
+                let others =
+                    if known.is_empty() { "nor any other".to_owned() } else { format!("only: {}", known.join(", ")) };
+                Err(content(path, format!("there is no context {name:?}, {others}")))
             }
         }
     }
