@@ -16,13 +16,14 @@ use clap::{Args, Parser};
 use minictl::local::{NodeOptions, Options, Store};
 use minipod_client::{ChangeKind, DeleteOptions, Query};
 use minipod_proto::Resource;
-use minipod_proto::v1::Pod;
+use minipod_proto::v1::{Document, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir, pod};
 use minipod_tests::e2e::{board, limits, measure, questions, workload};
 use minipod_tests::kernel::{self, Process};
 use minipod_tests::plane::Port;
 use minipod_tests::podman::Podman;
 use minipod_tests::scale;
+use serde_json::json;
 
 #[global_allocator]
 static ALLOCATOR: minipod_daemon::memory::Allocator = minipod_daemon::memory::Allocator;
@@ -285,7 +286,29 @@ async fn podstart() {
     }
     figure("podman_to_e2e_p50_ratio", percentile(&mut podman_ms, 50) / percentile(&mut end_to_end, 50));
     podman.clean_up();
+    starts_with_policies(&cluster).await;
     cluster.local.stop().expect("taken down");
+}
+
+/// Measures starts beside a NetworkPolicy that selects other pods, and then with one that selects each pod.
+async fn starts_with_policies(cluster: &Cluster) {
+    for (key, labels) in [("beside", json!({"app": "other"})), ("with", json!({}))] {
+        let policy = Document::from_json(json!({
+            "apiVersion": "networking.k8s.io/v1",
+            "kind": "NetworkPolicy",
+            "metadata": {"namespace": "default", "name": key},
+            "spec": {"podSelector": {"matchLabels": labels}, "ingress": [{"from": [{"podSelector": {}}]}]},
+        }));
+        cluster.client().create_object(policy.expect("a policy").into(), false).await.expect("create the policy");
+        let mut times = Vec::new();
+        for name in (0..BLOCK * (BLOCKS - 1)).map(|pod| format!("{key}-{pod}")) {
+            settle().await;
+            times.push(millis(start_one(cluster, &name).await.running));
+            delete(cluster, &name).await;
+        }
+        figure(&format!("e2e_{key}_policy_p50_ms"), percentile(&mut times, 50));
+        figure(&format!("e2e_{key}_policy_p99_ms"), percentile(&mut times, 99));
+    }
 }
 
 fn millis(duration: Duration) -> f64 {
