@@ -83,11 +83,15 @@ impl Server {
     /// Starts the server without waiting until it is healthy. With a replicated store, it becomes healthy only when a
     /// majority of the servers run.
     pub fn spawn(&mut self, store: &[&str]) {
+        self.spawn_from(&bin_dir(), store);
+    }
+
+    /// As [`Server::spawn`], with the program in the directory `bin`.
+    pub fn spawn_from(&mut self, bin: &Path, store: &[&str]) {
         let mut arguments =
             vec![format!("--listen=127.0.0.1:{}", self.api), format!("--metrics-listen=127.0.0.1:{}", self.metrics)];
         arguments.extend(store.iter().map(|&flag| flag.to_owned()));
-        self.process =
-            Some(Process::start(&bin_dir().join("minipod-apiserver"), &arguments, self.dir.with_extension("log")));
+        self.process = Some(Process::start(&bin.join("minipod-apiserver"), &arguments, self.dir.with_extension("log")));
     }
 
     pub fn await_health(&self) {
