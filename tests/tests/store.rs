@@ -246,6 +246,31 @@ fn a_snapshot_comes_from_the_usual_port_where_no_api_server_answers() {
 }
 
 #[test]
+fn a_server_that_starts_lists_the_kinds_only_when_it_has_read_the_store() {
+    let root = temporary();
+    let (etcd, address) = start_etcd(&root);
+    let mut server = Server::new(&root, "server");
+    let store = format!("--store=etcd://{address}");
+    let data = format!("--data-dir={}", server.dir.display());
+    let flags = [&store, &data, "--secure-listen=off"];
+    server.start(&flags);
+    server.stdout_of(&["apply", "-f", concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/extensions/backups.yaml")]);
+    server.stop();
+
+    etcd.signal("-STOP");
+    server.spawn(&flags);
+    until("the port", || std::net::TcpStream::connect(("127.0.0.1", server.api)).map_err(|error| error.to_string()));
+    let kinds = std::thread::scope(|scope| {
+        let asking = scope.spawn(|| server.stdout_of(&["api-resources"]));
+        // The question arrives during this pause. On a slow machine it comes later, and must get the same answer.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        etcd.signal("-CONT");
+        asking.join().expect("an answer")
+    });
+    assert!(kinds.contains("backups"), "{kinds}");
+}
+
+#[test]
 fn objects_move_to_an_etcd_and_back() {
     let root = temporary();
     let mut server = Server::new(&root, "embedded");

@@ -16,7 +16,10 @@ mod review;
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 pub use custom::Served;
@@ -40,13 +43,38 @@ pub struct Extensions {
     offers: Mutex<Arc<aggregated::Offers>>,
     mutating: Parsed<Vec<hooks::Hook>>,
     validating: Parsed<Vec<hooks::Hook>>,
+    /// Whether the cache has caught up with the store since this server started.
+    are_loaded: AtomicBool,
 }
 
 impl Extensions {
     /// Makes the extensions. Requests reach pods through `tunnels`.
     pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>, pki: PkiSlot) -> Extensions {
         let (definitions, backends, offers, mutating, validating) = Default::default();
-        Extensions { registry, tunnels, pki, definitions, backends, offers, mutating, validating }
+        Extensions {
+            registry,
+            tunnels,
+            pki,
+            definitions,
+            backends,
+            offers,
+            mutating,
+            validating,
+            are_loaded: AtomicBool::new(false),
+        }
+    }
+
+    /// Waits until the cache has the extensions that were stored before this server started. Until then, discovery
+    /// would lack the custom kinds, and writes would pass no webhook.
+    ///
+    /// # Errors
+    /// When the store does not answer, or the cache does not catch up in time.
+    pub async fn until_loaded(&self) -> Result<(), ApiError> {
+        if !self.are_loaded.load(Ordering::Acquire) {
+            Box::pin(self.registry.catch_up()).await?;
+            self.are_loaded.store(true, Ordering::Release);
+        }
+        Ok(())
     }
 }
 

@@ -73,6 +73,10 @@ pub struct KubernetesApi {
 
 impl KubernetesApi {
     async fn answer(self: Arc<Self>, mut request: Request) -> Result<Answer, Failure> {
+        // Health, metrics and the version must answer also without a store.
+        if ["/api", "/openapi"].iter().any(|prefix| request.uri().path().starts_with(prefix)) {
+            self.extensions.until_loaded().await?;
+        }
         if let Some(backend) = self.backend_of(&request) {
             return Box::pin(self.aggregate(backend, request)).await;
         }

@@ -36,11 +36,16 @@ impl Process {
         Process { child, log }
     }
 
+    /// Sends a signal, such as `-STOP`.
+    pub fn signal(&self, signal: &str) {
+        assert!(
+            Command::new("kill").args([signal, &self.child.id().to_string()]).status().expect("kill runs").success()
+        );
+    }
+
     /// Sends SIGTERM and waits until the process has ended.
     pub fn terminate(mut self) {
-        let kill_status =
-            Command::new("kill").args(["-TERM", &self.child.id().to_string()]).status().expect("kill runs");
-        assert!(kill_status.success());
+        self.signal("-TERM");
         let deadline = Instant::now() + PATIENCE;
         while self.child.try_wait().expect("it is ours").is_none() {
             assert!(Instant::now() < deadline, "it does not end; {}", self.log_text());
