@@ -488,6 +488,8 @@ async fn gangs_bind_whole_or_not_at_all() {
     let results = scheduling.bind_batch(request.clone()).await.expect("answered").into_inner().results;
     assert!(results.iter().all(|result| result.code() == Code::Bound), "{results:?}");
     assert_eq!(results[0].revision, results[1].revision, "one transaction");
+    // A list waits for the cache. Until the cache has the binding, a repeat is refused as `NoFit`.
+    server.objects().await.list(list("Pod")).await.expect("a list");
     let request = gang(vec![item(&pods[0], "n1"), item(&pods[3], "n2")]);
     let results = scheduling.bind_batch(request).await.expect("answered").into_inner().results;
     assert_eq!((results[0].code(), results[1].code()), (Code::AlreadyBound, Code::Gang), "{results:?}");
