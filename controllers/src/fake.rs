@@ -23,7 +23,7 @@ use crate::{
 pub const TEMPLATE: &str = "selector: {matchLabels: {app: a}}, \
     template: {metadata: {labels: {app: a}}, spec: {containers: [{name: c, image: old}]}}";
 
-struct Stored(Object);
+pub struct Stored(pub Object);
 
 impl AsRef<Object> for Stored {
     fn as_ref(&self) -> &Object {
@@ -31,16 +31,18 @@ impl AsRef<Object> for Stored {
     }
 }
 
+/// The stored objects, by kind and key.
 #[derive(Default)]
-struct Objects(BTreeMap<(Kind, String), Held>);
+pub struct Objects(pub BTreeMap<(Kind, String), Held>);
 
 impl View for Objects {
     fn get(&self, kind: Kind, key: &str) -> Option<Held> {
         self.0.get(&(kind, key.to_owned())).cloned()
     }
 
-    fn select(&self, kind: Kind, _: &str, labels: &LabelSelector) -> Vec<Held> {
-        self.0.values().filter(|it| it.kind_of() == Some(kind) && labels.matches(&it.meta().labels)).cloned().collect()
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<Held> {
+        let of_kind = self.0.values().filter(|it| it.kind_of() == Some(kind) && labels.matches(&it.meta().labels));
+        of_kind.filter(|it| namespace.is_empty() || it.meta().namespace == namespace).cloned().collect()
     }
 
     fn dependents(&self, uid: &str) -> Vec<Held> {

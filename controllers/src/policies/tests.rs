@@ -4,43 +4,15 @@ use std::sync::Arc;
 
 use minipod_proto::{
     policies::{Member, PolicySet},
-    selector::LabelSelector,
     v1::Object,
 };
 use serde_json::{Value as Json, json};
 
 use super::*;
-use crate::Held;
-
-struct Stored(Object);
-
-impl AsRef<Object> for Stored {
-    fn as_ref(&self) -> &Object {
-        &self.0
-    }
-}
-
-#[derive(Default)]
-struct Objects(BTreeMap<(Kind, String), Held>);
-
-impl View for Objects {
-    fn get(&self, kind: Kind, key: &str) -> Option<Held> {
-        self.0.get(&(kind, key.to_owned())).cloned()
-    }
-
-    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<Held> {
-        let of_kind = self.0.values().filter(|it| it.kind_of() == Some(kind) && labels.matches(&it.meta().labels));
-        of_kind.filter(|it| namespace.is_empty() || it.meta().namespace == namespace).cloned().collect()
-    }
-
-    fn dependents(&self, _: &str) -> Vec<Held> {
-        Vec::new()
-    }
-
-    fn obeys_owners(&self, _: &str) -> bool {
-        true
-    }
-}
+use crate::{
+    Held,
+    fake::{Objects, Stored},
+};
 
 /// A store, its resolver, and a node that gets the changes.
 #[derive(Default)]
